@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from polity_cli.cli.common.options import EXIT_CODES
 from polity_cli.wire.mirrors import MirrorState
-from tests.docs.cli_reference import table
+from tests.docs.cli_reference import fill, table
 
 
 class Key(NamedTuple):
@@ -32,7 +32,7 @@ def _more(name: str, kind: str, meaning: str = "") -> Key:
 
 
 OPERATION = (
-    Key("votes", "votes"),
+    Key("votes", "votes", "the vote count"),
     Key("round_trips", "count", "the number of message rounds with the voters"),
     Key("seconds", "number", "how long the command took"),
     _more("silent", "[text]", "nodes whose voters did not answer the last query"),
@@ -41,12 +41,14 @@ OPERATION = (
 _SECONDS = _more("seconds", "number", "how long the command took")
 _HINT = _more("hint", "text")
 
-_DRAINED = _more("drained", "[text]?")
+_DRAINED = _more("drained", "[text]?", "the drained nodes")
 _WAITING = _more("waiting", "[text]?", "the standbys, in failover order")
 
 _SETUP = (
     Key(
-        "outcome", "ready|waiting|not_started|dry_run", "`waiting`: the node is up, but more voters must join"
+        "outcome",
+        "ready|waiting|not_started|dry_run",
+        "`waiting`: the node is up, but more voters must join. `not_started`: see `by_hand`",
     ),
     Key("node", "text"),
     Key("address", "text", "the node's address and port"),
@@ -62,7 +64,7 @@ _HOLDER = Key(
     "text?",
     "the node that holds the role; null if it is vacant, or not known after `no_quorum` or `unknown`",
 )
-_TERM = "the fencing token, which increases with each change and may skip numbers; null if unknown"
+_TERM = "the fencing token, which increases with each change and may skip numbers"
 _SOURCE = Key("source", "quorum|ledger", "`ledger`: read from this node's ledger, which may be out of date")
 _HOLDER_STATUS = _more(
     "holder_status",
@@ -92,7 +94,7 @@ _ROLE = (
 )
 
 _SLOT = (
-    Key("slot", "text"),
+    Key("slot", "text", "the time or ID of the scheduled run"),
     Key("attempt", "count", "the attempt number: 1, or higher after `--retries` or `--rerun`"),
     Key(
         "fate",
@@ -124,7 +126,7 @@ _ELECTORATE = (
     Key("voters", "[voter]", "the voters, and any other nodes that are set up to vote and answer"),
     Key("spares", "[text]", "the live nodes that can replace a voter"),
     _more("may_fail_at_most", "count", "how many voters may fail while all others answer"),
-    _more("has_quorum", "yes/no"),
+    _more("has_quorum", "yes/no", "whether enough voters answer to make a decision"),
     _more(
         "is_changing",
         "yes/no",
@@ -135,20 +137,20 @@ _ELECTORATE = (
 )
 
 _WORK = Key("work", "work?", "services, jobs and their problems; null without a quorum")
-_NODES = _more("nodes", "[member]")
+_NODES = _more("nodes", "[member]", "the voters, and the other Serf members that have not left")
 
 PARTS: dict[str, tuple[Key, ...]] = {
     "work": (
         Key("level", "ok|warning|error", "the level of the worst problem"),
-        _more("headline", "text"),
+        _more("headline", "text", "the summary line"),
         Key("problems", "[problem]", "the problems, errors first"),
-        Key("services", "[service]"),
-        Key("jobs", "[job]"),
+        Key("services", "[service]", "the state of each service"),
+        Key("jobs", "[job]", "the state of each job"),
         _more("held", "[service]", "other roles with a holder"),
         _more("vacant", "[text]", "the remaining roles"),
-        Key("drained", "[maintenance]"),
-        Key("paused", "[maintenance]"),
-        Key("pinned", "[maintenance]"),
+        Key("drained", "[maintenance]", "the drained nodes"),
+        Key("paused", "[maintenance]", "the paused roles"),
+        Key("pinned", "[maintenance]", "the pinned services"),
     ),
     "listed job": (
         Key("role", "text"),
@@ -162,22 +164,26 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("problems", "texts by name", "the job's problem on each node that has one"),
     ),
     "job output": (
-        Key("run", "slot"),
-        Key("state", "shown|private|not_kept|not_added|unreadable|no_answer"),
+        Key("run", "slot", "the attempt that produced the output"),
+        Key(
+            "state",
+            "shown|private|not_kept|not_added|unreadable|no_answer",
+            "whether the output is shown, or why not. `not_added`: the node did not use `polity job add`",
+        ),
         Key("output", "text?", "the last 32 KiB of the output"),
         Key("bytes", "count", "the size of the whole output, if shown"),
     ),
     "maintenance": (
-        Key("name", "text"),
-        Key("reason", "text"),
+        Key("name", "text", "the drained node, or the paused or pinned role"),
+        Key("reason", "text", "the text of `--reason`"),
         Key("since", "text?", "the start time, by the voters' clocks"),
     ),
     "problem": (
-        Key("level", "warning|error"),
+        Key("level", "warning|error", "the severity"),
         Key("kind", "text", "see [the list of problems](status.md#problems)"),
         Key("role", "text?", "the affected role; null for a problem of the whole cluster"),
         _more("node", "text?", "the affected node, if the problem concerns a single node"),
-        _more("text", "text"),
+        _more("text", "text", "what is wrong"),
         _more("hint", "text"),
     ),
     "service": (
@@ -205,17 +211,21 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _more("mirror", "mirror?", "the disk that DRBD mirrors, with `--fence disk`"),
     ),
     "mirror": (
-        _more("resource", "text"),
+        _more("resource", "text", "the name of the DRBD resource"),
         _more("state", "|".join(MirrorState), "the worse of the states that the two DRBD nodes report"),
         _more("percent", "count", "100 if both replicas are up to date, otherwise the progress of a resync"),
         _more("only_copy_on", "text?", "the node with the only up-to-date copy"),
         _more("since", "text?", "since when that node has had the only up-to-date copy"),
     ),
-    "work event": (Key("seen", "text", "the time of the event"), Key("node", "text"), Key("text", "text")),
+    "work event": (
+        Key("seen", "text", "the time of the event"),
+        Key("node", "text"),
+        Key("text", "text", "what happened"),
+    ),
     "pinned seat": (Key("role", "text"), Key("node", "text")),
     "supervisor": (
         Key("role", "text"),
-        Key("result", "replaced|not_running|too_old|failed"),
+        Key("result", "replaced|not_running|too_old|failed", "`too_old`: its version cannot reload itself"),
         Key("why", "text", "why it was not replaced"),
     ),
     "node's service": (
@@ -226,9 +236,9 @@ PARTS: dict[str, tuple[Key, ...]] = {
             "text",
             "`tie` for `polity service add`, `run` for `polity run`, or `block` for the Python library",
         ),
-        Key("members", "[text]"),
+        Key("members", "[text]", "the virtual IPs and units"),
         Key("lease", "count?", "the lease, in seconds"),
-        Key("fence", "text?"),
+        Key("fence", "text?", "the value of `--fence`, for a managed service"),
         Key("prefer", "text?", "the preferred node"),
         Key(
             "phase",
@@ -237,13 +247,22 @@ PARTS: dict[str, tuple[Key, ...]] = {
         ),
         Key("unfit", "text", "why this node is not eligible to take over"),
     ),
-    "move": (_ROLE_NAME, Key("from", "text"), Key("to", "text"), Key("is_home", "yes/no")),
+    "move": (
+        _ROLE_NAME,
+        Key("from", "text", "the previous holder"),
+        Key("to", "text", "the target node"),
+        Key("is_home", "yes/no", "whether the target is the preferred node"),
+    ),
     "job": (
         _ROLE_NAME,
-        Key("state", "done|running|paused|unknown|failed|cut_off|missed|overrun"),
+        Key(
+            "state",
+            "done|running|paused|unknown|failed|cut_off|missed|overrun",
+            "`done`: the latest run succeeded. The last four are [errors](status.md#problems)",
+        ),
         _more("line", "text?", "the cron schedule"),
-        _more("zone", "text?"),
-        Key("last", "slot?"),
+        _more("zone", "text?", "the time zone of the schedule"),
+        Key("last", "slot?", "the latest run"),
         Key("next", "text?"),
         _more("last_success", "text?", "the time of the last successful run; null if none is known"),
         _more("failures", "count", "attempts that have failed in a row"),
@@ -251,14 +270,14 @@ PARTS: dict[str, tuple[Key, ...]] = {
     ),
     "member": (
         _more("node", "text"),
-        _more("status", "text"),
-        _more("is_voter", "yes/no"),
+        _more("status", "text", "the status in Serf, or `unknown` if Serf does not list the node"),
+        _more("is_voter", "yes/no", "whether the node is on the voter list"),
         _more(
             "has_report",
             "yes/no",
             "whether it sends status reports, without which its disk, clock and failed starts are unknown",
         ),
-        _more("version", "text?"),
+        _more("version", "text?", "its polity version; null without a report"),
     ),
     "votes": (
         Key("yes", "count", "voters that agreed"),
@@ -273,8 +292,8 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("term", "count", _TERM),
         _HOLDER,
         Key("seen", "text", "when the term began, by the voters' clocks"),
-        Key("reason", "text"),
-        Key("slot", "text?"),
+        Key("reason", "text", "why this term began"),
+        Key("slot", "text?", "the role's newest slot in this term"),
         _more(
             "transferred", "yes/no", "whether the role moved directly between nodes, without becoming vacant"
         ),
@@ -303,7 +322,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
             "the previous holder; null if unknown",
         ),
         Key("at", "text", "the start time, by the voters' clocks"),
-        Key("reason", "text"),
+        Key("reason", "text", "why this term began"),
         _more(
             "transferred", "yes/no", "whether the role moved directly between nodes, without becoming vacant"
         ),
@@ -318,7 +337,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("voter", "text"),
         Key("status", "text", "the status in Serf: `alive`, `leaving`, `left`, `failed` or `unknown`"),
         Key("enrolled", "yes/no", "whether the node is on the voter list"),
-        _more("answers", "yes/no"),
+        _more("answers", "yes/no", "whether the voter answered just now"),
         _more("joins", "yes/no", "the current change adds the voter"),
         _more("leaves", "yes/no", "the current change removes the voter"),
         _more(
@@ -340,7 +359,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
     "remembered": (
         _ROLE_NAME,
         _HOLDER,
-        Key("term", "count"),
+        Key("term", "count", "the term in the ledger, which a rescue raises"),
         Key("old_term", "count?", "the term before the rescue, 0 if the ledger had none; null with --show"),
         Key(
             "known",
@@ -348,13 +367,13 @@ PARTS: dict[str, tuple[Key, ...]] = {
             "`confirmed`: decided; `accepted`: perhaps decided; `promised`: only the name is known",
         ),
         _more("accepted", "text", "the ballot of the newest accepted term: round, proposer, `/fast`"),
-        _more("promised", "text"),
+        _more("promised", "text", "the highest ballot that the voter has promised"),
     ),
     "finding": (
-        Key("check", "text"),
+        Key("check", "text", "the name of the check"),
         Key("level", "ok|warn|FAIL", "only `FAIL` makes `polity doctor` fail"),
-        Key("text", "text"),
-        Key("advice", "text"),
+        Key("text", "text", "what the check found"),
+        Key("advice", "text", "how to fix it"),
     ),
 }
 
@@ -362,8 +381,8 @@ _CHANGE = (
     Key("outcome", "changed|unchanged|planned", "`planned` with --dry-run"),
     Key("polity", "text"),
     Key("epoch", "count", "the version of the voter list"),
-    Key("before", "size"),
-    Key("after", "size"),
+    Key("before", "size", "the voters before the change"),
+    Key("after", "size", "the voters after the change"),
     Key("enrols", "[text]", "nodes that become voters"),
     Key("strikes", "[text]", "nodes that stop being voters"),
     Key("carried", "[text]", "roles carried over to the new voters"),
@@ -380,7 +399,11 @@ _UNIT = (
 
 COMMANDS: dict[str, tuple[Key, ...]] = {
     "status": (
-        Key("outcome", "told|no_quorum|error"),
+        Key(
+            "outcome",
+            "told|no_quorum|error",
+            "`told`: a quorum answered. See `work` for the cluster's health",
+        ),
         _WORK,
         _NODES,
         _more("node", "text?"),
@@ -390,12 +413,12 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "drain": (
         Key("outcome", "drained"),
         Key("node", "text"),
-        Key("moved", "[text]"),
+        Key("moved", "[text]", "the roles that the node released"),
         _more("warnings", "[text]", "the moved services that could not be confirmed to be up"),
         _SECONDS,
     ),
     "rebalance": (
-        Key("outcome", "rebalanced|dry_run|incomplete"),
+        Key("outcome", "rebalanced|dry_run|incomplete", "`incomplete`: an error stopped the moves"),
         Key("moves", "[move]", "the moves in order; without `--dry-run`, only those that succeeded"),
         _more(
             "notes",
@@ -421,7 +444,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "undrain": (
         Key("outcome", "undrained"),
         Key("node", "text"),
-        Key("was_drained", "yes/no"),
+        Key("was_drained", "yes/no", "whether the node was drained before"),
         _SECONDS,
     ),
     "pause": (
@@ -432,25 +455,30 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     ),
     "pin": (
         Key("outcome", "pinned"),
-        Key("pins", "[pinned seat]"),
+        Key("pins", "[pinned seat]", "the pinned seats and their nodes"),
         _more("no_start", "[text]", "the roles whose pin blocks all starts"),
         _more("disk_only", "[text]", "the named roles whose disk is mounted with no service running"),
         _more("warnings", "[text]", "for example, that a service is still running, or is not pinned"),
         _SECONDS,
     ),
     "unpin": (
-        Key("outcome", "unpinned|not_pinned"),
+        Key("outcome", "unpinned|not_pinned", "`not_pinned`: there was no pin to remove"),
         Key("pins", "[pinned seat]", "the pins that were removed"),
         _more("warnings", "[text]", "for example, that a service stays down while its job is running"),
         _SECONDS,
     ),
-    "resume": (Key("outcome", "resumed"), _ROLE_NAME, Key("was_paused", "yes/no"), _SECONDS),
+    "resume": (
+        Key("outcome", "resumed"),
+        _ROLE_NAME,
+        Key("was_paused", "yes/no", "whether the role was paused before"),
+        _SECONDS,
+    ),
     "elect": (
         _ROLE_NAME,
         Key("outcome", "won|held|lost|no_quorum|unknown", "`held`: the node already held the role"),
         _HOLDER,
         Key("term", "count?", _TERM),
-        Key("candidate", "text"),
+        Key("candidate", "text", "the node that ran the election"),
         Key("previous_holder", "text?", "the node that `--take-over` has replaced"),
         _SEATS,
         *OPERATION,
@@ -493,14 +521,18 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     ),
     "run": (
         _ROLE_NAME,
-        Key("outcome", "ran|lost|not_started"),
+        Key(
+            "outcome",
+            "ran|lost|not_started",
+            "`ran`: the command ran, successfully or not. `lost`: the node lost the role",
+        ),
         Key("node", "text?"),
         Key("term", "count?", "the term in which the command ran; null if the role was not acquired"),
         _more("slot", "text?"),
         _more("attempt", "count?", "this node's last attempt for the slot, which the other keys describe"),
         _more("attempts", "[slot]", "the slot's attempts on all nodes, as far as this process observed them"),
-        Key("exit_code", "count"),
-        Key("given_back", "yes/no"),
+        Key("exit_code", "count", "the exit status of `polity run`"),
+        Key("given_back", "yes/no", "whether the role was released"),
         Key("reason", "text", "why the command was stopped or not started"),
         _more(
             "stopped_by", "signal|health_check|max_runtime?", "null if the command ended for another reason"
@@ -509,7 +541,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     ),
     "who": (
         _ROLE_NAME,
-        Key("outcome", "held|vacant|no_quorum"),
+        Key("outcome", "held|vacant|no_quorum", "whether any node holds the role"),
         _more("is_paused", "yes/no?", "whether the role is paused; the outcome is then `vacant`"),
         _HOLDER,
         Key("term", "count?", _TERM),
@@ -532,7 +564,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("term", "count?", _TERM),
         *OPERATION,
     ),
-    "roles": (Key("roles", "[role]"), _DRAINED, _SECONDS),
+    "roles": (Key("roles", "[role]", "all roles except forgotten ones"), _DRAINED, _SECONDS),
     "log": (
         _ROLE_NAME,
         Key("outcome", "told|vacant", "`vacant`: no node ever held the role"),
@@ -566,23 +598,27 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "voters": (*_ELECTORATE, _DRAINED, _SECONDS),
     **dict.fromkeys(CHANGES, _CHANGE),
     "voters rescue": (
-        Key("outcome", "shown|rescued"),
+        Key("outcome", "shown|rescued", "`shown` with `--show`"),
         Key("node", "text"),
         Key("voter", "text", "the ID, which changes with a rescue"),
         Key("polity", "text", "the ID, which changes with a rescue"),
         Key("epoch", "count", "the version of the voter list"),
         Key("quorum", "count", "the number of votes that a decision needs"),
         Key("population", "count"),
-        Key("voters", "[enrolled]"),
-        Key("roles", "[remembered]"),
-        Key("ledger", "text"),
+        Key("voters", "[enrolled]", "the voter list in the ledger"),
+        Key("roles", "[remembered]", "the roles in the ledger"),
+        Key("ledger", "text", "the path of the ledger"),
         Key("old_polity", "text?", "the previous cluster ID; null with `--show`"),
         Key("kept", "text?", "the path of the saved ledger; null with `--show`"),
         Key("record", "text?", "the path of the record of the rescue; null with `--show`"),
     ),
     "service add": (
-        Key("outcome", "running|standing_by|waiting|dry_run", ""),
-        Key("role", "text", ""),
+        Key(
+            "outcome",
+            "running|standing_by|waiting|dry_run",
+            "see [Results of add](services.md#results-of-add)",
+        ),
+        Key("role", "text"),
         *_UNIT,
         Key("interrupts", "yes/no", "whether the change stops resources that are running on this node"),
         Key(
@@ -590,23 +626,49 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         ),
         Key("holds", "yes/no", "whether this node was already running the service as its holder"),
     ),
-    "service reload": (Key("outcome", "reloaded|incomplete"), Key("supervisors", "[supervisor]")),
-    "service remove": (Key("outcome", "removed|not_tied|dry_run", ""), *_UNIT, _RETIRED),
-    "service list": (Key("services", "[node's service]"), Key("silent", "[text]", "nodes without a report")),
+    "service reload": (
+        Key("outcome", "reloaded|incomplete", "`incomplete`: a supervisor could not be replaced"),
+        Key("supervisors", "[supervisor]", "the result for each supervisor"),
+    ),
+    "service remove": (
+        Key(
+            "outcome",
+            "removed|not_tied|dry_run",
+            "`not_tied`: polity does not manage the service on this node",
+        ),
+        *_UNIT,
+        _RETIRED,
+    ),
+    "service list": (
+        Key("services", "[node's service]", "one entry for each service on each node"),
+        Key("silent", "[text]", "nodes without a report"),
+    ),
     "clear": (
         Key("outcome", "cleared"),
         _ROLE_NAME,
         Key("cleared", "[text]", "the nodes on which something was cleared"),
         Key("silent", "[text]", "the nodes on which `polity agent` did not answer"),
     ),
-    "service accept-loss": (Key("outcome", "accepted|not_stale"), Key("role", "text"), Key("node", "text")),
+    "service accept-loss": (
+        Key(
+            "outcome",
+            "accepted|not_stale",
+            "`not_stale`: the service can already start with this node's data",
+        ),
+        Key("role", "text"),
+        Key("node", "text"),
+    ),
     "service unblock": (
-        Key("outcome", "unblocked|not_blocked", ""),
-        Key("role", "text", ""),
+        Key("outcome", "unblocked|not_blocked", "`not_blocked`: there was nothing to unblock"),
+        Key("role", "text"),
         Key("node", "text?", "the node on which the service may still have been running"),
     ),
     "job add": (
-        Key("outcome", "added|changed|unchanged|dry_run|no_systemd"),
+        Key(
+            "outcome",
+            "added|changed|unchanged|dry_run|no_systemd",
+            "`no_systemd`: nothing was installed; see `crontab`",
+        ),
         Key("role", "text"),
         Key("schedule", "text"),
         Key("time_zone", "text"),
@@ -617,43 +679,50 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("files", "[text]", "the files that change"),
         Key("crontab", "text?", "the entry for /etc/cron.d, on a machine without systemd"),
     ),
-    "job list": (Key("jobs", "[listed job]"), Key("silent", "[text]", "nodes whose jobs are not known")),
+    "job list": (
+        Key("jobs", "[listed job]", "one entry for each distinct definition of a job"),
+        Key("silent", "[text]", "nodes whose jobs are not known"),
+    ),
     "job logs": (Key("role", "text"), Key("attempts", "[job output]", "the entries, newest last")),
     "job run": (
-        Key("outcome", "ran|lost|not_started"),
+        Key("outcome", "ran|lost|not_started", "as for [`polity run`](#polity-run)"),
         Key("role", "text"),
         Key("slot", "text?"),
-        Key("attempt", "count?"),
-        Key("exit_code", "count"),
+        Key("attempt", "count?", "the attempt number within the slot"),
+        Key("exit_code", "count", "the exit status of `polity job run`"),
     ),
     "job remove": (
-        Key("outcome", "removed|not_added|dry_run"),
+        Key("outcome", "removed|not_added|dry_run", "`not_added`: this node does not have the job"),
         Key("role", "text"),
         Key("files", "[text]", "the files that change"),
         _RETIRED,
     ),
     "export": (
         Key("roles", "[text]", "the roles that the script sets up"),
-        Key("script", "text"),
+        Key("script", "text", "the shell script"),
         Key("not_carried", "[text]", "a sentence for each thing that the script leaves out"),
     ),
     "init": _SETUP,
     "join": _SETUP,
     "found": (
-        Key("outcome", "founded|already_founded"),
+        Key(
+            "outcome",
+            "founded|already_founded",
+            "`already_founded`: the cluster existed, and nothing was changed",
+        ),
         Key("polity", "text"),
         Key("epoch", "count", "the version of the voter list"),
         Key("quorum", "count", "the number of votes that a decision needs"),
         Key("population", "count"),
         Key("may_fail", "count", "how many voters may fail while all others answer"),
-        Key("voters", "[enrolled]"),
+        Key("voters", "[enrolled]", "the voter list"),
         _more("rule", "text"),
         _HINT,
         _SECONDS,
     ),
     "guard": (
         Key("outcome", "shown|recorded|known|refused|busy", "`known`: the file had this term already"),
-        Key("state", "text"),
+        Key("state", "text", "the path of the state file"),
         Key("given", "count?", "the caller's term; null with --show"),
         Key("term", "count?", "the highest term seen, including this one"),
         Key("role", "text?"),
@@ -671,7 +740,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         ),
         Key("node", "text"),
         Key("polity", "text?", "the ID of the cluster that the node leaves"),
-        Key("roles", "[given up]"),
+        Key("roles", "[given up]", "the roles of that cluster"),
         Key("ledger", "text?", "the copy of the ledger"),
         Key("list", "text?", "the file that lists the roles"),
         _more("same", "[text]", "the reachable nodes of that cluster"),
@@ -680,8 +749,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _SECONDS,
     ),
     "doctor": (
-        Key("outcome", "fit|unfit"),
-        Key("findings", "[finding]"),
+        Key("outcome", "fit|unfit", "`unfit`: at least one check failed"),
+        Key("findings", "[finding]", "the results of the checks"),
     ),
 }
 
@@ -695,17 +764,17 @@ HTTP: dict[str, tuple[Key, ...]] = {
         Key("error", "text", "why the HTTP status is not 200"),
     ),
     "GET /health, GET /ready": (
-        Key("ok", "yes/no"),
+        Key("ok", "yes/no", "whether the check passed"),
         Key("error", "text", "why the HTTP status is not 200"),
     ),
     "GET /status": (
         _WORK,
         _NODES,
         Key("node", "text?"),
-        Key("outcome", "told|no_quorum|error"),
+        Key("outcome", "told|no_quorum|error", "as for [`polity status`](#polity-status)"),
         Key("error", "text", "why no quorum answered"),
         Key("hint", "text"),
-        _more("is_unfounded", "yes/no"),
+        _more("is_unfounded", "yes/no", "whether the cluster has yet to be bootstrapped"),
         Key("asked", "text", "when the agent asked the voters"),
         Key(
             "confirmed",
@@ -719,7 +788,7 @@ HTTP: dict[str, tuple[Key, ...]] = {
             "the voter list, as `polity voters` reports it",
         ),
         _more("addresses", "texts by name", "the IP addresses of voters and holders"),
-        Key("roles", "[held role]"),
+        Key("roles", "[held role]", "the state of each role"),
         _more("changes", "[change]", "recent changes of holders, newest first, excluding scheduled runs"),
         _more(
             "slots",
@@ -742,26 +811,42 @@ EXAMPLES = [
     for line in Path(__file__).with_name("json_examples.jsonl").read_text(encoding="utf-8").splitlines()
 ]
 
-# Descriptions for keys that have none of their own.
-_USUAL_MEANINGS = {
-    "role": "the name of the role",
-    "node": "the name of the node",
-    "polity": "the cluster ID",
-    "voter": "the voter ID",
-    "population": "the number of voters",
-    "rule": "the quorum rule",
-    "hint": "what to do next",
-    "given_back": "whether the role was released",
-    "is_home": "whether the target is the preferred node",
-    "is_unfounded": "whether the cluster has yet to be bootstrapped",
-    "asked": "when the voters were asked",
-    "drained": "the drained nodes",
-    "moved": "the roles that the node released",
-    "candidate": "the node that ran the election",
-    "slot": "the time or ID of the scheduled run",
-    "next": "the next run time",
-    "last": "the latest run",
-    "promised": "the highest ballot that the voter has promised",
+# Keys that are described once. An object's key refers to one of these unless it has a description of its own.
+_COMMON_KEYS = (
+    Key("role", "text", "the name of the role"),
+    Key("node", "text", "the name of the node"),
+    _HOLDER,
+    Key("term", "count", _TERM),
+    _SINCE,
+    _SOURCE,
+    _HOLDER_STATUS,
+    *_CONTACT,
+    _WAITING,
+    _SEATS,
+    Key("slot", "text", "the time or ID of the scheduled run"),
+    Key("schedule", "text", "the cron schedule"),
+    Key("time_zone", "text", "the time zone of the schedule"),
+    Key("next", "text?", "the next run time"),
+    *_UNIT,
+    _RETIRED,
+    Key("polity", "text", "the cluster ID"),
+    Key("voter", "text", "the voter ID"),
+    Key("epoch", "count", "the version of the voter list"),
+    Key("quorum", "count", "the number of votes that a decision needs"),
+    Key("population", "count", "the number of voters"),
+    _more("rule", "text", "the quorum rule"),
+    _WORK,
+    _NODES,
+    Key("electorate", "electorate?", "the voter list, as `polity voters` reports it"),
+    Key("asked", "text", "when the voters were asked"),
+    Key("hint", "text", "what to do next"),
+    Key("seconds", "number", "how long the command took"),
+)
+# Groups of keys that other objects include, with the link that stands for them.
+_GROUPS = {
+    OPERATION: "the [voting keys](#voting-keys)",
+    PARTS["slot"]: "all keys of a [slot](#slot-object)",
+    PARTS["electorate"]: "all keys of the [voter list](#electorate-object)",
 }
 _TYPES = {"text": "string", "yes/no": "bool", "count": "int", "number": "float", "texts by name": "object"}
 
@@ -794,6 +879,7 @@ print one object per change. `polity run` writes its object to the file that you
   If the command failed before it had a result, the only other key is `outcome`, with the value `error`.
 - Cluster and voter IDs are hexadecimal. Times are in UTC, for example `2026-01-31T12:00:00Z`.
 - Explanations, such as `reason`, `error` and `hint`, may be empty.
+- Unless stated otherwise, null means that the value is unknown or does not apply.
 - Keys are never omitted, but later versions may add keys. Keys marked with `*` may also change.
 """
 
@@ -809,6 +895,9 @@ def document() -> str:
     }
     parts = [
         _HEAD.format(codes=codes).strip(),
+        "### Common keys",
+        "Many objects share these keys. Each section lists the ones that apply, and describes the rest.",
+        _key_table(_COMMON_KEYS),
         "## Output of each command",
         *_sections(dict(sorted(commands.items()))),
         "### Voting keys",
@@ -826,19 +915,39 @@ def document() -> str:
 def _sections(groups: dict[str, tuple[Key, ...]]) -> Iterator[str]:
     for title, keys in groups.items():
         yield f"### {title}"
-        if keys[-len(OPERATION) :] == OPERATION:
-            yield _key_table(keys[: -len(OPERATION)])
-            yield "The object also has the [voting keys](#voting-keys)."
-        else:
-            yield _key_table(keys)
+        included = [group for group in _GROUPS if set(group) < set(keys)]
+        rest = [key for key in keys if not any(key in group for group in included)]
+        mentions = [mention for key in rest if (mention := _mention(key))]
+        mentions += [_GROUPS[group] for group in included]
+        own = tuple(key for key in rest if not _mention(key))
+        if mentions:
+            yield fill(f"Keys: {', '.join(mentions)}{', and:' if own else '.'}")
+        if own:
+            yield _key_table(own)
+
+
+def _mention(key: Key) -> str:
+    """Return the entry for a common or constant key, or "" for a key that needs a table row."""
+    if key.name == "outcome" and "|" not in key.kind:
+        return f"`outcome` (always `{key.kind}`)"
+    for common in _COMMON_KEYS:
+        if key.name == common.name and key.meaning in ("", common.meaning):
+            if key.kind == common.kind:
+                return _name_of(key)
+            if key.kind == f"{common.kind}?":
+                return f"{_name_of(key)} (or null)"
+    return ""
+
+
+def _name_of(key: Key) -> str:
+    return f"`{key.name}`" if key.fixed else f"`{key.name}`\\*"
 
 
 def _key_table(keys: tuple[Key, ...]) -> str:
-    rows = []
-    for key in keys:
-        name = f"`{key.name}`" if key.fixed else f"`{key.name}`\\*"
-        rows.append((name, _type_of(key.kind), key.meaning or _USUAL_MEANINGS.get(key.name, "")))
-    return table(("Key", "Type or values", "Description"), rows)
+    if missing := [key.name for key in keys if not key.meaning]:
+        raise ValueError(f"these keys need a description: {', '.join(missing)}")
+    rows = [(_name_of(key), _type_of(key.kind), key.meaning) for key in keys]
+    return table(("Key", "Type", "Description"), rows)
 
 
 def _type_of(kind: str) -> str:
