@@ -42,7 +42,7 @@ def test_the_tour_shows_a_take_over_and_leaves_a_cluster_to_play_with():
 
 
 def check_chapters(seen):
-    _, job, service, take_over, no_quorum, elect = re.split(r"^\d\. .*", seen, flags=re.MULTILINE)
+    _, elect, job, service, take_over, no_quorum = re.split(r"^\d\. .*", seen, flags=re.MULTILINE)
     assert job.count("$ polity run backup") == 3
     assert job.splitlines().count("     backing up") == 1
     assert re.findall(r"(\w+) \| serving in term (\d+)", service) == [("n3", "1")]
@@ -52,8 +52,9 @@ def check_chapters(seen):
     # A holder that had given the role back would be replaced at once, not after most of its lease.
     assert float(re.search(r"back on n1 ([\d.]+) s after n3 died", take_over)[1]) >= 1
     assert "n1 | polity: n1 has lost web" in no_quorum
-    assert re.findall(r"exit code (\d+),", no_quorum) == ["5", "0"]
+    assert re.findall(r"exit code (\d+),", no_quorum) == ["5", "0", "0"]
     assert "n1 holds primary (term 1)" in elect
+    assert re.findall(r"exit code (\d+),", elect) == ["0", "3", "0"]
 
 
 def check_cluster(seen):

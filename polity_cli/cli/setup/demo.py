@@ -49,9 +49,9 @@ _SERVICE = "run web --wait --lease 3 -- sh -c 'echo serving in term $POLITY_TERM
 def demo(size: int, keep: bool) -> int:
     """Take a guided tour of a temporary cluster of real Serf agents on this machine.
 
-    The tour shows a scheduled job, a service and a failover, which you can also follow in a browser. It
-    requires the `serf` program, but not root, and stops all of its processes at the end. It exits with status
-    1 if a step has an unexpected result.
+    The tour shows a leader election, a scheduled job, a service and a failover, which you can also follow in
+    a browser. It requires the `serf` program, but not root, and stops all of its processes at the end. It
+    exits with status 1 if a step has an unexpected result.
     """
 
     def terminate(_: int, __: object) -> None:
@@ -161,6 +161,14 @@ class Tour:
         last = cluster.nodes[-1]
 
         self.chapter(
+            "Leader election",
+            "Two nodes ask for the role `primary`, and exactly one wins. Scripts can check the exit code.",
+        )
+        self.show(first, "elect primary", expect=0)
+        self.show(second, "elect primary", expect=3)
+        self.show(third, "who primary", expect=0)
+
+        self.chapter(
             "A job that runs once",
             "Every node has the same crontab entry, but only the first node to ask runs the job.",
         )
@@ -182,13 +190,7 @@ class Tour:
                 self._show_take_over(holder, standby)
                 self.show(second, "who web", expect=0)
                 self._show_no_quorum(cluster, standby)
-
-        self.chapter(
-            "Leader election",
-            "`polity elect` makes a node the leader for a role, until it resigns or another node recalls it.",
-        )
-        self.show(first, "elect primary", expect=0)
-        self.show(second, "elect primary", expect=3)
+        self.say(f"\n{first.name} is still the leader from the first step:")
         self.show(second, "roles", expect=0)
 
     def _show_take_over(self, holder: BackgroundRun, standby: BackgroundRun) -> None:
