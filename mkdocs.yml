@@ -4,8 +4,8 @@ use_directory_urls: false
 exclude_docs: __pycache__/
 theme:
   name: readthedocs
-  highlightjs: false # it would be loaded from another host
-extra_css: [site.css]
+  highlightjs: false # it would be loaded from another host; Pygments highlights the code during the build
+extra_css: [site.css, highlight.css]
 hooks: [scripts/site/hooks.py]
 plugins:
   - search
@@ -21,6 +21,11 @@ plugins:
             docstring_section_style: list
 markdown_extensions:
   - toc: { permalink: true }
+  - pymdownx.highlight:
+      extend_pygments_lang:
+        - { name: cron, lang: sh }
+        - { name: crontab, lang: sh }
+  - pymdownx.superfences
 validation:
   omitted_files: warn
   absolute_links: warn
