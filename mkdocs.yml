@@ -49,7 +49,6 @@ nav:
       - guides/watching.md
       - guides/library.md
   - Recipes:
-      - guides/recipes/nightly-job.md
       - guides/recipes/virtual-ip.md
       - guides/recipes/postgresql.md
       - guides/recipes/mirror.md
@@ -84,6 +83,7 @@ nav:
       - reference/notifications.md
       - reference/serf-rpc.md
       - reference/compatibility.md
+      - operations/upgrading-snapshots.md
       - changelog.md
       - licence.md
   - Internals:

@@ -1,4 +1,4 @@
-"""nightly-job.md on three hosts, with a plug pulled before the job and one in the middle of it.
+"""The jobs guide on three hosts, with a plug pulled before the job and one in the middle of it.
 
 `test_jobs.py` has the timer itself start a job.
 """
@@ -13,7 +13,7 @@ from tests.hosts.fixtures import Sites
 from tests.hosts.hosts import on_all, set_up, wait_for
 from tests.hosts.recipe_pages import commands
 
-PAGE = "nightly-job"
+PAGE = "../jobs"
 JOB = """#!/bin/sh
 hostname >>/run/shared/started
 until [ -e /run/shared/may-end ]; do sleep 0.1; done
@@ -28,10 +28,10 @@ def test_the_job_runs_once_and_is_repeated_only_by_hand(new_site: Sites) -> None
     db1, worker, idle = site.hosts
     for host in site.hosts:
         host.install("/usr/local/bin/run-backup", JOB, mode=0o755)
-    (add,) = commands(PAGE, "Set it up")
-    on_all(site, add.replace(" -- ", " --lease 4 -- "))  # the default is 51 s
-    start, check = commands(PAGE, "Check it")
-    (repeat,) = commands(PAGE, "What happens after a failure")
+    (add,) = commands(PAGE, "Adding a job")
+    on_all(site, add.replace(" --retries 2 ", " --lease 4 "))  # no retries; the default lease is 51 s
+    (check,) = commands(PAGE, "Checking results and output")
+    (start,) = commands(PAGE, "Starting a job manually")
     (listing,) = commands(PAGE, "If a job did not run")
     started = site.shared / "started"
     started.touch()
@@ -48,6 +48,6 @@ def test_the_job_runs_once_and_is_repeated_only_by_hand(new_site: Sites) -> None
     (site.shared / "may-end").touch()
     assert "timer" not in db1.do(listing), "it has started with the boot"
     assert started.read_text().split() == [worker.name]
-    db1.do(repeat)
+    db1.do(start)
     assert started.read_text().split() == [worker.name, "db1"]
     db1.do(check)
