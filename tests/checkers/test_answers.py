@@ -1,4 +1,4 @@
-"""The judge of an outcome's fields."""
+"""The checker of an outcome's fields."""
 
 import pytest
 
@@ -15,7 +15,7 @@ TRUE = Outcome(Verdict.TRANSFERRED, GIVEN, "n1", YES, frozenset(), 3, 3, 2)
 OTHER = Tenure(5, "n3", b"claim-t2", b"claim-t2", "", "", released=True)
 
 
-def test_every_field_has_a_judge():
+def test_every_field_has_a_checker():
     check_answer("T", TRUE, RECORD, {GIVEN})
     assert {*fields_of(TRUE, RECORD, {GIVEN}), *JUDGED_ELSEWHERE} == set(Outcome._fields)
 

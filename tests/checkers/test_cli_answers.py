@@ -57,7 +57,7 @@ def test_outcomes_become_verdicts():
     assert heard(6, answer("elect", "unknown", **ERROR)).verdict is Verdict.UNKNOWN
 
 
-def test_a_recall_reports_the_previous_holder_and_a_guard_the_present_one():
+def test_a_recall_reports_the_previous_holder_and_a_failed_precondition_the_current_one():
     args = ("recall", "r", "--term", "3", "--holder", "n2", "--timeout", "2")
     recalled = heard(0, answer("recall", "recalled", previous_holder="n2", term=4), *args)
     assert (recalled.guard_holder, recalled.guard_term) == ("n2", 3)

@@ -1,4 +1,4 @@
-"""The judge of electorates refuses bad histories, each for its reason, and passes good ones."""
+"""The voter set checker rejects each bad history for the right reason, and accepts good ones."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def test_a_bad_history_of_records_is_refused_for_the_right_reason(history, reaso
         check_electorates(history)
 
 
-def test_an_exit_code_that_is_no_answer_is_refused_and_a_failure_reports_nothing():
+def test_an_unexpected_exit_code_is_rejected_and_a_failure_reports_nothing():
     failure = {"command": "voters", "outcome": "error", "error": "x", "hint": "", "exit_code": 5}
     assert seen("voters", "n1", 0.0, 1.0, 5, failure) is None
     assert seen("voters", "n1", 0.0, 1.0, -9, {}) is None

@@ -1,4 +1,4 @@
-"""The judge itself: good histories pass, and bad ones are refused for the right reason."""
+"""The history checker accepts good histories, and rejects bad ones for the right reason."""
 
 from __future__ import annotations
 
@@ -258,7 +258,7 @@ BAD: dict[str, tuple[list[Operation], str]] = {
 
 
 @pytest.mark.parametrize("name", GOOD)
-def test_a_good_history_has_an_order(name):
+def test_a_good_history_is_linearizable(name):
     order = order_of(GOOD[name])
     assert {o for o in GOOD[name] if o.reports} <= set(order) <= set(GOOD[name])
     assert not [o for o in order if o.verdict is NO_QUORUM]
@@ -273,7 +273,7 @@ def test_a_bad_history_is_refused_for_the_right_reason(name):
         order_of(history[::-1])
 
 
-def test_the_order_explains_everything():
+def test_the_checker_finds_the_expected_order_of_operations():
     names = {name: [o.name for o in order_of(history)] for name, history in GOOD.items()}
     assert names["the later start wins"] == ["E2", "E1"]
     assert names["an answer from before, returned after"] == ["Q2", "E1"]
@@ -293,7 +293,7 @@ def test_with_claims_an_operation_is_distinguished_from_another_of_its_node():
         order_of([unknown, second._replace(reported_claim=b"2")])
 
 
-def test_roles_are_judged_each_by_itself():
+def test_each_role_is_checked_separately():
     other = ONE._replace(role="backup", node="b", holder="b")
     orders = check_roles([ONE, other, TWO])
     assert {role: [o.name for o in order] for role, order in orders.items()} == {
@@ -305,7 +305,7 @@ def test_roles_are_judged_each_by_itself():
     assert refused.value.__notes__ == ["role 'backup', 2 operations"]
 
 
-def test_a_search_that_takes_too_long_is_no_pass():
+def test_a_search_that_times_out_does_not_pass():
     history = GOOD["unknown operations that no answer shows"]
     assert order_of(history, steps=2)
     with pytest.raises(Undecided):
@@ -319,7 +319,7 @@ SEEDS = st.integers(0, 2**32)
 
 
 @given(SEEDS, st.booleans())
-def test_whatever_one_server_did_is_accepted(seed, claims):
+def test_any_history_of_a_single_server_is_accepted(seed, claims):
     rng = Random(seed)
     history = random_history(
         rng, count=rng.randrange(60), clients=rng.randrange(1, 11), unknown=0.1, claims=claims
@@ -354,7 +354,7 @@ def test_one_changed_answer_is_refused_where_every_operation_is_known(seed, clai
 
 
 @given(SEEDS, st.booleans())
-def test_it_agrees_with_a_search_through_all_orders(seed, claims):
+def test_the_checker_agrees_with_an_exhaustive_search(seed, claims):
     rng = Random(seed)
     history = random_history(
         rng, count=rng.randrange(2, 9), clients=rng.randrange(1, 4), unknown=0.15, claims=claims
@@ -392,7 +392,7 @@ def _disturbed(rng: Random, history: list[Operation], at: int) -> Operation:
     return changed if guards else changed._replace(guard_holder=None)
 
 
-def test_thousands_of_operations_of_ten_clients_are_judged():
+def test_thousands_of_operations_of_ten_clients_can_be_checked():
     history = random_history(Random(1), count=5000, clients=10, unknown=0.01, claims=False)
     unknown = [o for o in history if o.effect is Effect.UNKNOWN]
     assert len(unknown) > 30

@@ -1,4 +1,4 @@
-"""The judge of runs: good histories pass, and bad ones are refused for the right reason."""
+"""The checker of runs accepts good histories, and rejects bad ones for the right reason."""
 
 from __future__ import annotations
 
@@ -104,14 +104,14 @@ def test_bad_histories_are_refused_for_the_right_reason(name):
     assert why in str(caught.value)
 
 
-def test_what_there_was_is_counted():
+def test_the_verdict_counts_runs_handovers_and_writes():
     events, pauses = GOOD["woken for an instant, and refused"]
     verdict = check_runs([*events, wrote("n2", 3, 5.0, run="n2-3-4")], pauses)
     assert tuple(verdict) == (2, 1, 1, 1, 1)
     assert str(verdict) == "2 runs, 1 handed over, 1 guarded writes, 1 refused, 1 excused"
 
 
-def test_a_line_that_is_under_way_or_was_cut_off_is_not_read(tmp_path):
+def test_an_incomplete_or_truncated_line_is_not_read(tmp_path):
     path = tmp_path / "history"
     assert read_events(path) == []
     line = '{"kind": "start", "role": "job", "term": 1, "node": "n1", "run": "a", "at": 1.5, "slot": ""}'

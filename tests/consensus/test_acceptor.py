@@ -101,7 +101,7 @@ def test_a_ballot_that_is_not_higher_is_not_promised(lower: Ballot) -> None:
     assert after(PROMISED, prepare(lower)) == PROMISED
 
 
-def test_of_one_round_the_higher_proposer_is_promised() -> None:
+def test_within_a_round_the_higher_proposer_gets_the_promise() -> None:
     assert after(Register(ballot(3, "p")), prepare(ballot(3, "q"))).promised == ballot(3, "q")
     assert after(Register(ballot(3, "q")), prepare(ballot(3, "p"))).promised == ballot(3, "q")
 
@@ -126,7 +126,7 @@ def test_accepting_does_not_change_the_confirmed_tenure() -> None:
 # stand
 
 
-def test_a_stand_at_a_fresh_voter_is_a_vote_and_a_promise() -> None:
+def test_a_new_voter_answers_a_stand_message_with_a_vote_and_a_promise() -> None:
     assert after(FRESH, stand(B1)) == Register(B1, ZERO.fast, T1)
 
 
@@ -145,13 +145,13 @@ def test_a_promise_above_the_base_forbids_the_vote_but_not_a_higher_promise() ->
     assert after(Register(B3), stand(B2)) == Register(B3)
 
 
-def test_a_stand_brings_its_vacancy_to_a_voter_that_missed_it() -> None:
+def test_a_stand_message_delivers_its_vacancy_to_a_voter_that_missed_it() -> None:
     missed = Register(B1, ZERO.fast, T1)
     assert after(missed, stand(B4, T3, base=B3)) == Register(B4, B3.fast, T3)
     assert after(FRESH, stand(B4, T3, base=B3)) == Register(B4, B3.fast, T3)
 
 
-def test_a_stand_below_the_promise_does_not_bring_its_vacancy() -> None:
+def test_a_stand_message_below_the_promise_does_not_deliver_its_vacancy() -> None:
     promised = Register(B4, ZERO, VACANT)
     assert after(promised, stand(B5, T3, base=B3)) == Register(B5, ZERO, VACANT)
 
@@ -168,7 +168,7 @@ def test_a_late_copy_of_the_base_does_not_undo_a_vote() -> None:
     assert after(voted, stand(B5, T3._replace(holder="n9"), base=B3)).tenure == T3
 
 
-def test_the_answer_is_no_if_a_newer_holder_is_confirmed() -> None:
+def test_a_candidate_is_rejected_if_a_newer_holder_is_confirmed() -> None:
     known = Register(B1, B1, T1, B1, T1)
     step = receive(ME, known, stand(B3, T1_OF_N1))
     assert step.register == known
@@ -186,18 +186,18 @@ def test_the_answer_is_no_if_a_newer_holder_is_confirmed() -> None:
         (FRESH, "nothing is confirmed"),
     ],
 )
-def test_the_answer_is_not_no_without_a_newer_confirmed_holder(register: Register, why: str) -> None:
+def test_a_candidate_is_not_rejected_without_a_newer_confirmed_holder(register: Register, why: str) -> None:
     reply = receive(ME, register, stand(B3, T1_OF_N1)).reply
     assert isinstance(reply, m.State)
     assert not is_no(reply, ZERO, B3), why
 
 
-def test_the_answer_is_not_no_if_the_candidate_knows_a_newer_vacancy() -> None:
+def test_a_candidate_that_knows_a_newer_vacancy_is_not_rejected() -> None:
     known = Register(B1, B1, T1, B1, T1)
     assert after(known, stand(B4, T3, base=B3)) == Register(B4, B3.fast, T3, B1, T1)
 
 
-def test_the_answer_can_be_no_after_the_vacancy_was_accepted() -> None:
+def test_a_candidate_can_be_rejected_after_its_vacancy_was_accepted() -> None:
     """The base is newer than all that the voter accepted, and older than the confirmed holder."""
     told = Register(ZERO, ZERO, VACANT, B3, T1)
     assert after(told, stand(B4, T1_OF_N1, base=B1)) == Register(B1, B1, VACANT, B3, T1)
@@ -277,20 +277,20 @@ DIGEST = bytes(range(16))
 RECORD_OF_ALL = Tenure(1, DIGEST.hex(), POLITY)
 
 
-def test_no_role_is_voted_on_before_the_polity_is_founded() -> None:
+def test_no_role_is_voted_on_before_the_cluster_is_bootstrapped() -> None:
     for message in (m.Read(*HEAD), prepare(B1), accept(B1, T1), stand(B1)):
         assert refusal(receive(UNFOUNDED, FRESH, message)) == m.UNFOUNDED
         nowhere = message._replace(polity=m.NO_POLITY, epoch=0)
         assert refusal(receive(UNFOUNDED, FRESH, nowhere)) == m.UNFOUNDED
 
 
-def test_a_founding_is_promised_before_any_polity_exists() -> None:
+def test_a_bootstrap_ballot_is_promised_before_any_cluster_exists() -> None:
     step = receive(UNFOUNDED, FRESH, founding(prepare(B1)))
     assert step.register == Register(B1)
     assert isinstance(step.reply, m.State)
 
 
-def test_a_founding_is_accepted_only_by_a_voter_that_holds_its_record() -> None:
+def test_a_bootstrap_is_accepted_only_by_a_voter_that_has_its_record() -> None:
     message = founding(accept(B1, RECORD_OF_ALL))
     assert refusal(receive(UNFOUNDED, FRESH, message)) == m.NO_RECORD
     assert refusal(receive(UNFOUNDED, FRESH, message, {b"x" * 16})) == m.NO_RECORD
@@ -300,11 +300,11 @@ def test_a_founding_is_accepted_only_by_a_voter_that_holds_its_record() -> None:
 @pytest.mark.parametrize(
     "message", [accept(B1.fast, RECORD_OF_ALL), accept(B1, RECORD_OF_ALL._replace(holder=None))]
 )
-def test_a_founding_is_neither_fast_nor_empty(message: m.Accept) -> None:
+def test_a_fast_or_empty_bootstrap_proposal_is_refused(message: m.Accept) -> None:
     assert refusal(receive(UNFOUNDED, FRESH, founding(message), {DIGEST})) == m.UNUSABLE
 
 
-def test_a_member_of_a_polity_takes_no_part_in_another_founding() -> None:
+def test_a_cluster_member_takes_no_part_in_another_bootstrap() -> None:
     for message in (founding(prepare(B1)), founding(accept(B1, RECORD_OF_ALL))):
         assert refusal(receive(ME, FRESH, message, {DIGEST})) == m.FOUNDED
 
@@ -314,7 +314,7 @@ def electorate(*voters: str, polity: bytes = POLITY, epoch: int = 1) -> Electora
     return Electorate(polity, epoch, (VoterSet(listed, SimpleMajority),))
 
 
-def test_a_voter_enters_a_founded_record_unless_it_accepted_one_that_does_not_list_it() -> None:
+def test_a_voter_adopts_a_bootstrap_record_unless_it_accepted_one_that_does_not_list_it() -> None:
     voted = Register(B1, B1, RECORD_OF_ALL)
     assert may_enter(UNFOUNDED, FRESH, electorate("voter001"))
     assert may_enter(UNFOUNDED, Register(B1), electorate("voter001"))
@@ -322,7 +322,7 @@ def test_a_voter_enters_a_founded_record_unless_it_accepted_one_that_does_not_li
     assert not may_enter(UNFOUNDED, voted, electorate("voter001"))
 
 
-def test_a_member_enters_newer_records_of_its_own_polity_only() -> None:
+def test_a_member_adopts_newer_records_only_from_its_own_cluster() -> None:
     assert may_enter(ME, FRESH, electorate("voter000", epoch=4))
     assert not may_enter(ME, FRESH, electorate("voter000", epoch=3))
     assert not may_enter(ME, FRESH, electorate("voter000", epoch=2))

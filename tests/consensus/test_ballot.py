@@ -12,14 +12,14 @@ classic = builds(Ballot, st.integers(0, MAX_ROUND), st.binary(min_size=8, max_si
 ballots = classic | classic.map(lambda b: b.fast)
 
 
-def test_the_round_counts_more_than_the_proposer_and_the_proposer_more_than_the_kind() -> None:
+def test_ballots_are_ordered_by_round_then_proposer_then_kind() -> None:
     assert Ballot(1, b"z", 1) < Ballot(2, b"a")
     assert Ballot(1, b"a", 1) < Ballot(1, b"b", 0)
     assert Ballot(1, b"a", 0) < Ballot(1, b"a", 1)
 
 
 @given(classic, ballots)
-def test_nothing_lies_between_a_ballot_and_its_fast_one(b: Ballot, other: Ballot) -> None:
+def test_no_ballot_lies_between_a_ballot_and_its_fast_ballot(b: Ballot, other: Ballot) -> None:
     assert b < b.fast
     assert not b < other < b.fast
 
@@ -37,7 +37,7 @@ def test_fast_keeps_round_and_proposer(b: Ballot) -> None:
     assert b.fast.fast == b.fast
 
 
-def test_a_ballot_has_a_short_text() -> None:
+def test_a_ballot_has_a_short_string_form() -> None:
     assert str(ZERO) == "0"
     assert str(ZERO.fast) == "0/fast"
     assert str(Ballot(3, bytes.fromhex("a1b2c3d4e5f60718"))) == "3.a1b2c3"

@@ -1,4 +1,4 @@
-"""Foundings: the state machine, complete foundings on the simulated network, and concurrent ones."""
+"""Bootstrap: the state machine, and single and concurrent bootstraps on the simulated network."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def accept(cluster: Cluster, record: Electorate, nodes: Iterable[str], *, round_
 
 
 @pytest.mark.parametrize("size", [3, 5, 100])
-def test_a_polity_is_founded_and_entered_by_all_voters(size: int) -> None:
+def test_a_cluster_is_bootstrapped_and_all_voters_join_it(size: int) -> None:
     cluster = Cluster(size)
     outcome = found(cluster)
     assert (outcome.verdict, outcome.polity) == (Verdict.FOUNDED, MINE)
@@ -82,7 +82,7 @@ def test_a_polity_is_founded_and_entered_by_all_voters(size: int) -> None:
     assert (len(offers) > 1) == (size == 100), "a large record has several pages"
 
 
-def test_a_founding_takes_four_messages() -> None:
+def test_a_bootstrap_takes_four_messages() -> None:
     cluster = Cluster(3)
     found(cluster)
     kinds = [type(message) for message in cluster.sent]
@@ -91,7 +91,7 @@ def test_a_founding_takes_four_messages() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_founding_succeeds_on_an_unreliable_network(seed: int) -> None:
+def test_a_bootstrap_succeeds_on_an_unreliable_network(seed: int) -> None:
     cluster = Cluster(7, seed=seed)
     cluster.faults = unreliable(0.2, 0.2, 0.2)
     outcome = found(cluster, timeout_s=120.0)
@@ -99,7 +99,7 @@ def test_a_founding_succeeds_on_an_unreliable_network(seed: int) -> None:
     assert outcome.record == cluster.record_of()
 
 
-def test_a_polity_is_founded_although_a_voter_misses_the_end() -> None:
+def test_a_bootstrap_succeeds_even_if_a_voter_misses_its_end() -> None:
     cluster = Cluster(3)
 
     def cut(message: m.Query) -> None:
@@ -115,7 +115,7 @@ def test_a_polity_is_founded_although_a_voter_misses_the_end() -> None:
     assert (again.verdict, again.polity) == (Verdict.ALREADY, MINE)
 
 
-def test_an_existing_polity_is_reported() -> None:
+def test_an_existing_cluster_is_reported() -> None:
     cluster = Cluster(3)
     record = found(cluster).record
     assert record is not None
@@ -131,7 +131,7 @@ def test_an_existing_polity_is_reported() -> None:
 # All voters must answer.
 
 
-def test_silent_nodes_prevent_a_founding_and_are_named() -> None:
+def test_unresponsive_nodes_prevent_a_bootstrap_and_are_listed() -> None:
     cluster = Cluster(5)
     cluster.down.update({"n2", "n4"})
     told: list[object] = []
@@ -148,7 +148,7 @@ def test_silent_nodes_prevent_a_founding_and_are_named() -> None:
 
 
 @pytest.mark.parametrize("stopped", [False, True])
-def test_missing_acceptances_leave_a_founding_unknown_until_it_is_repeated(stopped: bool) -> None:
+def test_missing_acceptances_leave_the_outcome_unknown_until_the_bootstrap_is_repeated(stopped: bool) -> None:
     cluster = Cluster(3)
 
     def swallow(message: m.Query) -> None:
@@ -166,7 +166,7 @@ def test_missing_acceptances_leave_a_founding_unknown_until_it_is_repeated(stopp
     )
 
 
-def test_two_nodes_with_the_same_voter_id_prevent_a_founding() -> None:
+def test_two_nodes_with_the_same_voter_id_prevent_a_bootstrap() -> None:
     cluster = Cluster(4)
     cluster.add("n4", MemoryLedger(voter_id(2)))
     outcome = found(cluster)
@@ -201,7 +201,7 @@ def test_a_record_that_all_its_voters_accepted_is_completed() -> None:
     assert entered(cluster) == {OTHER}
 
 
-def test_a_large_record_of_an_earlier_founding_is_fetched_in_pages() -> None:
+def test_a_large_record_of_an_earlier_bootstrap_is_fetched_in_pages() -> None:
     cluster = Cluster(100)
     earlier = cluster.record_of(polity=OTHER)
     accept(cluster, earlier, node_names(100))
@@ -227,7 +227,7 @@ def test_of_two_earlier_records_the_one_that_may_be_chosen_is_completed() -> Non
     assert found(cluster).record == later
 
 
-def test_an_earlier_record_with_other_voters_stops_a_founding() -> None:
+def test_an_earlier_record_with_other_voters_stops_a_bootstrap() -> None:
     cluster = Cluster([*node_names(3), "m1", "m2"])
     earlier = cluster.record_of(["n3", "m1", "m2"], polity=OTHER)
     accept(cluster, earlier, ["n3", "m1", "m2"])
@@ -239,7 +239,7 @@ def test_an_earlier_record_with_other_voters_stops_a_founding() -> None:
     assert not any(isinstance(message, m.Accept) for message in cluster.sent)
 
 
-def test_an_earlier_record_with_more_voters_stops_a_founding() -> None:
+def test_an_earlier_record_with_more_voters_stops_a_bootstrap() -> None:
     cluster = Cluster(5)
     accept(cluster, cluster.record_of(polity=OTHER), node_names(5))
     assert found(cluster, node_names(3)).verdict is Verdict.CLASH
@@ -254,14 +254,14 @@ def test_an_earlier_record_that_cannot_be_chosen_any_more_is_replaced() -> None:
     assert (outcome.verdict, outcome.polity) == (Verdict.FOUNDED, MINE)
 
 
-def test_a_voter_that_accepted_another_founding_record_does_not_enter_ours() -> None:
+def test_a_voter_that_accepted_another_bootstrap_record_does_not_adopt_ours() -> None:
     cluster = Cluster([*node_names(3), "m1", "m2"])
     accept(cluster, cluster.record_of(["m1", "m2"], polity=OTHER, rule=ONE_IS_ENOUGH), ["m1"])
     assert found(cluster, node_names(3)).verdict is Verdict.FOUNDED
     assert cluster.ledger("m1").me().polity == m.NO_POLITY
 
 
-def test_an_unreadable_earlier_record_stops_a_founding_with_a_hint() -> None:
+def test_an_unreadable_earlier_record_stops_a_bootstrap_with_a_hint() -> None:
     cluster = Cluster(3)
     earlier = cluster.record_of(polity=OTHER)
     old_digest = accept(cluster, earlier, node_names(3))
@@ -340,7 +340,7 @@ def test_busy_voters_are_not_asked_again_while_answers_still_arrive() -> None:
     assert slow.wait_s > 2 * f.wait_s
 
 
-def test_a_founding_yields_to_a_higher_promise_and_then_tries_again() -> None:
+def test_a_bootstrap_yields_to_a_higher_promise_and_then_retries() -> None:
     f = begun()
     high = Ballot(41, b"somebody")
     yielded = on_reply(f, 1, promise(f, 1, high)).state
@@ -378,7 +378,7 @@ def test_a_voter_that_has_lost_the_record_gets_it_again() -> None:
     assert move.state.waiting_for == ("n1", "n2", "n3")
 
 
-def test_a_finished_founding_ignores_all_events() -> None:
+def test_a_finished_bootstrap_ignores_all_events() -> None:
     over = bootstrap.give_up(begun()).state
     assert over.outcome is not None
     assert over.outcome.verdict is Verdict.MISSING
@@ -494,7 +494,7 @@ OVERLAPS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("plan", OVERLAPS)
-def test_two_foundings_with_a_common_voter_never_both_succeed(plan: str) -> None:
+def test_two_bootstraps_with_a_common_voter_never_both_succeed(plan: str) -> None:
     both = one = 0
     for seed in range(150):
         race = Race(seed, OVERLAPS[plan])
@@ -505,7 +505,7 @@ def test_two_foundings_with_a_common_voter_never_both_succeed(plan: str) -> None
     assert (both > 0) == (plan == "apart")
 
 
-def test_foundings_with_the_same_voters_agree_in_the_end() -> None:
+def test_bootstraps_with_the_same_voters_eventually_agree() -> None:
     for seed in range(60):
         race = Race(seed, OVERLAPS["the same"])
         race.loss = 0.0

@@ -64,7 +64,7 @@ def test_agents_carry_roles_over_before_the_joint_epoch_if_enough_voters_stay(si
 
 
 @pytest.mark.parametrize("old", [("n2", "n3"), ("n4", "n5"), ("n1", "n2", "n3", "n4", "n5", "n6")])
-def test_voters_that_do_not_know_the_messages_get_one_for_each_role(old):
+def test_voters_without_batch_support_get_one_message_per_role(old):
     cluster, record, roles = with_roles(14)
     cluster.faults = [of_an_earlier_version(*old)]
     outcome = alter(cluster, record, OTHERS)
@@ -73,7 +73,7 @@ def test_voters_that_do_not_know_the_messages_get_one_for_each_role(old):
     is_carried(cluster, outcome, roles)
 
 
-def test_a_minority_that_does_not_know_the_messages_changes_nothing():
+def test_a_minority_without_batch_support_changes_nothing():
     cluster, record, roles = with_roles(14, voters=5)
     cluster.faults = [of_an_earlier_version("n2", "n6")]
     outcome = alter(cluster, record, voter_set(1, 2, 3, 4, 5, 6))
@@ -81,7 +81,7 @@ def test_a_minority_that_does_not_know_the_messages_changes_nothing():
     assert (outcome.verdict, sorted(outcome.carried)) == (Verdict.CHANGED, roles)
 
 
-def test_a_role_that_is_outbid_goes_on_by_itself():
+def test_a_role_preempted_by_a_higher_ballot_is_retried_separately():
     cluster, record, roles = with_roles(14)
     outbid = roles[5]
 

@@ -1,4 +1,4 @@
-"""Records of the electorate, and quorums of one roll or two."""
+"""Voter records, and quorums of single and joint voter sets."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def joint(old: VoterSet, new: VoterSet) -> Electorate:
     return Electorate(b"a polity", 2, (old, new))
 
 
-def test_a_quorum_counts_only_enrolled_voters() -> None:
+def test_a_quorum_counts_only_members_of_the_voter_set() -> None:
     three = stable(0, 1, 2)
     assert three.is_quorum(ids(0, 2))
     assert not three.is_quorum(ids(0, 7, 8, 9))
@@ -55,7 +55,7 @@ def test_more_votes_can_be_required_but_never_fewer() -> None:
     assert not five.is_fast_quorum(ids(0, 1, 2), at_least=2)
 
 
-def test_a_joint_electorate_needs_a_quorum_of_both_rolls() -> None:
+def test_a_joint_configuration_needs_a_quorum_of_both_voter_sets() -> None:
     growing = joint(voter_set(0, 1, 2), voter_set(0, 1, 2, 3, 4))
     assert not growing.is_quorum(ids(0, 3, 4))
     assert not growing.is_quorum(ids(0, 1))
@@ -67,20 +67,20 @@ def test_a_joint_electorate_needs_a_quorum_of_both_rolls() -> None:
     assert not apart.is_quorum(ids(0, 1, 4, 5), at_least=3)
 
 
-def test_a_joint_electorate_has_no_fast_round() -> None:
+def test_a_joint_configuration_has_no_fast_round() -> None:
     growing = joint(voter_set(0, 1, 2), voter_set(0, 1, 2, 3))
     assert growing.is_joint
     assert growing.fast_quorum is None
     assert not growing.is_fast_quorum(ids(0, 1, 2, 3))
 
 
-def test_the_current_roll_of_a_joint_electorate_is_the_old_one() -> None:
+def test_the_current_voter_set_of_a_joint_configuration_is_the_old_one() -> None:
     growing = joint(voter_set(0), voter_set(0, 1, 2))
     assert growing.current == voter_set(0)
     assert [e.node for e in growing.voters] == ["n0", "n1", "n2"]
 
 
-def test_voters_of_both_rolls_are_listed_once_by_node_name() -> None:
+def test_voters_of_both_sets_are_listed_once_by_node_name() -> None:
     changing = joint(voter_set(2, 0, 1), voter_set(3, 1))
     assert [e.node for e in changing.voters] == ["n0", "n1", "n2", "n3"]
     assert changing.node_of(b"voter003") == "n3"
@@ -89,7 +89,7 @@ def test_voters_of_both_rolls_are_listed_once_by_node_name() -> None:
 
 
 @given(st.integers(1, 7), st.integers(500_000, 1_000_000), st.data())
-def test_two_quorums_always_meet_and_two_fast_ones_meet_within_a_classic_one(
+def test_two_quorums_always_intersect_and_two_fast_ones_intersect_within_a_classic_one(
     n: int, millionths: int, data: st.DataObject
 ) -> None:
     electorate = stable(*range(n), rule=QuorumRule(millionths, 1))
@@ -104,7 +104,7 @@ def test_two_quorums_always_meet_and_two_fast_ones_meet_within_a_classic_one(
 @pytest.mark.parametrize(
     "new", [voter_set(0, 1, 2), voter_set(0, 1, 2, 3, 4), voter_set(5, 6, 7), voter_set(2)]
 )
-def test_a_joint_quorum_meets_every_quorum_of_the_old_and_of_the_new(new: VoterSet) -> None:
+def test_a_joint_quorum_intersects_every_old_and_new_quorum(new: VoterSet) -> None:
     old = voter_set(0, 1, 2)
     both = joint(old, new)
     everyone = [e.voter for e in both.voters]
@@ -116,7 +116,7 @@ def test_a_joint_quorum_meets_every_quorum_of_the_old_and_of_the_new(new: VoterS
         assert all(q & s for q in quorums for s in subsets if electorate.is_quorum(s))
 
 
-def test_a_founding_record_is_sorted_and_of_epoch_one() -> None:
+def test_a_bootstrap_record_is_sorted_and_has_epoch_one() -> None:
     record = first_record(b"a polity", list(reversed(voter_set(0, 1, 2).voters)), MAJORITY)
     assert record == Electorate(b"a polity", 1, (voter_set(0, 1, 2),))
     assert not record.is_joint
@@ -129,7 +129,7 @@ def test_a_first_record_with_an_unsafe_rule_is_refused() -> None:
         first_record(b"a polity", voter_set(0, 1, 2, 3).voters, QuorumPercentage(0.3, 1))
 
 
-def test_the_required_votes_are_limited_to_the_size_of_each_roll() -> None:
+def test_the_required_votes_are_limited_to_the_size_of_each_voter_set() -> None:
     """In a joint electorate that applies to each roll."""
     both = joint(voter_set(0, 1, 2), voter_set(0, 1, 2, 3, 4))
     assert not both.is_quorum(ids(0, 1, 2, 3), at_least=5)

@@ -59,7 +59,7 @@ def test_only_the_next_page_of_the_wanted_record_is_taken():
 @pytest.mark.parametrize(
     ("polity", "epoch", "enters"), [(POLITY, 3, True), (POLITY, 1, False), (b"polity-2", 3, False)]
 )
-def test_an_operation_goes_on_only_with_a_newer_record_of_its_polity(polity, epoch, enters):
+def test_an_operation_continues_only_with_a_newer_record_of_its_own_cluster(polity, epoch, enters):
     record, entered = Electorate(polity, epoch, (voter_set(1, 2, 3),)), []
     (page,) = pages_of(record)
     op = standing().c._replace(record_fetch=epochs.RecordFetch(page.attempt, page.digest))

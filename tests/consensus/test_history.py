@@ -33,7 +33,7 @@ def test_an_announced_tenure_is_in_the_log_and_a_mere_vote_is_not() -> None:
     assert merged([[taken(ONE)], [taken(RIVAL)]]) == []
 
 
-def test_a_chosen_tenure_names_the_two_before_it() -> None:
+def test_a_chosen_tenure_identifies_its_two_predecessors() -> None:
     assert merged([[announced(THREE)], [taken(TWO)], [taken(ONE), taken(RIVAL)]]) == list(
         map(announced, (THREE, TWO, ONE))
     )
@@ -43,7 +43,7 @@ def test_a_chosen_tenure_names_the_two_before_it() -> None:
     assert merged([[announced(FIVE)], [taken(other)]]) == [announced(FIVE)]
 
 
-def test_the_current_tenure_is_known_to_be_chosen_before_anybody_hears_of_it() -> None:
+def test_the_current_tenure_counts_as_chosen_before_it_is_announced() -> None:
     page = [taken(TWO), taken(ONE), taken(RIVAL)]
     assert merged([page], TWO) == [announced(TWO), announced(ONE)]
     assert merged([page], THREE) == []
@@ -63,11 +63,11 @@ def test_a_slot_that_was_used_later_counts_with_its_time() -> None:
     assert merged(pages) == [announced(used, 9)]
 
 
-def test_only_the_tenure_that_was_filled_for_a_slot_shows_it() -> None:
+def test_only_the_tenure_acquired_for_a_slot_shows_that_slot() -> None:
     assert [announced(tenure).slot for tenure in CHAIN] == ["", "", "", "7"]
 
 
-def test_unknown_terms_are_missing_but_not_the_one_that_a_transfer_skips() -> None:
+def test_unknown_terms_count_as_missing_except_the_one_that_a_transfer_skips() -> None:
     assert missing(list(map(announced, CHAIN))) == []
     assert missing([announced(FIVE), announced(ONE)]) == [3, 2]
     assert missing([announced(THREE), announced(ONE)]) == [2]

@@ -1,4 +1,4 @@
-"""Tombstones and old horizons, through changes of the electorate, on the simulated network."""
+"""Tombstones and old horizons across voter changes, on the simulated network."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def test_a_change_that_had_time_only_for_tombstones_says_that_it_continues():
 
 
 @pytest.mark.parametrize("after", [(1, 2, 3, 4), (4, 5, 6), (2, 3, 4)])
-def test_a_change_hands_an_old_horizon_on_and_no_term_comes_again(after):
+def test_a_voter_change_preserves_an_old_horizon_and_no_term_repeats(after):
     cluster, record = founded(4, 6)
     used(cluster, record)
     ask(cluster, record, Purpose.ELECT, "n2", "kept")
@@ -175,7 +175,7 @@ def test_a_change_ends_only_if_enough_voters_know_the_horizon():
     assert alter(cluster, stuck.electorate, None).verdict is ReconfigurationVerdict.CHANGED
 
 
-def test_the_horizons_of_two_old_rivals_are_merged_by_round_and_by_term():
+def test_the_horizons_of_two_competing_old_changes_are_merged_by_round_and_by_term():
     inherited = horizon.NextHorizon(unheard=frozenset({b"a", b"b", b"c"}))
     for voter, known in ((b"a", horizon.at(9, 6)), (b"b", horizon.at(4, 14))):
         state = m.State(b"attempt!", voter, b"polity", 4, *m.Register(confirmed_ballot=known))

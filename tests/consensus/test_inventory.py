@@ -1,4 +1,4 @@
-"""Which roles a change of the electorate must decide anew, by the lists of the voters."""
+"""Which roles a voter change must decide again, based on the voters' role lists."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import POLITY, THREE, founding_record, voter_id
 
 
-def test_a_second_attempt_goes_on_where_the_first_one_stopped():
+def test_a_second_attempt_resumes_where_the_first_one_stopped():
     cluster, record, roles = with_roles(30)
 
     def die(message):
@@ -69,7 +69,7 @@ def test_a_page_needs_both_quorums_and_ends_with_the_shortest_list():
     assert ([role for _, role in page.roles], page.cut) == (["a", "b"], "b")
 
 
-def test_a_tombstone_is_settled_only_if_every_new_voter_has_listed():
+def test_a_tombstone_is_settled_only_if_every_new_voter_has_sent_its_list():
     gone = [AT_5._replace(forgotten=4)]
     assert read({0: gone, 1: gone, 2: gone}).roles == ((5, "a"),)
     assert read({1: gone, 2: gone, 3: []}).roles == ()

@@ -31,7 +31,7 @@ def test_a_list_that_fits_into_a_message_of_serf_covers_every_lease(leases):
         assert is_named or is_bounded or is_superseded or is_place(lease.role)
 
 
-def test_places_take_no_room_from_leases_and_delay_no_take_over():
+def test_queue_entries_neither_displace_leases_nor_delay_failover():
     lease = m.RunningLease("web", "n1", 1, 3000)
     places = [m.RunningLease(f"{PLACE}{number}", "n1", 2, 30_000) for number in range(30)]
     sent = lease_list.fitting([*places, lease], codec.RESPONSE_BYTES)

@@ -65,7 +65,7 @@ def test_the_progress_counts_a_voter_once_and_only_for_its_own_node_and_attempt(
     assert not state.counts("n0", reply._replace(attempt=b"another!"))
 
 
-def test_to_give_up_before_a_proposal_sends_nothing_and_leaves_no_doubt(machine, first):
+def test_giving_up_before_a_proposal_sends_nothing_and_has_a_definite_outcome(machine, first):
     assert first.state.outcome is None
     last = machine.give_up(first.state)
     assert (last.send, last.state.outcome.may_take_effect) == ((), False)

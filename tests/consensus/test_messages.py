@@ -1,4 +1,4 @@
-"""What messages and refusals stand for."""
+"""Batch messages, and the texts of refusals."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def test_every_reason_to_refuse_has_a_text() -> None:
     assert len(set(m.REASONS.values())) == len(reasons) == 8
 
 
-def test_a_message_about_several_roles_stands_for_one_message_about_each() -> None:
+def test_a_batch_message_expands_to_one_message_per_role() -> None:
     head, ballot, held = (
         (b"attempt!", b"polity-1", 2),
         Ballot(3, b"attempt!"),

@@ -24,7 +24,7 @@ PASTED = f"{BLANKS}\u00ad\u061c\u200b\u200e\u200f\u2011\u202a\u202e\u2060\u2066\
 
 
 @given(names)
-def test_all_forms_of_a_name_have_one_composed_form_and_its_starts(name):
+def test_all_forms_of_a_name_share_one_composed_form_and_its_prefixes(name):
     forms = [name, *(normalize(form, name) for form in FORMS)]
     assert {composed(form) for form in forms} == {composed(name)}
     starts = starts_of(name)
@@ -41,13 +41,13 @@ def test_a_node_is_known_in_another_form_or_case_but_never_mistaken_for_another(
     assert known_as("Ab", ["ab", "AB"]) == "Ab", "it may be either"
 
 
-def test_few_other_names_have_the_same_start():
+def test_few_other_names_share_a_prefix():
     typed = ("café", "cafe\u0301", "Übung", "中文", "x\u0301")
     assert [starts_of(name) for name in typed] == [["caf", "cafe"]] * 2 + [["", "U"], [""], ["x"]]
 
 
 @given(st.text("aé中 -", max_size=4), st.sampled_from(PASTED), st.text("aé中 -", max_size=4))
-def test_invisible_characters_are_refused_by_name(before, pasted, after):
+def test_an_invisible_character_is_rejected_and_identified_in_the_error(before, pasted, after):
     assert invisible_in(before + after) is None
     assert f"U+{ord(pasted):04X} (" in invisible_in(before + pasted + after)
     with pytest.raises(BadInput, match="is invisible or looks like another") as caught:
@@ -56,7 +56,7 @@ def test_invisible_characters_are_refused_by_name(before, pasted, after):
 
 
 @given(names, st.sampled_from(PASTED), names, st.sampled_from(FORMS))
-def test_a_pasted_name_is_found_by_what_people_see(before, pasted, after, form):
+def test_a_pasted_name_is_found_by_its_visible_form(before, pasted, after, form):
     stored = normalize(form, before + pasted + after)
     typed = as_seen(stored)
     assert invisible_in(typed) is None
@@ -64,11 +64,11 @@ def test_a_pasted_name_is_found_by_what_people_see(before, pasted, after, form):
     assert look_alikes(normalize("NFD", typed), [typed, stored, f"{stored}x"]) == [stored]
 
 
-def test_people_type_plain_blanks_and_hyphens():
+def test_the_visible_form_of_a_name_has_plain_spaces_and_hyphens():
     pasted = ["web\u200b", "my\u00a0job", "nightly\u2011job", "\ufeffcafe\u200b\u0301", "a\u200b\u200db"]
     assert [as_seen(name) for name in pasted] == ["web", "my job", "nightly-job", "café", "ab"]
 
 
-def test_joiners_belong_to_some_scripts_and_to_emoji():
+def test_joiner_characters_are_allowed_in_some_scripts_and_in_emoji():
     assert invisible_in("\u0645\u06cc\u200c\u062e \U0001f469\u200d\U0001f4bb") is None
     assert invisible_in("web\u200d") == "U+200D (zero width joiner)"

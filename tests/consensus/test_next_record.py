@@ -1,4 +1,4 @@
-"""Which record comes next if none is wanted, one was accepted before, or a rival wants another."""
+"""Choosing the next voter record: with no change, an already accepted record, or a competing change."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
     assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n4")) == ("n1", 1)
 
 
-def test_an_accepted_record_is_completed_before_the_wanted_one() -> None:
+def test_an_accepted_record_is_completed_before_the_requested_one() -> None:
     cluster, record = founded(3, 6)
     # The first node dies when only one voter has accepted its record.
     heard = 0

@@ -1,4 +1,4 @@
-"""The pace of an operation on a role, its messages, and its progress."""
+"""The timing, messages and progress reports of an operation on a role."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.consensus.candidates import (
 )
 
 
-def test_a_reason_is_sent_only_with_the_operation_s_own_tenure() -> None:
+def test_a_reason_is_sent_only_with_the_operations_own_tenure() -> None:
     c = giving(holder="n9", reason="why not", alive=[0, 1, 2], pace=PACE._replace(reads=1))
     c.hear_all(accepted(B1, OTHERS), Register(B2))
     c.wake()
@@ -54,7 +54,7 @@ def test_pauses_are_short_while_voters_answer_directly() -> None:
     assert quick.yield_max_s < PACE.yield_min_s / 5
 
 
-def test_the_progress_names_silent_voters_unless_the_operation_waits_for_a_rival() -> None:
+def test_progress_lists_unresponsive_voters_unless_waiting_for_a_competing_proposer() -> None:
     c = standing(n=5)
     c.hear_all(c.voted(), c.voted())
     assert c.c.progress == Progress("stand", 2, 3, ("n2", "n3", "n4"))

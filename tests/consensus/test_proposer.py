@@ -49,7 +49,7 @@ MAJORITY = QuorumPercentage(0.5, 1)
 # begin
 
 
-def test_an_election_stands_on_the_vacancy_in_its_own_ledger() -> None:
+def test_an_election_starts_a_fast_round_from_the_vacancy_in_the_local_ledger() -> None:
     c = Candidate(local=accepted(B2, EMPTIED))
     assert isinstance(c.last, Stand)
     assert (c.last.base, c.last.vacancy) == (B2, EMPTIED)
@@ -64,7 +64,7 @@ def test_an_operation_reads_first_if_too_few_voters_are_alive(purpose: Purpose) 
     assert c.is_in(OperationPhase.READ)
 
 
-def test_nobody_stands_in_a_joint_electorate() -> None:
+def test_no_fast_round_is_started_in_a_joint_configuration() -> None:
     both = Electorate(
         POLITY, 2, (VoterSet(voters(0, 1, 2), MAJORITY), VoterSet(voters(0, 1, 2, 3), MAJORITY))
     )
@@ -129,20 +129,20 @@ def test_a_fast_quorum_of_votes_wins_in_one_round_trip() -> None:
     assert not c.outcome.may_take_effect
 
 
-def test_a_vote_counts_although_the_voter_has_promised_more_since() -> None:
+def test_a_vote_counts_even_if_the_voter_later_promised_a_higher_ballot() -> None:
     c = standing()
     c.hear_all(*[c.voted(promised=Ballot(7, b"x"))] * 3)
     assert c.verdict is Verdict.WON
 
 
-def test_the_own_tenure_at_a_classic_ballot_is_no_vote() -> None:
+def test_the_proposers_own_tenure_at_a_classic_ballot_is_not_a_fast_vote() -> None:
     c = standing()
     mine = c.voted().tenure
     c.hear_all(*[Register(c.ballot, c.ballot, mine)] * 3)
     assert not c.is_in(OperationPhase.DONE)
 
 
-def test_a_stand_that_cannot_win_fast_any_more_sends_its_accept_at_once() -> None:
+def test_a_candidate_that_can_no_longer_win_the_fast_round_sends_accept_immediately() -> None:
     c = standing()
     c.on_reply(0, c.voted())
     c.on_reply(1, Register(c.ballot, ZERO.fast, OTHERS))
@@ -182,7 +182,7 @@ def test_votes_of_another_round_do_not_count() -> None:
     assert not c.is_in(OperationPhase.DONE)
 
 
-def test_slow_votes_that_may_decide_get_a_short_grace() -> None:
+def test_slow_votes_that_may_decide_get_a_short_grace_period() -> None:
     c = standing()
     c.hear_all(c.voted(), c.voted())
     assert c.c.wake_at_s == c.now_s + PACE.grace_s
@@ -193,13 +193,13 @@ def test_slow_votes_that_may_decide_get_a_short_grace() -> None:
     assert c.outcome.round_trips == 2
 
 
-def test_dead_voters_get_no_grace() -> None:
+def test_dead_voters_get_no_grace_period() -> None:
     c = standing(alive=[0, 1])
     c.hear_all(c.voted(), c.voted())
     assert c.is_in(OperationPhase.ACCEPT)
 
 
-def test_a_quorum_of_noes_ends_the_election_without_an_accept() -> None:
+def test_a_quorum_of_rejections_ends_the_election_without_an_accept() -> None:
     c = standing(n=5)
     c._take(Step[Proposer](c.c._replace(ballot=Ballot(5, c.ballot.proposer))))
     older, newer = known(B1, OTHERS), known(B3, THIRD)
@@ -218,7 +218,7 @@ def no(c: Candidate, tenure: Tenure) -> Register:
     return known(ZERO.fast, tenure)
 
 
-def test_noes_can_show_that_the_candidate_holds_the_role_or_has_won() -> None:
+def test_rejections_can_show_that_the_candidate_holds_the_role_or_has_won() -> None:
     c = standing()
     c.hear_all(no(c, MY_OLD), no(c, MY_OLD))
     assert c.verdict is Verdict.HELD
@@ -228,13 +228,13 @@ def test_noes_can_show_that_the_candidate_holds_the_role_or_has_won() -> None:
     assert c.verdict is Verdict.WON
 
 
-def test_a_stand_without_any_possible_quorum_yields() -> None:
+def test_a_fast_round_without_a_possible_quorum_backs_off() -> None:
     c = standing(share=1)
     c.hear_all(no(c, OTHERS), c.promised())
     assert c.is_in(OperationPhase.YIELD)
 
 
-def test_a_stand_yields_if_all_voters_have_promised_more() -> None:
+def test_a_fast_round_backs_off_if_all_voters_promised_a_higher_ballot() -> None:
     c = standing()
     c.on_reply(0, Register(B4))
     assert c.is_in(OperationPhase.STAND)
@@ -243,7 +243,7 @@ def test_a_stand_yields_if_all_voters_have_promised_more() -> None:
     assert c.c.pending == (1, 1)
 
 
-def test_a_stand_may_win_although_one_voter_has_promised_more() -> None:
+def test_a_fast_round_can_be_won_even_if_one_voter_promised_a_higher_ballot() -> None:
     c = standing()
     c.on_reply(0, Register(B4))
     c.on_reply(1, c.voted())
@@ -360,7 +360,7 @@ def test_promises_after_the_accept_change_nothing() -> None:
     assert c.c.proposal == OTHERS.emptied(MINE)
 
 
-def test_an_outbid_accept_yields_and_stays_pending() -> None:
+def test_a_preempted_accept_backs_off_and_stays_pending() -> None:
     c = recalling()
     now = accepted(B1, OTHERS, c.ballot)
     c.hear_all(now, now)
@@ -372,7 +372,7 @@ def test_an_outbid_accept_yields_and_stays_pending() -> None:
     assert c.c.pending == (2, 2)
 
 
-def test_an_acceptance_counts_although_the_voter_has_promised_more_since() -> None:
+def test_an_acceptance_counts_even_if_the_voter_later_promised_a_higher_ballot() -> None:
     c = recalling()
     now = accepted(B1, OTHERS, c.ballot)
     c.hear_all(now, now)
@@ -381,7 +381,7 @@ def test_an_acceptance_counts_although_the_voter_has_promised_more_since() -> No
     assert c.verdict is Verdict.RECALLED
 
 
-def test_an_accepting_voter_that_promises_more_is_not_counted_as_outbid() -> None:
+def test_a_voter_that_accepts_and_then_promises_a_higher_ballot_is_not_a_rejection() -> None:
     c = recalling()
     now = accepted(B1, OTHERS, c.ballot)
     c.hear_all(now, now)
@@ -392,7 +392,7 @@ def test_an_accepting_voter_that_promises_more_is_not_counted_as_outbid() -> Non
     assert c.verdict is Verdict.RECALLED
 
 
-def test_a_joint_electorate_needs_both_quorums() -> None:
+def test_a_joint_configuration_needs_both_quorums() -> None:
     both = Electorate(POLITY, 2, (VoterSet(voters(0, 1, 2), MAJORITY), VoterSet(voters(2, 3, 4), MAJORITY)))
     c = recalling(electorate=both)
     now = accepted(B1, OTHERS, c.ballot)
@@ -435,7 +435,7 @@ def test_a_settled_vacancy_ends_a_recall() -> None:
     assert (c.verdict, c.outcome.tenure) == (Verdict.VACANT, EMPTIED)
 
 
-def test_a_settled_tenure_that_does_not_match_the_guard_ends_a_recall() -> None:
+def test_a_settled_tenure_that_fails_the_precondition_ends_a_recall() -> None:
     c = recalling(holder="n2")
     c.settle(B1, OTHERS)
     assert (c.verdict, c.outcome.tenure) == (Verdict.GUARD, OTHERS)
@@ -448,7 +448,7 @@ def test_a_recall_prepares_after_it_has_found_a_holder() -> None:
     assert c.ballot.round == 2
 
 
-def test_a_settled_vacancy_is_the_base_of_a_stand() -> None:
+def test_a_settled_vacancy_is_the_base_of_a_fast_round() -> None:
     c = Candidate()
     c.settle(B2, EMPTIED)
     assert isinstance(c.last, Stand)
@@ -464,7 +464,7 @@ def test_a_settled_tenure_is_announced_if_a_voter_has_missed_it() -> None:
     assert c.outcome.chosen == Chosen(B1, OTHERS)
 
 
-def test_an_unsettled_read_waits_for_slow_voters_and_then_yields() -> None:
+def test_an_unsettled_read_waits_for_slow_voters_and_then_backs_off() -> None:
     c = Candidate(Purpose.QUERY)
     c.hear_all(accepted(B1, OTHERS), FRESH)
     assert c.is_in(OperationPhase.READ)
@@ -473,13 +473,13 @@ def test_an_unsettled_read_waits_for_slow_voters_and_then_yields() -> None:
     assert c.is_in(OperationPhase.YIELD)
 
 
-def test_an_unsettled_read_yields_at_once_if_all_living_voters_have_answered() -> None:
+def test_an_unsettled_read_backs_off_immediately_if_all_live_voters_have_answered() -> None:
     c = Candidate(Purpose.QUERY, alive=[0, 1])
     c.hear_all(accepted(B1, OTHERS), FRESH)
     assert c.is_in(OperationPhase.YIELD)
 
 
-def test_a_query_completes_what_is_under_way_after_three_unsettled_reads() -> None:
+def test_a_query_completes_a_pending_proposal_after_three_unsettled_reads() -> None:
     c = Candidate(Purpose.QUERY)
     for _ in range(2):
         c.hear_all(*UNSETTLED)
@@ -490,7 +490,7 @@ def test_a_query_completes_what_is_under_way_after_three_unsettled_reads() -> No
     assert c.is_in(OperationPhase.PREPARE)
 
 
-def test_a_query_reads_twice_before_it_outbids_others_again() -> None:
+def test_a_query_reads_twice_before_it_preempts_other_proposers_again() -> None:
     c = Candidate(Purpose.QUERY, pace=PACE._replace(reads=1))
     c.hear_all(*UNSETTLED)
     assert c.is_in(OperationPhase.PREPARE)
@@ -555,7 +555,7 @@ def test_answers_to_an_earlier_attempt_do_not_count_in_the_next() -> None:
     assert not c.c.states
 
 
-def test_late_votes_decide_a_stand_that_has_yielded() -> None:
+def test_late_votes_decide_a_fast_round_during_backoff() -> None:
     c = yielded_after_a_stand()
     c.on_reply(1, c.promised())
     assert c.is_in(OperationPhase.YIELD)
@@ -563,7 +563,7 @@ def test_late_votes_decide_a_stand_that_has_yielded() -> None:
     assert (c.verdict, c.outcome.chosen) == (Verdict.WON, Chosen(c.c.base.ballot.fast, c.voted().tenure))
 
 
-def test_late_acceptances_decide_what_has_yielded() -> None:
+def test_late_acceptances_decide_a_proposal_during_backoff() -> None:
     c = recalling()
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
     assert isinstance(c.last, Accept)
@@ -627,7 +627,7 @@ def test_a_repeated_message_is_the_same() -> None:
 
 
 @pytest.mark.parametrize("phase", [OperationPhase.PREPARE, OperationPhase.ACCEPT])
-def test_every_phase_asks_again_and_then_yields(phase: OperationPhase) -> None:
+def test_every_phase_resends_its_message_and_then_backs_off(phase: OperationPhase) -> None:
     c = recalling()
     if phase is OperationPhase.ACCEPT:
         c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
@@ -648,7 +648,7 @@ def test_a_read_repeats_its_message_until_the_time_limit() -> None:
 
 
 @pytest.mark.parametrize(("jitter", "wait_s"), [(0.0, PACE.yield_min_s), (1.0, PACE.yield_max_s)])
-def test_yielding_waits_for_a_random_time(jitter: float, wait_s: float) -> None:
+def test_backoff_waits_for_a_random_time(jitter: float, wait_s: float) -> None:
     c = standing()
     c.rng.jitter_value = jitter
     c.hear_all(Register(B4), Register(B4))
@@ -681,7 +681,7 @@ def test_a_new_attempt_has_a_new_id_and_a_higher_ballot() -> None:
     assert c.ballot.proposer == c.c.attempt != first.proposer
 
 
-def test_an_operation_ends_after_two_questions_if_too_few_voters_are_alive() -> None:
+def test_an_operation_ends_after_two_requests_if_too_few_voters_are_alive() -> None:
     c = Candidate(local=FRESH, alive=[0])
     c.wake([0])
     assert c.is_in(OperationPhase.READ)
@@ -713,7 +713,7 @@ def test_an_operation_that_ends_before_a_proposal_cannot_take_effect() -> None:
         assert c.outcome.tenure is None
 
 
-def test_an_operation_that_ends_after_a_stand_or_an_accept_is_unknown() -> None:
+def test_an_operation_that_ends_after_a_stand_or_accept_message_has_an_unknown_outcome() -> None:
     stood = standing()
     accepting = recalling()
     accepting.hear_all(*[accepted(B1, OTHERS, accepting.ballot)] * 2)
@@ -726,7 +726,7 @@ def test_an_operation_that_ends_after_a_stand_or_an_accept_is_unknown() -> None:
 # trying again
 
 
-def test_a_recovered_vacancy_does_not_end_the_doubt() -> None:
+def test_a_recovered_vacancy_does_not_resolve_an_unknown_outcome() -> None:
     c = yielded_after_a_stand()
     c.wake()
     c.settle(ZERO, VACANT)
@@ -850,7 +850,7 @@ def test_a_read_reports_no_win_with_fewer_than_the_requested_votes() -> None:
 
 
 @pytest.mark.parametrize("number", range(4))
-def test_silent_voters_are_named_if_there_is_no_quorum(number: int) -> None:
+def test_unresponsive_voters_are_listed_if_there_is_no_quorum(number: int) -> None:
     c = Candidate(Purpose.QUERY, n=4)
     for voter in range(number):
         c.on_reply(voter, Register(B1, Ballot(1, b"%d" % voter), OTHERS))
@@ -878,7 +878,7 @@ def test_a_used_slot_is_reported_after_an_accept_or_a_read(slot: str) -> None:
     assert recovering.verdict is Verdict.TAKEN
 
 
-def test_an_unfinished_use_of_a_slot_is_unknown() -> None:
+def test_an_unfinished_slot_claim_has_an_unknown_outcome() -> None:
     c = using()
     c.hear_all(*[accepted(B1, IDLE, c.ballot)] * 2)
     c.give_up()

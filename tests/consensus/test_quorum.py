@@ -22,30 +22,30 @@ SHARES = [0, 0.1, 0.25, 1 / 3, 0.5, 0.51, 0.6, 2 / 3, 0.75, 0.9, 0.999, 1]
 
 @pytest.mark.parametrize("min_votes", [1, 2, 3, 5, 10])
 @pytest.mark.parametrize("percent", [0, 10, 25, 50, 51, 60, 75, 90, 99, 100])
-def test_a_percentage_is_more_than_the_share_and_at_least_the_minimum(percent: int, min_votes: int) -> None:
+def test_a_percentage_quorum_exceeds_the_fraction_and_meets_the_minimum(percent: int, min_votes: int) -> None:
     rule = QuorumPercentage(percent / 100, min_votes)
     for n in range(1, 101):
         assert rule(n) == max(min_votes, min(n, n * percent // 100 + 1)), n
 
 
-def test_a_simple_majority_is_half_and_one_more_and_at_least_three() -> None:
+def test_a_simple_majority_is_half_plus_one_and_at_least_three() -> None:
     table = {1: 3, 2: 3, 3: 3, 4: 3, 5: 3, 6: 4, 7: 4, 8: 5, 9: 5, 10: 6, 99: 50, 100: 51}
     assert {n: SimpleMajority(n) for n in table} == table
 
 
-def test_a_share_of_one_means_all_voters() -> None:
+def test_a_fraction_of_one_means_all_voters() -> None:
     assert [QuorumPercentage(1, 1)(n) for n in (1, 3, 7)] == [1, 3, 7]
 
 
 @pytest.mark.parametrize(
     ("share", "n", "votes"), [(2 / 3, 3, 3), (2 / 3, 4, 3), (2 / 3, 99, 67), (0.29, 100, 30)]
 )
-def test_a_share_with_many_digits_is_exceeded(share: float, n: int, votes: int) -> None:
+def test_the_quorum_exceeds_a_fraction_with_many_digits(share: float, n: int, votes: int) -> None:
     assert QuorumPercentage(share, 1)(n) == votes
 
 
 @pytest.mark.parametrize(("share", "n"), [(5 / 6, 6), (1 / 3, 3)])
-def test_a_share_that_rounds_down_is_exceeded(share: float, n: int) -> None:
+def test_the_quorum_exceeds_a_fraction_that_rounds_down(share: float, n: int) -> None:
     assert QuorumPercentage(share, 1)(n) == math.floor(n * share) + 1
 
 
@@ -87,7 +87,7 @@ def test_a_rule_with_disjoint_quorums_is_refused(n: int, millionths: int) -> Non
         classic_quorum(n, rule)
 
 
-def test_a_refusal_names_the_numbers() -> None:
+def test_the_error_for_an_unsafe_rule_includes_the_numbers() -> None:
     with pytest.raises(BadInput, match=r"a quorum of 2 of 5 voters is unsafe") as unsafe:
         classic_quorum(5, QuorumPercentage(0.2, 1))
     assert "at least 3 of 5" in unsafe.value.hint
@@ -97,7 +97,7 @@ def test_a_refusal_names_the_numbers() -> None:
 
 
 @pytest.mark.parametrize("share", [-0.1, 1.1, 50, float("nan"), float("inf")])
-def test_a_share_is_a_number_from_zero_to_one(share: float) -> None:
+def test_the_fraction_must_be_between_zero_and_one(share: float) -> None:
     with pytest.raises(BadInput, match="from 0 to 1"):
         QuorumPercentage(share, 1)
 
@@ -113,6 +113,6 @@ def test_the_text_of_a_rule_is_in_percent() -> None:
     assert str(QuorumPercentage(0.666, 2)) == "more than 66.6 %, at least 2"
 
 
-def test_equal_shares_make_equal_rules_on_every_node() -> None:
+def test_equal_fractions_give_equal_rules_on_every_node() -> None:
     assert QuorumPercentage(0.1 + 0.2, 1) == QuorumPercentage(0.3, 1)
     assert all(QuorumPercentage(share, 1) == QuorumPercentage(share + 1e-12, 1) for share in SHARES[:-1])

@@ -1,4 +1,4 @@
-"""Changes of the electorate from the first promise to the last record, on the simulated network."""
+"""Voter changes from the first promise to the final record, on the simulated network."""
 
 from __future__ import annotations
 
@@ -138,7 +138,7 @@ def test_another_quorum_rule_is_a_change_too() -> None:
     assert ask(cluster, outcome.electorate, Purpose.ELECT, "n1").required == 4
 
 
-def test_a_last_record_that_no_voter_has_entered_is_unfinished() -> None:
+def test_a_change_is_unfinished_until_a_voter_has_adopted_the_final_record() -> None:
     cluster, record = founded(3, 6)
 
     def cut(message: m.Query) -> None:
@@ -173,7 +173,7 @@ def test_a_late_copy_of_an_acceptance_does_not_end_a_change() -> None:
     assert alter(cluster, record, voter_set(1, 2, 3, 4)).verdict is Verdict.CHANGED
 
 
-def test_a_refusal_can_show_that_a_voter_has_entered_the_record() -> None:
+def test_a_refusal_can_show_that_a_voter_has_adopted_the_record() -> None:
     cluster, record = founded(3)
     stricter = voter_set(1, 2, 3, rule=QuorumPercentage(0.6, 3))
     cluster.tamper = lambda node, data: (
@@ -288,7 +288,7 @@ def test_a_change_that_loses_its_quorum_says_whether_it_may_take_effect(
     assert alter(cluster, record, voter_set(1, 2, 3, 4), timeout_s=8.0).verdict is verdict
 
 
-def test_an_impatient_change_ends_when_serf_shows_too_few_alive() -> None:
+def test_without_retry_a_change_ends_when_serf_shows_too_few_live_voters() -> None:
     cluster, record = founded(3, 4)
     cluster.kill("n2", "n3")
     outcome = change_electorate(
@@ -302,14 +302,14 @@ def test_an_impatient_change_ends_when_serf_shows_too_few_alive() -> None:
     assert cluster.now_s < 5
 
 
-def test_a_voter_of_another_polity_stops_a_change() -> None:
+def test_a_voter_of_another_cluster_stops_a_change() -> None:
     cluster, record = founded(3, 6)
     cluster.enter(cluster.record_of(["n4", "n5", "n6"], polity=b"polity-2"), "n4", "n5", "n6")
     with pytest.raises(TwoPolities):
         alter(cluster, record, voter_set(1, 2, 3, 4))
 
 
-def test_a_change_reports_its_result_although_another_polity_has_answered() -> None:
+def test_a_change_reports_its_result_even_if_another_cluster_has_answered() -> None:
     cluster, record = founded(3, 6)
     others = {"n4", "n5", "n6"}
     cluster.enter(cluster.record_of(sorted(others), polity=b"polity-2"), *others)

@@ -1,4 +1,4 @@
-"""What the state of a change of the electorate tells its steps, and the user."""
+"""The state of a voter change, as used by its steps and shown to the user."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.simulator.electorates import voter_id
 JOINT = GROWING.electorate.joint_with(GROWING.target)
 
 
-def test_roles_that_are_carried_over_ahead_need_the_quorums_of_the_joint_record():
+def test_roles_that_are_carried_over_early_need_the_quorums_of_the_joint_record():
     assert GROWING.deciding == GROWING.electorate
     assert GROWING.with_roles(is_ahead=True).deciding == JOINT
 

@@ -1,4 +1,4 @@
-"""How a change of the electorate sends its records, waits for rivals, and ends."""
+"""How a voter change sends its records, waits for competing changes, and finishes."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_voters_that_cannot_use_a_delta_get_the_pages_once() -> None:
     assert len(offers) == pages
 
 
-def test_the_wait_for_a_rival_doubles_up_to_a_limit():
+def test_the_wait_for_a_competing_change_doubles_up_to_a_limit():
     rng = SimpleNamespace(jitter=lambda: 1.0)
     waits = [
         back_off(GROWING.with_proposal(attempts=count), 100.0, rng).state.wake_at_s for count in range(1, 5)
@@ -51,14 +51,14 @@ def test_the_wait_for_a_rival_doubles_up_to_a_limit():
 
 
 @pytest.mark.parametrize("proposed", [False, True])
-def test_an_overtaken_change_may_take_effect_only_if_it_has_proposed_its_record(proposed):
+def test_a_superseded_change_may_take_effect_only_if_it_has_proposed_its_record(proposed):
     assert (
         finish(GROWING.with_proposal(is_sent=proposed), Verdict.OVERTAKEN).state.outcome.may_take_effect
         is proposed
     )
 
 
-def test_voters_are_named_as_silent_only_if_they_had_time_and_their_silence_matters():
+def test_voters_are_reported_as_unresponsive_only_if_they_had_time_and_are_needed():
     def silent(verdict, asks, **state):
         return finish(GROWING._replace(**state).with_asking(asks=asks), verdict).state.outcome.silent
 

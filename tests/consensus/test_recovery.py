@@ -34,7 +34,7 @@ def votes(*tenures: Tenure | None) -> dict[bytes, Register]:
     }
 
 
-def test_nothing_was_ever_accepted() -> None:
+def test_a_vacancy_is_recovered_if_nothing_was_ever_accepted() -> None:
     assert recover({b"voter000": Register(B1), b"voter001": Register(B1)}, voter_set(3)) == VACANT
 
 
@@ -74,7 +74,7 @@ def test_all_voters_seen_and_too_few_votes_is_a_vacancy() -> None:
     assert recover(votes(A, A, B, B), voter_set(4)) == T2
 
 
-def test_the_most_voted_is_not_current_if_it_cannot_have_been_chosen() -> None:
+def test_the_tenure_with_most_votes_is_not_recovered_if_it_cannot_have_been_chosen() -> None:
     assert recover(votes(A, A, A, B, B, C, C), voter_set(7)) == T2
     assert recover(votes(A, A, B, C), voter_set(4)) == T2
 

@@ -92,7 +92,7 @@ def test_the_newest_tenure_has_the_highest_ballot_and_is_decided_only_if_confirm
 
 @pytest.mark.slow
 @given(st.dictionaries(some.roles, some.registers(), max_size=3), st.sampled_from((0, 1_790_000_000_000)))
-def test_new_voters_accept_the_ballots_of_a_rescued_polity(registers: dict[str, Register], now: int) -> None:
+def test_new_voters_accept_the_ballots_of_a_rescued_cluster(registers: dict[str, Register], now: int) -> None:
     class Randomness(Seeded):
         def round_floor(self) -> int:
             return now
@@ -133,7 +133,7 @@ def test_the_terms_of_roles_that_were_forgotten_jump_too() -> None:
 
 
 @pytest.mark.parametrize("after", [PINNED + b"p123", b"vacancy!"], ids=["pin", "disk pin"])
-def test_a_pin_changes_only_its_term(after):
+def test_a_rescue_changes_only_the_term_of_a_pin(after):
     pin = Tenure(3, "n2", PINNED + b"p123", after)
     ballot = Ballot(5, b"p")
     registers = {"db": Register(ballot, ballot, pin, ballot, pin)}

@@ -1,4 +1,4 @@
-"""Rolled back ledgers are refused once they show a lower serial, and sound ones never are."""
+"""Rolled-back ledgers are rejected once they show a lower serial number, and intact ones never are."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def asked(*questions: bytes, remembered: dict[tuple[str, bytes], int] | None = N
     return detector
 
 
-def test_a_lower_serial_than_known_before_the_question_shows_a_rollback() -> None:
+def test_a_serial_lower_than_the_one_known_before_the_request_shows_a_rollback() -> None:
     detector = asked(FIRST, remembered={("n1", V1): 5})
     assert not detector.check("n1", reply(FIRST, V1, 4))
     assert detector.found == {"n1": V1}
@@ -46,27 +46,27 @@ def test_an_equal_or_higher_serial_shows_no_rollback() -> None:
     assert not detector.found
 
 
-def test_answers_to_one_question_may_arrive_in_any_order() -> None:
+def test_answers_to_one_request_may_arrive_in_any_order() -> None:
     detector = asked(FIRST)
     assert detector.check("n1", reply(FIRST, V1, 9))
     assert detector.check("n1", reply(FIRST, V1, 3))
     assert detector.new_serials() == {("n1", V1): 9}
 
 
-def test_a_late_answer_to_an_earlier_question_proves_nothing() -> None:
+def test_a_late_answer_to_an_earlier_request_proves_nothing() -> None:
     detector = asked(FIRST, SECOND)
     assert detector.check("n1", reply(SECOND, V1, 9))
     assert detector.check("n1", reply(FIRST, V1, 3))
 
 
-def test_a_lower_serial_in_answer_to_a_later_question_shows_a_rollback() -> None:
+def test_a_lower_serial_in_answer_to_a_later_request_shows_a_rollback() -> None:
     detector = asked(FIRST)
     assert detector.check("n1", reply(FIRST, V1, 9))
     detector.asked(SECOND)
     assert not detector.check("n1", reply(SECOND, V1, 8))
 
 
-def test_a_repeated_question_counts_from_the_first_time() -> None:
+def test_a_repeated_request_counts_from_when_it_was_first_sent() -> None:
     """The answer may be to the first copy of the question."""
     detector = asked(FIRST, SECOND)
     detector.check("n1", reply(SECOND, V1, 9))
@@ -74,12 +74,12 @@ def test_a_repeated_question_counts_from_the_first_time() -> None:
     assert detector.check("n1", reply(FIRST, V1, 3))
 
 
-def test_an_answer_to_no_question_of_ours_proves_nothing() -> None:
+def test_an_answer_to_an_unknown_request_proves_nothing() -> None:
     detector = asked(remembered={("n1", V1): 5})
     assert detector.check("n1", reply(FIRST, V1, 4))
 
 
-def test_a_copy_on_another_node_says_nothing_of_the_original() -> None:
+def test_a_ledger_copy_on_another_node_does_not_affect_the_original() -> None:
     detector = asked(FIRST, remembered={("n1", V1): 5})
     assert detector.check("n2", reply(FIRST, V1, 2))
     assert detector.check("n3", reply(FIRST, V1, 50))
@@ -93,7 +93,7 @@ def test_a_new_voter_on_the_node_of_a_rolled_back_one_counts() -> None:
     assert detector.check("n1", reply(FIRST, V2, 1))
 
 
-def test_a_rolled_back_voter_is_refused_for_good_however_high_its_serial_grows() -> None:
+def test_a_rolled_back_voter_stays_rejected_however_high_its_serial_grows() -> None:
     detector = asked(FIRST, remembered={("n1", V1): 5})
     detector.check("n1", reply(FIRST, V1, 4))
     assert not detector.check("n1", reply(FIRST, V1, 6))
@@ -160,7 +160,7 @@ def test_each_voter_is_sent_only_its_own_highest_serial() -> None:
     ]
 
 
-def test_a_voter_that_reports_its_own_rollback_is_refused_for_good() -> None:
+def test_a_voter_that_reports_its_own_rollback_is_rejected_permanently() -> None:
     detector = asked(FIRST)
     assert detector.check("n1", m.Refusal(FIRST, V1, b"", 0, b"", m.OTHER_POLITY, 7))
     assert not detector.check("n1", m.Refusal(FIRST, V1, b"", 0, b"", m.ROLLED_BACK, 7))
@@ -168,6 +168,6 @@ def test_a_voter_that_reports_its_own_rollback_is_refused_for_good() -> None:
     assert not detector.check("n1", reply(FIRST, V1, 9))
 
 
-def test_the_way_out_names_the_nodes_and_the_command() -> None:
+def test_the_recovery_hint_includes_the_nodes_and_the_command() -> None:
     assert rollback_advice(["n3"]).startswith("n3: its ledger was rolled back")
     assert "`polity voters add n1 n3`" in rollback_advice(["n3", "n1"])

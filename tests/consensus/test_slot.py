@@ -62,5 +62,5 @@ def test_a_date_with_its_year_at_the_end_is_refused_with_the_form_to_use(slot: s
 
 
 @pytest.mark.parametrize("version", ["10.0.20261", "1.2.3026", "1.2-2026", "1.2.26", "26/12/31"])
-def test_a_version_is_not_taken_for_a_date(version: str) -> None:
+def test_a_version_is_not_mistaken_for_a_date(version: str) -> None:
     assert check_slot(version) == version

@@ -1,4 +1,4 @@
-"""Questions to a quorum, also across epochs, without a network."""
+"""Queries to a quorum, including across epochs, without a network."""
 
 import pytest
 
@@ -90,7 +90,7 @@ def test_a_voter_that_lacks_the_record_gets_it_once_in_each_wait():
         asker.wake()
 
 
-def test_a_survey_begins_anew_in_a_newer_epoch():
+def test_a_survey_restarts_in_a_newer_epoch():
     asker = Asker()
     asker.answer(1)
     asker.refuse(2, m.OLD_EPOCH, JOINT)

@@ -70,7 +70,7 @@ def test_the_state_with_higher_ballots_is_newer(old: Register, new: Register) ->
 # settled
 
 
-def test_a_quorum_at_one_classic_ballot_settles() -> None:
+def test_a_quorum_at_one_classic_ballot_settles_a_role() -> None:
     same = Register(B1, B1, T1)
     assert tally.settled(states(same, same), electorate(3)) == Chosen(B1, T1)
     assert tally.settled(states(same, same, FRESH), electorate(3)) == Chosen(B1, T1)
@@ -79,7 +79,7 @@ def test_a_quorum_at_one_classic_ballot_settles() -> None:
 
 @pytest.mark.parametrize("accepted", [(ZERO, VACANT), (ZERO.fast, T1), (B1, T1), (B2, T2)])
 @pytest.mark.parametrize("confirmed", [(ZERO, VACANT), (ZERO.fast, T1), (B1, T1), (B2, T2)])
-def test_a_quorum_with_one_state_settles_what_it_always_does(accepted, confirmed) -> None:
+def test_the_shortcut_for_unanimous_answers_agrees_with_the_general_rule(accepted, confirmed) -> None:
     same = Register(max(accepted[0], B1), *accepted, *confirmed)
     tenure = tally.unanimous([same] * 2)
     settled = tally.settled(states(same, same), electorate(3))
@@ -97,7 +97,7 @@ def test_a_role_without_any_operation_is_settled_as_vacant() -> None:
     assert tally.settled(states(FRESH, FRESH), electorate(3)) == Chosen(ZERO, VACANT)
 
 
-def test_promises_do_not_unsettle() -> None:
+def test_promises_do_not_affect_a_settled_role() -> None:
     assert tally.settled(states(Register(B3), Register(B4)), electorate(3)) == Chosen(ZERO, VACANT)
 
 
@@ -143,7 +143,7 @@ def test_the_newest_of_several_settlements_counts() -> None:
     assert tally.settled(states(old, old, knows), electorate(3)) == Chosen(B2, T2)
 
 
-def test_a_joint_electorate_settles_by_both_rolls_and_never_by_votes() -> None:
+def test_a_joint_configuration_settles_by_both_voter_sets_and_never_by_fast_votes() -> None:
     same = Register(B1, B1, T1)
     both = joint(1, 3)
     assert tally.settled(states(None, same, same), both) is None
@@ -166,7 +166,7 @@ def test_registers_from_a_list_settle_a_role_as_states_do(size: int) -> None:
         assert tally.settled(listed, electorate(size)) == tally.settled(states(*registers), electorate(size))
 
 
-def test_yes_is_exactly_the_tenure_at_the_fast_ballot() -> None:
+def test_a_yes_vote_requires_the_exact_tenure_at_the_fast_ballot() -> None:
     heard = states(
         VOTED,
         VOTED._replace(tenure=T1_OF_N1),
@@ -177,7 +177,7 @@ def test_yes_is_exactly_the_tenure_at_the_fast_ballot() -> None:
     assert tally.votes(heard, ZERO, T1) == ids(0)
 
 
-def test_no_is_a_holder_between_base_and_ballot_with_nothing_newer_accepted() -> None:
+def test_a_no_vote_requires_a_holder_between_base_and_ballot_and_nothing_newer_accepted() -> None:
     heard = states(
         Register(B2, B2, T1, B2, T1),
         Register(B1, B1, T1, B1, T1),
@@ -188,7 +188,7 @@ def test_no_is_a_holder_between_base_and_ballot_with_nothing_newer_accepted() ->
     assert tally.noes(heard, B1, B3) == ids(0)
 
 
-def test_a_promise_is_exactly_the_ballot_and_so_is_an_acceptance() -> None:
+def test_promises_and_acceptances_must_match_the_ballot_exactly() -> None:
     heard = states(Register(B2, B1, T1), Register(B3, B2, T1), Register(B2, B2, T1), Register(B1))
     assert tally.promises(heard, B2) == ids(0, 2)
     assert tally.acceptances(heard, B2) == ids(1, 2)
@@ -214,14 +214,14 @@ PROMISED_ONLY = Register(B1)
         (5, 0.7, 3, True),
     ],
 )
-def test_a_stand_is_void_once_too_few_are_left_that_may_vote(
+def test_a_candidacy_is_void_once_too_few_voters_can_still_vote_for_it(
     n: int, share: float, lost: int, void: bool
 ) -> None:
     heard = states(*[PROMISED_ONLY] * lost)
     assert tally.is_void(heard, electorate(n, share), B1, T1) is void
 
 
-def test_votes_higher_promises_and_silence_do_not_make_a_stand_void() -> None:
+def test_votes_higher_promises_and_missing_answers_do_not_void_a_candidacy() -> None:
     five = electorate(5)
     assert not tally.is_void(states(*[VOTED] * 5), five, B1, T1)
     assert not tally.is_void(states(*[Register(B2)] * 5), five, B1, T1)
@@ -229,13 +229,13 @@ def test_votes_higher_promises_and_silence_do_not_make_a_stand_void() -> None:
     assert tally.is_void(states(*[VOTED._replace(tenure=T1_OF_N1)] * 4), five, B1, T1)
 
 
-def test_nothing_is_void_in_a_joint_electorate() -> None:
+def test_no_candidacy_is_void_in_a_joint_configuration() -> None:
     assert not tally.is_void(states(*[PROMISED_ONLY] * 3), joint(3, 3), B1, T1)
 
 
 @pytest.mark.parametrize("share", [0.5, 0.6, 0.7, 0.8, 1])
 @pytest.mark.parametrize("n", [3, 4, 5, 6, 7])
-def test_a_void_stand_is_neither_chosen_nor_recovered_whoever_is_asked(n: int, share: float) -> None:
+def test_a_void_candidacy_is_neither_chosen_nor_recovered_by_any_quorum(n: int, share: float) -> None:
     """All other voters vote for the stand. Then recovery is tried with every quorum."""
     many = electorate(n, share)
     q, f = many.current.q, many.current.f
@@ -256,7 +256,7 @@ def test_the_current_tenure_is_recovered_from_those_that_promised() -> None:
     assert tally.current_of(heard, electorate(3), B2) == T1
 
 
-def test_fast_votes_seen_in_a_joint_electorate_are_judged_by_the_old_roll() -> None:
+def test_fast_votes_in_a_joint_configuration_are_counted_against_the_old_voter_set() -> None:
     vote = Register(B2, ZERO.fast, T1)
     assert tally.current_of(states(vote, Register(B2), Register(B2)), joint(1, 3), B2) == T1
     assert tally.current_of(states(vote, vote, Register(B2)), joint(3, 5), B2) == VACANT
@@ -275,12 +275,12 @@ def test_fast_votes_seen_in_a_joint_electorate_are_judged_by_the_old_roll() -> N
         (Register(B4), "has promised more"),
     ],
 )
-def test_the_answer_to_a_stand_in_one_word(register: Register, word: str) -> None:
+def test_the_answer_to_a_stand_message_is_summarized_in_one_word(register: Register, word: str) -> None:
     message = m.Stand(b"attempt1", POLITY, 1, "leader", ZERO, VACANT, T1, B3)
     assert tally.vote_of(message, state(0, register)) == word
 
 
-def test_the_answers_to_other_messages_in_one_word() -> None:
+def test_answers_to_other_messages_are_summarized_in_one_word() -> None:
     head = (b"attempt1", POLITY, 1, "leader")
     assert tally.vote_of(m.Prepare(*head, B1), state(0, Register(B1))) == "promises"
     assert tally.vote_of(m.Prepare(*head, B1), state(0, Register(B2))) == "has promised more"

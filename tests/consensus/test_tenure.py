@@ -49,7 +49,7 @@ def test_a_tenure_shows_which_of_two_vacancies_it_fills() -> None:
     assert one.filled_by("n0", b"e") != other.filled_by("n0", b"e")
 
 
-def test_a_tenure_has_a_short_text() -> None:
+def test_a_tenure_has_a_short_string_form() -> None:
     assert str(VACANT) == "term 0 vacant"
     assert str(Tenure(3, "n1", b"c")) == "term 3 n1"
 
@@ -116,6 +116,6 @@ def test_a_tenure_can_restore_the_released_vacancy_that_it_fills() -> None:
         ("caf\udce9", "caf"),
     ],
 )
-def test_a_reason_is_made_to_fit(given: str, usable: str) -> None:
+def test_a_reason_is_shortened_to_fit(given: str, usable: str) -> None:
     assert usable_reason(given) == usable
     assert len(usable.encode()) <= MAX_REASON_BYTES

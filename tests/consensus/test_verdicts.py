@@ -65,7 +65,7 @@ def test_an_election_reads_first_if_its_ledger_has_no_vacancy(local: Register | 
         (GIVEN.emptied(b"claim-r9").filled_by("n3", b"claim-e9").emptied(b"claim-r8"), Verdict.UNKNOWN),
     ],
 )
-def test_an_outbid_transfer_recognises_its_own_tenure(settled: Tenure, verdict: Verdict) -> None:
+def test_a_preempted_transfer_recognises_its_own_tenure(settled: Tenure, verdict: Verdict) -> None:
     c = giving(term=1)
     c.hear_all(*[accepted(B1, OTHERS, c.ballot)] * 2)
     c.hear_all(*[Register(B4, B1, OTHERS)] * 2)
@@ -77,7 +77,7 @@ def test_an_outbid_transfer_recognises_its_own_tenure(settled: Tenure, verdict: 
         assert (c.outcome.tenure[:3], c.outcome.previous_holder) == (GIVEN[:3], "n1")
 
 
-def test_an_overtaken_transfer_reports_its_slot() -> None:
+def test_a_superseded_transfer_reports_its_slot() -> None:
     given = OTHERS._replace(slot="7").transferred("n2", b"claim-t1")
     order = giving().c.order._replace(to="n2", claim=given.claim)
     vacancy = given.emptied(b"claim-r9")
@@ -94,7 +94,7 @@ def test_an_operation_that_ends_while_it_completes_another_cannot_take_effect() 
     assert c.verdict is Verdict.NO_QUORUM
 
 
-def test_a_void_stand_is_not_pending() -> None:
+def test_a_void_candidacy_is_not_pending() -> None:
     c = standing(share=1)
     c.on_reply(0, Register(c.ballot, ZERO.fast, OTHERS))
     c.give_up()
@@ -124,7 +124,7 @@ def test_a_read_can_find_that_the_proposed_term_belongs_to_another_claim(
 
 
 @pytest.mark.parametrize("current", [MINE_EMPTIED, EMPTIED._replace(after=b""), THIRD])
-def test_a_term_after_the_proposed_one_is_unknown(current: Tenure) -> None:
+def test_a_term_after_the_proposed_one_makes_the_outcome_unknown(current: Tenure) -> None:
     c = yielded_after_a_stand()
     c.wake()
     c.settle(B4, current)
@@ -132,7 +132,7 @@ def test_a_term_after_the_proposed_one_is_unknown(current: Tenure) -> None:
     assert c.outcome.may_take_effect
 
 
-def test_a_settled_vacancy_after_another_claim_ends_the_doubt() -> None:
+def test_a_settled_vacancy_after_another_claim_resolves_an_unknown_outcome() -> None:
     c = yielded_after_a_stand()
     c.wake()
     c.settle(B4, EMPTIED)
@@ -235,7 +235,9 @@ def test_a_slot_is_used_in_the_tenure_that_was_won() -> None:
     ],
     ids=["it was recalled", "it is over", "the slot was used before", "a later slot was used"],
 )
-def test_a_slot_is_not_used_otherwise(current: Tenure, slot: str, verdict: Verdict) -> None:
+def test_a_failed_slot_claim_leaves_the_tenure_unchanged(
+    current: Tenure, slot: str, verdict: Verdict
+) -> None:
     c = using(slot)
     c.hear_all(*[accepted(B1, current, c.ballot)] * 2)
     assert c.last.tenure == current

@@ -71,7 +71,7 @@ def test_a_forgotten_holder_that_answers_queries_stays(five):
     assert "still answers on n1" in refusal
 
 
-def test_too_little_time_is_an_error_and_not_a_loss(five):
+def test_too_short_a_timeout_is_an_error_and_not_a_lost_election(five):
     five.kill("n1")
     with pytest.raises(NoQuorum, match="could not confirm in time"):
         take_over(five, timeout_s=3)
@@ -84,7 +84,7 @@ def test_an_isolated_serf_confirms_nothing(five):
         take_over(five)
 
 
-def test_a_take_over_needs_the_votes_that_the_quorum_function_asks_for(five):
+def test_a_failover_needs_the_votes_that_the_quorum_function_requires(five):
     five.kill("n1")
     assert take_over(five, quorum_func=lambda voters: voters)[0] is Verdict.NO_QUORUM
 

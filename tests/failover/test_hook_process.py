@@ -28,7 +28,7 @@ def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     ("event", "is_settled"),
     [("member-join", False), ("member-failed", True), ("member-leave", True), ("user", False)],
 )
-def test_serf_s_member_list_is_trusted_at_once_if_the_event_is_a_lost_node(
+def test_the_serf_member_list_is_trusted_immediately_after_a_node_loss_event(
     monkeypatch: pytest.MonkeyPatch, config: Path, event: str, is_settled: bool
 ) -> None:
     runs = list[bool]()
@@ -54,7 +54,7 @@ def run_module(module: str, config: Path) -> int:
     return subprocess.run(command, env=dict(os.environ), timeout=60, check=False).returncode
 
 
-def test_errors_are_in_the_hook_s_log(config: Path) -> None:
+def test_errors_are_in_the_hooks_log(config: Path) -> None:
     config.write_text("[roles.primary]\ntakeover_delay = -1\n")
     assert run_module("polity_cli.failover.hook_process", config) == 1
     [line] = (config.parent / "log").read_text().splitlines()
@@ -62,7 +62,7 @@ def test_errors_are_in_the_hook_s_log(config: Path) -> None:
     assert "takeover_delay" in line
 
 
-def test_an_import_that_fails_during_an_upgrade_is_in_the_hook_s_log(config):
+def test_an_import_that_fails_during_an_upgrade_is_in_the_hooks_log(config):
     program = (
         "import runpy, sys\n"
         "sys.modules['polity_cli.client.session'] = None\n"

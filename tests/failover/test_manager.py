@@ -30,7 +30,7 @@ def test_a_role_is_taken_from_a_failed_holder_by_name_and_term_after_the_delay(w
     assert (newest.holder, newest.term, newest.reason) == ("n2", 3, "the holder was gone for 10 s")
 
 
-def test_without_a_delay_a_take_over_needs_one_observation_and_the_node_s_turn(with_job):
+def test_without_a_delay_failover_needs_one_observation_and_the_nodes_turn(with_job):
     assert 20.0 <= manage(with_job(20.0), takeover_delay=0).acted_s <= 20.0 + 0.25 + TURN_S
 
 
@@ -65,7 +65,7 @@ def test_a_term_that_is_over_is_not_recalled(with_job):
     assert Verdict.GUARD in [done.outcome.verdict for done in cluster.done], "n2 has tried term 1"
 
 
-def test_a_node_that_is_no_candidate_recalls_the_role_for_others(with_job):
+def test_a_non_candidate_recalls_the_role_for_other_nodes(with_job):
     cluster = with_job(20.0)
     managed = manage(cluster, takeover_delay=0, candidate=False)
     assert managed.actions == ["recall n1 1"]
@@ -111,7 +111,7 @@ def test_no_holder_is_replaced_until_a_quorum_has_been_back_for_a_while(with_job
     assert manage(cluster, takeover_delay=0).actions == []
 
 
-def test_failed_attempts_are_repeated_and_logged_ever_more_rarely(with_job):
+def test_failed_attempts_are_retried_and_logged_with_backoff(with_job):
     cluster = with_job(20.0)
     cluster.at(20.0, cluster.down.add, "n3")
     managed = manage(cluster, until_s=213.0, takeover_delay=0)  # the eighth attempt ends at about 193
@@ -132,7 +132,7 @@ def test_observations_from_before_a_sleep_do_not_count(with_job):
     assert managed.acted_s >= 32.0 + 12.0, "its last command may have begun just before 32"
 
 
-def test_after_a_sleep_serf_s_list_is_not_trusted_until_it_has_been_synchronized(with_job):
+def test_after_a_sleep_serfs_list_is_not_trusted_until_it_has_been_synchronized(with_job):
     """n1 was gone for a moment. n2 slept meanwhile, and its Serf agent sees n3 fail late."""
     cluster = with_job(20.0)
     cluster.at(21.0, cluster.sleep, 20.0)
@@ -152,14 +152,14 @@ def test_a_node_does_not_disturb_the_attempt_of_another(with_job):
 
 
 @pytest.mark.parametrize("voters", [3, 0])
-def test_the_more_agents_there_are_the_more_rarely_each_asks_a_quorum(with_job, voters):
+def test_each_agent_queries_the_quorum_less_often_in_a_larger_cluster(with_job, voters):
     cluster = with_job(holder="n1" if voters else None, voters=voters, nodes=40)
     cluster.sent.clear()
     manage(cluster)
     assert len({message.attempt for message in cluster.sent}) <= 1
 
 
-def test_terms_of_another_polity_are_not_compared(with_job):
+def test_terms_of_another_cluster_are_not_compared(with_job):
     def found_again():
         for number, node in enumerate(cluster.voters(), 1):
             cluster.add(node, MemoryLedger(voter_id(10 + number)))
@@ -173,26 +173,26 @@ def test_terms_of_another_polity_are_not_compared(with_job):
     assert manage(cluster, takeover_delay=0).actions == ["take from n3 1"]
 
 
-def test_voters_of_another_polity_do_not_prevent_a_take_over(with_job):
+def test_voters_of_another_cluster_do_not_prevent_a_failover(with_job):
     cluster = with_job(20.0, nodes=4)
     cluster.found_another("n4")
     assert manage(cluster, takeover_delay=0).actions == ["take from n1 1"]
 
 
-def test_a_query_finds_a_change_that_the_own_voter_missed(with_job):
+def test_a_query_finds_a_change_that_the_local_voter_missed(with_job):
     cluster = with_job()
     cluster.at(5.0, give, cluster, None, unseen_by=["n2"])
     assert manage(cluster).actions == ["elect n2"]
 
 
 @pytest.mark.parametrize("has_ledger", [True, False])
-def test_an_agent_whose_voter_has_not_entered_the_polity_manages_roles_too(with_job, has_ledger):
+def test_an_agent_whose_voter_has_not_joined_the_cluster_also_manages_roles(with_job, has_ledger):
     cluster = with_job(30.0, voters=5, nodes=5)
     cluster.add("n2", MemoryLedger(voter_id(9)) if has_ledger else None)
     assert manage(cluster, takeover_delay=0).actions == ["take from n1 1"]
 
 
-def test_an_earlier_partition_does_not_delay_a_take_over(with_job):
+def test_an_earlier_partition_does_not_delay_a_failover(with_job):
     cluster = with_job(40.0)
     cluster.at(10.0, cluster.kill, "n1", "n3")
     cluster.at(15.0, cluster.revive, "n1", "n3")
@@ -202,7 +202,7 @@ def test_an_earlier_partition_does_not_delay_a_take_over(with_job):
 # The command `only_if`.
 
 
-def test_a_node_that_is_not_fit_does_nothing_and_logs_it_once(with_job, tmp_path):
+def test_an_ineligible_node_does_nothing_and_logs_it_once(with_job, tmp_path):
     policy = {"takeover_delay": 0, "only_if_timeout": 60.0}
     managed = manage(with_job(20.0), only_if=("false",), **policy)
     assert managed.actions == []
@@ -232,7 +232,7 @@ def test_a_node_that_is_shutting_down_takes_nothing_over(with_job, monkeypatch, 
     assert manage(cluster, takeover_delay=0).actions == actions
 
 
-def test_the_command_runs_only_if_there_is_something_to_do(with_job, tmp_path):
+def test_the_only_if_command_runs_only_if_there_is_something_to_do(with_job, tmp_path):
     manage(with_job(), only_if=("touch", str(tmp_path / "started")))
     assert not (tmp_path / "started").exists()
 
@@ -240,7 +240,7 @@ def test_the_command_runs_only_if_there_is_something_to_do(with_job, tmp_path):
 # Processes that end when the roles are settled.
 
 
-def test_after_an_event_about_a_lost_node_only_a_missing_quorum_delays_a_take_over(with_job):
+def test_after_a_node_loss_event_only_a_missing_quorum_delays_a_failover(with_job):
     for is_settled, least_s, most_s in ((True, 0.0, 1.5), (False, 5.0, 6.5)):
         managed = manage(with_job(0.0), "run_once", is_settled=is_settled, takeover_delay=0)
         assert managed.actions == ["take from n1 1"]
@@ -260,7 +260,7 @@ def test_a_previous_holder_lets_the_others_go_first_even_if_its_process_has_just
     assert VACANCY_DELAY_S <= time_of_election("n1") <= time_of_election("n2") - VACANCY_DELAY_S + 0.5
 
 
-def test_no_query_is_needed_once_the_own_voter_hears_of_a_new_holder(with_job, monkeypatch):
+def test_no_query_is_needed_once_the_local_voter_learns_of_a_new_holder(with_job, monkeypatch):
     cluster = with_job(0.0)
     monkeypatch.setattr("polity_cli.failover.schedule._jitter", lambda: 1.5)  # the first query would be late
     cluster.at(0.5, give, cluster, None, "n3")
@@ -281,7 +281,7 @@ def test_a_quorum_is_asked_once_or_twice_if_it_does_not_answer(with_job):
 
 
 @pytest.mark.parametrize(("method", "ends"), [("run_once", True), ("run", False)])
-def test_a_node_that_is_not_fit_for_a_vacant_role_asks_whether_it_is_still_vacant(with_job, method, ends):
+def test_an_ineligible_node_checks_whether_a_role_is_still_vacant(with_job, method, ends):
     cluster = with_job(holder=None)
     give(cluster, "n1", unseen_by=["n2"])
     managed = manage(cluster, method, only_if=("false",), only_if_timeout=60.0)

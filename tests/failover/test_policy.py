@@ -1,4 +1,4 @@
-"""When a node replaces a holder and when it stands, as a function of what it observes."""
+"""When a node replaces a holder or requests a vacant role, as a function of what it observes."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_a_holder_whose_node_is_alive_keeps_the_role(status: str) -> None:
 
 
 @pytest.mark.parametrize("status", ["failed", "left"])
-def test_a_holder_that_is_gone_is_replaced_after_the_delay_and_the_turn(status: str) -> None:
+def test_a_lost_holder_is_replaced_after_the_delay_and_the_nodes_turn(status: str) -> None:
     view = view_after((100.0, status), (101.0, status))
     assert action(view) == (Action.REPLACE, 110.0)
     assert action(view, turn_s=0.5) == (Action.REPLACE, 110.5)
@@ -111,7 +111,7 @@ def test_after_a_gap_of_some_seconds_the_delay_restarts_but_failures_still_count
     assert action(vacant) == (Action.ELECT, 102.0), "a vacancy cannot end without a new term"
 
 
-def test_a_candidate_stands_for_a_vacant_role_after_a_short_delay() -> None:
+def test_a_candidate_requests_a_vacant_role_after_a_short_delay() -> None:
     view = view_after((0.0, "alive"), (5.0, Observation(EMPTY, None)))
     assert action(view) == (Action.ELECT, 5.0 + VACANCY_DELAY_S)
     assert action(view, turn_s=0.25, quorum_since_s=5.0) == (Action.ELECT, 5.25 + VACANCY_DELAY_S)
@@ -168,7 +168,7 @@ def test_after_an_attempt_by_another_node_the_turns_apply_again() -> None:
 
 
 @pytest.mark.parametrize("count", [2, 3, 5, 40, 200])
-def test_few_nodes_have_their_turn_before_news_of_the_first_attempt_spreads(count: int) -> None:
+def test_few_nodes_get_their_turn_before_they_learn_of_the_first_attempt(count: int) -> None:
     nodes = {f"n{number}" for number in range(1, count + 1)}
     for role in ("job", "primary", "x"):
         turns = sorted(stagger_s(node, nodes, role, 0) for node in nodes)

@@ -1,4 +1,4 @@
-"""A table that has only keys for runs, on a node without a run."""
+"""A role table that has only `polity run` settings, on a node without a `polity run` process."""
 
 import pytest
 
@@ -14,7 +14,7 @@ def record(cluster, kind):
     uses.record(session, "job", RoleUse(kind), session.who("job").tenure, Deadline(5))
 
 
-def test_a_table_with_a_key_for_the_failover_keeps_its_meaning():
+def test_a_table_with_a_failover_key_still_enables_failover():
     tables = {
         "a": {"only_if": "true", "priority": 1},
         "b": {"only_if": "true", "candidate": True},
@@ -33,7 +33,7 @@ def test_a_table_with_a_key_for_the_failover_keeps_its_meaning():
         (Kind.JOB, False, ["elect n2"]),
     ],
 )
-def test_a_vacant_job_or_service_is_left_to_its_runs(with_job, kind, may_be_for_runs, actions):
+def test_a_vacant_job_or_service_is_left_to_polity_run(with_job, kind, may_be_for_runs, actions):
     cluster = with_job()
     record(cluster, kind)
     give(cluster, None)
@@ -47,7 +47,9 @@ def test_a_job_of_a_dead_node_is_recalled_and_not_taken(with_job):
 
 
 @pytest.mark.parametrize(("holder", "actions"), [(None, ["elect n2", "recall n2 1"]), ("n2", [])])
-def test_a_role_that_turns_out_to_be_a_service_is_given_back_unless_a_person_chose(with_job, holder, actions):
+def test_a_role_that_turns_out_to_be_a_service_is_released_unless_assigned_manually(
+    with_job, holder, actions
+):
     cluster = with_job(holder=holder)
     cluster.at(20.0, record, cluster, Kind.SERVICE)
     assert manage(cluster, may_be_for_runs=True).actions == actions

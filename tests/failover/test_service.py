@@ -1,4 +1,4 @@
-"""When the failover service of node n2 ends, how it retries, and its lock."""
+"""When the failover service of node n2 exits, how it retries, and its lock."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.failover.managing import manage
 
 
 @pytest.mark.parametrize("method", ["run_once", "run_after_event"])
-def test_it_ends_when_the_roles_are_settled(with_job, method):
+def test_the_service_exits_when_the_roles_are_settled(with_job, method):
     held = manage(with_job(), method)
     assert (held.actions, held.ended_s < 2.0) == ([], True)
     taken = manage(with_job(0.0), method, takeover_delay=15.0)
@@ -20,7 +20,7 @@ def test_it_ends_when_the_roles_are_settled(with_job, method):
     assert (back.actions, back.ended_s < 11.0) == ([], True)
 
 
-def test_it_never_founds_a_polity(with_job):
+def test_the_service_never_bootstraps_a_cluster(with_job):
     assert manage(with_job(holder=None, voters=0)).actions == []
     with pytest.raises(NotFounded):
         manage(with_job(holder=None, voters=0), "run_once")
@@ -36,13 +36,13 @@ def test_one_process_at_a_time_manages_the_roles_of_a_node(with_job, tmp_path):
     assert manage(with_job(holder=None), "run_once").actions == ["elect n2"]
 
 
-def test_a_hook_s_process_waits_for_one_that_may_be_ending(with_job, tmp_path):
+def test_a_hook_process_waits_for_one_that_may_be_exiting(with_job, tmp_path):
     cluster = with_job(holder=None)
     cluster.at(0.1, lock_failover(str(tmp_path), "polity", "n2").close)
     assert manage(cluster, "run_after_event").actions == ["elect n2"]
 
 
-def test_a_hook_s_process_retries_while_the_serf_agent_is_slow(with_job):
+def test_a_hook_process_retries_while_the_serf_agent_is_slow(with_job):
     """There may be no other event."""
     cluster = with_job(0.0)
     cluster.serf_errors += [SerfTimeout("the Serf agent does not answer")] * 3
@@ -52,7 +52,7 @@ def test_a_hook_s_process_retries_while_the_serf_agent_is_slow(with_job):
 
 
 @pytest.mark.parametrize("error", [SerfAuthError("a token is required"), BadConfiguration("no directory")])
-def test_a_hook_s_process_ends_if_an_error_will_last(with_job, error):
+def test_a_hook_process_exits_on_a_permanent_error(with_job, error):
     """Each event starts another one, and they must not accumulate."""
     cluster = with_job()
     cluster.serf_errors += [error] * 100
@@ -63,7 +63,7 @@ def test_a_hook_s_process_ends_if_an_error_will_last(with_job, error):
     )
 
 
-def test_a_hook_s_process_ends_with_the_serf_agent(with_job):
+def test_a_hook_process_exits_with_the_serf_agent(with_job):
     """The agent's first event after a restart starts another process."""
     cluster = with_job(0.0)
     cluster.at(20.0, cluster.serf_errors.extend, [SerfUnreachable("no Serf agent answers")] * 100)

@@ -1,4 +1,4 @@
-"""A node cannot leave its polity while a command of `polity run` may still be running."""
+"""A node cannot leave its cluster while a command of `polity run` may still be running."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from tests.support.ledgers import NODE, open_ledger
 POLITY = b"polity-1"
 
 
-def test_a_node_leaves_only_when_all_leases_are_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_leaves_only_when_all_leases_have_expired(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     uptime_s = 1000.0
     monkeypatch.setattr("polity_cli.voter.leases.boottime_s", lambda: uptime_s)
     ledger = open_ledger(tmp_path / "x.ledger")

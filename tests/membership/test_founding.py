@@ -1,4 +1,4 @@
-"""The founding that `polity init` plans."""
+"""The bootstrap that `polity init` plans."""
 
 from contextlib import contextmanager
 
@@ -29,7 +29,7 @@ def test_a_minority_of_the_expected_voters_may_fail(voters):
     assert rule_for(voters).min_votes == (1 if voters == 1 else 2)
 
 
-def test_an_election_founds_the_polity_only_as_planned(cluster):
+def test_an_election_bootstraps_the_cluster_only_as_planned(cluster):
     nodes = cluster(3, voters="agent").nodes
     with expecting(nodes[0], 4) as session:
         assert found_if_planned(session, deadline=Deadline(15)) is None
@@ -40,7 +40,7 @@ def test_an_election_founds_the_polity_only_as_planned(cluster):
         assert session.founded.current.q == 2
 
 
-def test_a_node_that_is_alone_founds_no_polity_by_itself(cluster):
+def test_a_lone_node_does_not_bootstrap_a_cluster_automatically(cluster):
     (node,) = cluster(1, voters="agent").nodes
     with expecting(node, 1) as session:
         assert found_if_planned(session, deadline=Deadline(15)) is None

@@ -80,7 +80,7 @@ CASES = {
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_the_next_voter_list(case):
+def test_each_situation_gives_the_expected_next_voter_list(case):
     facts, expected = CASES[case]
     assert result(facts) == expected
 

@@ -1,4 +1,4 @@
-"""When the electorate must change to match the cluster, and for how long a node may be absent."""
+"""When the voter set must change to match the cluster, and for how long a node may be absent."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def over(absences, limits, now_s):
     return next_change(facts, limits).remove
 
 
-def test_nothing_is_due_if_the_electorate_matches() -> None:
+def test_no_change_is_due_if_the_voter_set_matches() -> None:
     assert not due(STABLE)
     assert not due(STABLE, Node("n4", "alive", False), Node("n5", "failed", True), Node("n6", "left", True))
     assert not due(STABLE, me=("n9", b"")), "a node without a ledger is no voter"
@@ -69,13 +69,13 @@ def test_nothing_is_due_if_the_electorate_matches() -> None:
     ],
     ids=["a change under way", "a new node", "a lost ledger", "an absent voter"],
 )
-def test_a_change_is_due_if_the_electorate_does_not_match(
+def test_a_change_is_due_if_the_voter_set_does_not_match(
     electorate: Electorate, more: tuple[Node, ...], me: tuple[str, bytes], gone: frozenset[str]
 ) -> None:
     assert due(electorate, *more, me=me, gone=gone)
 
 
-def test_a_new_node_waits_while_the_electorate_is_full() -> None:
+def test_a_new_node_waits_while_the_voter_set_is_full() -> None:
     full = Electorate(POLITY, 1, (voter_set(*range(1, MOST_VOTERS + 1)),))
     new_node = Node("n999", "alive", True)
     assert not due(full, new_node)
@@ -122,7 +122,7 @@ def test_a_grace_period_restarts_after_a_long_time_without_a_check():
 
 
 @pytest.mark.slow
-def test_agents_enrol_new_voters_and_replace_one_that_lost_its_ledger(cluster: ClusterFactory) -> None:
+def test_agents_add_new_voters_and_replace_one_that_lost_its_ledger(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent", env={"POLITY_TEND": "1"}))
     n1 = nodes.nodes[0]
     n4 = nodes.add_node()
@@ -162,7 +162,7 @@ def test_an_absent_voter_of_three_stays_until_another_node_has_joined(cluster, t
 
 
 @pytest.mark.release
-def test_a_check_enrols_no_drained_node_and_gives_up_without_a_quorum(cluster):
+def test_reconciliation_adds_no_drained_node_and_gives_up_without_a_quorum(cluster):
     nodes = founded(cluster(4, voters="agent"), "--min-votes", "2")
     n1, _, n3, n4 = nodes.nodes
     n5 = nodes.add_node()
@@ -188,7 +188,7 @@ def test_a_check_enrols_no_drained_node_and_gives_up_without_a_quorum(cluster):
 
 
 @pytest.mark.slow
-def test_restarting_a_node_does_not_change_the_electorate(cluster: ClusterFactory) -> None:
+def test_restarting_a_node_does_not_change_the_voter_set(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(4, voters="agent", env={"POLITY_TEND": "0.5"}))
     n1, *_, n4 = nodes.nodes
     before = listed_voters(n1)
@@ -234,7 +234,7 @@ def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
 @pytest.mark.alone
 @pytest.mark.release
 @pytest.mark.parametrize("command", ["voters", "doctor"])
-def test_with_hooks_listing_the_voters_enrols_one_that_lost_its_ledger(cluster, command):
+def test_with_hooks_listing_the_voters_adds_one_that_lost_its_ledger(cluster, command):
     nodes = cluster(3, voters="hook", env={"POLITY_TEND": "1"})
     n1, _, n3 = nodes.nodes
     assert ask(n1, "found", "--expect", "3", "--min-votes", "2").code == OK

@@ -1,4 +1,4 @@
-"""Which addresses a node keeps and calls. `tests/hosts/test_rejoining.py` has real machines."""
+"""Which addresses a node stores and contacts. `tests/hosts/test_rejoining.py` uses real machines."""
 
 import json
 import socket
@@ -100,52 +100,52 @@ def serf(tmp_path, monkeypatch):
         yield made
 
 
-def test_a_voter_calls_the_voters_that_serf_has_forgotten_or_seen_leave(serf):
+def test_a_voter_contacts_the_voters_that_serf_has_forgotten_or_seen_leave(serf):
     assert serf.calls("n1 n2 n3 n6") == ""
     assert serf.calls("n1 n2", n3="left") == "n3"
     assert serf.calls("n1") == "n2 n3"
 
 
-def test_a_silent_address_is_not_given_to_serf(serf):
+def test_an_unreachable_address_is_not_passed_to_serf(serf):
     serf.calls("n1 n2 n3")
     serf.ports["n2"].close()
     assert serf.calls("n1") == "n3"
 
 
-def test_a_refusal_does_not_end_the_calls(serf):
+def test_a_refusal_does_not_stop_rejoin_attempts(serf):
     serf.calls("n1 n2 n3")
     serf.refuses = True
     assert serf.calls("n1") == "n2 n3"
 
 
-def test_a_voter_is_called_at_its_newest_address(serf):
+def test_a_voter_is_contacted_at_its_newest_address(serf):
     serf.calls("n1 n2 n3")
     serf.addresses["n3"] = serf.addresses.pop("n5")
     serf.calls("n1 n2 n3")
     assert serf.calls("n1 n2") == "n3"
 
 
-def test_a_removed_voter_is_forgotten_but_not_by_a_node_that_may_have_missed_its_enrolment(serf):
+def test_a_removed_voter_is_forgotten_except_by_a_node_that_may_have_missed_its_addition(serf):
     serf.calls("n1 n2 n3 n4")
     assert serf.calls("n1") == "n2 n3 n4"
     assert serf.calls("n1 n2 n3", n4="left") == ""
     assert serf.calls("n1") == "n2 n3"
 
 
-def test_voters_call_each_other_before_the_founding(serf):
+def test_voters_contact_each_other_before_the_bootstrap(serf):
     serf.voters = None
     serf.calls("n1 n2")
     assert serf.calls("n1 n3") == "n2"
 
 
-def test_a_node_that_does_not_vote_calls_only_while_it_sees_no_voter(serf):
+def test_a_non_voter_tries_to_rejoin_only_while_it_sees_no_voter(serf):
     serf.node = "n6"
     serf.calls("n1 n2 n3 n6")
     assert serf.calls("n2 n6") == ""
     assert serf.calls("n6") == "n1 n2 n3"
 
 
-def test_without_a_book_the_snapshot_names_the_voters_and_the_last_peers(serf):
+def test_without_an_address_book_the_snapshot_supplies_the_voters_and_last_peers(serf):
     lines = [f"alive: {name} {serf.addresses[name]}" for name in ("n1", "n2", "n3", "n5", "n6")]
     Path(serf.settings["snapshot_path"]).write_text(
         "\n".join([*lines, "not-alive: n3", "not-alive: n5", "clock: 7"])
@@ -154,7 +154,7 @@ def test_without_a_book_the_snapshot_names_the_voters_and_the_last_peers(serf):
     assert serf.calls("n1 n2") == "n3"
 
 
-def test_seeds_are_called_by_name_but_not_if_they_lead_to_a_member(serf):
+def test_seeds_are_contacted_by_name_unless_they_resolve_to_a_member(serf):
     serf.voters = (1, 2, 3, 4, 5)
     serf.settings["retry_join"] = [f"localhost:{serf.port(name)}" for name in ("n1", "n2", "n3")] + [
         "no name"
@@ -186,7 +186,7 @@ def test_many_nodes_in_the_snapshot_hide_no_voter(serf):
     assert serf.calls("n1") == "n2 n3"
 
 
-def test_a_slow_name_holds_up_no_other_call_and_counts_in_a_later_round(serf, monkeypatch):
+def test_a_slow_name_lookup_delays_no_other_join_and_is_used_in_a_later_round(serf, monkeypatch):
     serf.calls("n1 n2 n3")
     serf.settings["retry_join"] = [f"slow.test:{serf.port('n4')}"]
     answered, lookups, look_up = threading.Event(), [], socket.getaddrinfo
@@ -209,7 +209,7 @@ def test_a_slow_name_holds_up_no_other_call_and_counts_in_a_later_round(serf, mo
 
 
 @pytest.mark.parametrize("error", [SerfTimeout("busy"), SerfUnreachable("restarted")], ids=str)
-def test_the_process_of_the_hook_outlasts_a_busy_or_restarted_serf(serf, monkeypatch, error):
+def test_the_hooks_rejoin_process_survives_a_busy_or_restarted_serf(serf, monkeypatch, error):
     serf.calls("n1 n2 n3")
     serf.show("n1 n2")
     monkeypatch.setattr(hook_process, "connect_to_serf", lambda settings: serf)
@@ -219,7 +219,7 @@ def test_the_process_of_the_hook_outlasts_a_busy_or_restarted_serf(serf, monkeyp
     assert serf.joined == ["n3"]
 
 
-def test_a_damaged_book_is_written_again(serf):
+def test_a_damaged_address_book_is_rewritten(serf):
     (serf.folder / "polity@n1.addresses").write_bytes(b"\xff\0 n2\n" + json.dumps({"a": 1}).encode())
     assert serf.calls("n1") == ""
     serf.calls("n1 n2 n3")
@@ -227,7 +227,7 @@ def test_a_damaged_book_is_written_again(serf):
 
 
 @pytest.mark.parametrize(("every_s", "calls"), [("20", 7), ("0", 0)])
-def test_the_process_of_the_hook_calls_until_it_sees_a_quorum(serf, monkeypatch, every_s, calls):
+def test_the_hooks_rejoin_process_retries_until_it_sees_a_quorum(serf, monkeypatch, every_s, calls):
     serf.calls("n1 n2 n3")
     serf.show("n1")
     monkeypatch.setattr(hook_process, "connect_to_serf", lambda settings: serf)
@@ -237,7 +237,7 @@ def test_the_process_of_the_hook_calls_until_it_sees_a_quorum(serf, monkeypatch,
     assert len(serf.joined) == calls
 
 
-def test_one_process_of_a_node_calls(serf):
+def test_only_one_process_per_node_tries_to_rejoin(serf):
     with (
         closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as first,
         closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as second,
@@ -245,7 +245,7 @@ def test_one_process_of_a_node_calls(serf):
         assert (first.try_lock(), second.try_lock()) == (True, False)
 
 
-def test_a_copied_disk_calls_nobody(serf, hardware):
+def test_a_cloned_machine_does_not_try_to_rejoin(serf, hardware):
     Identity(str(serf.folder), "polity", "n1").follow()
     serf.calls("n1 n2 n3")
     hardware(host="db4", machine_id="b" * 32)

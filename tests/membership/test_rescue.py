@@ -1,4 +1,4 @@
-"""`polity voters rescue`: the new polity, the kept files, refused rescues, and old voters that come back."""
+"""`polity voters rescue`: the new cluster, the kept files, refused rescues, and returning voters."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from tests.simulator.memory_ledger import MemoryLedger
 from tests.support.ledgers import Child
 
 
-def test_a_rescued_voter_decides_alone_in_higher_terms_and_enrols_others(five: Five) -> None:
+def test_a_rescued_voter_decides_alone_in_higher_terms_and_adds_other_voters(five: Five) -> None:
     five.kill("n2", "n3", "n4", "n5")
     assert five.do(Purpose.QUERY, ROLES[0]).verdict is Verdict.NO_QUORUM
     done = rescue.carry_out(five.path, "n1", also=["missing here"])
@@ -102,7 +102,7 @@ def test_both_sides_refuse_each_other_if_old_voters_come_back(five: Five) -> Non
     assert five.ledger("n1").me()._replace(serial=0) == done.after.me._replace(serial=0)
 
 
-def test_a_node_that_is_no_voter_cannot_be_rescued(five: Five) -> None:
+def test_a_non_voter_cannot_be_rescued(five: Five) -> None:
     others = [e for e in five.old.voters if e.node != "n1"]
     without = five.old._replace(epoch=3, voter_sets=(VoterSet(tuple(sorted(others)), five.old.current.rule),))
     five.enter(without, "n1")

@@ -1,4 +1,4 @@
-"""Changes of the electorate, also while other nodes change it, and the errors they raise."""
+"""Voter changes, including concurrent ones, and the errors they raise."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The checks find their planted bugs, and nothing without them. Harmless changes are not accused.
+"""The checks find their injected bugs, and report nothing without them or for harmless changes.
 
 `pytest -s` prints how each bug shows itself.
 """
@@ -59,7 +59,7 @@ def test_a_check_finds_its_bug(bug, check, monkeypatch, request):
 
 
 @pytest.mark.parametrize(("bug", "check"), _checks(harmless=True))
-def test_a_harmless_change_is_not_accused(bug, check, monkeypatch):
+def test_a_harmless_change_is_not_reported(bug, check, monkeypatch):
     bug.plant(monkeypatch)
     found = check.run()
     assert not found.violation, "\n".join((found.violation, *found.trace))
@@ -69,7 +69,7 @@ def test_a_harmless_change_is_not_accused(bug, check, monkeypatch):
 @pytest.mark.parametrize(
     "bug", [it for it in BUGS if it.plant.__module__ == ways.__name__], ids=lambda it: it.name
 )
-def test_a_bug_of_a_way_does_not_show_without_that_way(bug, monkeypatch):
+def test_a_transport_specific_bug_does_not_show_without_that_transport(bug, monkeypatch):
     bug.plant(monkeypatch)
     (check,) = bug.checks
     for fewer in {BOTH: (SERF, DIRECT), DIRECT: (SERF,)}[check.case.ways]:
@@ -81,21 +81,21 @@ _CASES = {check.case: check for bug in BUGS for check in bug.checks if isinstanc
 
 
 @pytest.mark.parametrize("check", _SCRIPTS.values())
-def test_a_script_ends_well_without_its_bug(check):
+def test_a_script_passes_without_its_bug(check):
     found = check.run()
     assert not found.violation, "\n".join((found.violation, *found.trace))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", [it for it in BUGS if isinstance(it.checks[0], Runs)], ids=lambda it: it.name)
-def test_simulated_runs_end_well_without_their_bug(bug):
+def test_simulated_runs_pass_without_their_bug(bug):
     found = bug.checks[0].run()
     assert not found.violation, "\n".join((found.violation, *found.trace))
 
 
 @pytest.mark.release
 @pytest.mark.parametrize("case", [case for case in _CASES if case not in CI], ids=lambda case: case.name)
-def test_a_case_breaks_no_promise_without_its_bug(case):
+def test_a_case_keeps_its_invariants_without_its_bug(case):
     own = _CASES[case].order
     for order in [own] if own else list(case.orders())[: 1 if isinstance(case, OperationCase) else None]:
         found = explore(space_of(case, order, traced=True), traced=True, limit=1_500)

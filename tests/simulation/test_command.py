@@ -16,7 +16,7 @@ def call(monkeypatch: pytest.MonkeyPatch, *arguments: str) -> int:
     return main()
 
 
-def test_it_prints_its_speed_and_what_happened(monkeypatch, capsys):
+def test_the_simulation_prints_its_speed_and_a_summary(monkeypatch, capsys):
     assert call(monkeypatch, "--random", "60", "--jobs", "1", "--first-seed", "500") == 0
     out = capsys.readouterr().out
     assert out.startswith("60 schedules in ")
@@ -25,7 +25,7 @@ def test_it_prints_its_speed_and_what_happened(monkeypatch, capsys):
         assert line in out
 
 
-def test_it_stops_after_its_minutes(monkeypatch, capsys):
+def test_the_simulation_stops_at_its_time_limit(monkeypatch, capsys):
     monkeypatch.setattr(campaign, "_BATCH", 5)
     assert call(monkeypatch, "--minutes", "0.001", "--jobs", "1") == 0
     assert "no promise was broken" in capsys.readouterr().out
@@ -46,7 +46,7 @@ def test_a_failure_is_printed_with_a_short_transcript_and_the_command_that_repea
     assert "calls chosen what is not" in full
 
 
-def test_it_needs_a_seed(monkeypatch):
+def test_the_simulation_requires_a_seed(monkeypatch):
     with pytest.raises(SystemExit) as stopped:
         call(monkeypatch)
     assert stopped.value.code == 2

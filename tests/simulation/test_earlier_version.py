@@ -1,4 +1,4 @@
-"""Changes of the electorate among voters that are upgraded one by one."""
+"""Voter changes while the voters are upgraded one by one."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def test_a_late_prepare_does_not_make_an_upgraded_voter_count_for_a_horizon():
 
 
 @pytest.mark.slow
-def test_random_changes_among_voters_that_are_upgraded_break_no_promise():
+def test_invariants_hold_under_random_voter_changes_during_an_upgrade():
     upgraded = 0
     for seed in range(270, 320):
         schedule = mixed_schedule(seed, shape_of(seed, CHANGES))
@@ -106,7 +106,7 @@ def test_random_changes_among_voters_that_are_upgraded_break_no_promise():
     assert upgraded > 40
 
 
-def test_a_ledger_deletes_what_is_below_a_kept_horizon_when_it_enters_the_next_record(tmp_path):
+def test_a_ledger_deletes_what_is_below_a_kept_horizon_when_it_adopts_the_next_record(tmp_path):
     ledgers = SqliteLedgers(tmp_path)
     ledger, first = ledgers.new(voter_id(0)), founding_record(THREE)
     enter(ledger, first)

@@ -29,7 +29,7 @@ def accept(monitor: RoleMonitor, voters: str, ballot: Ballot, tenure: Tenure) ->
         monitor.accepted(f"n{voter}", ballot, tenure)
 
 
-def test_a_quorum_chooses_and_fewer_do_not():
+def test_a_value_is_chosen_only_by_a_quorum():
     monitor = of_three()
     accept(monitor, "00", B, T1)
     assert not monitor.has_chosen(B, T1)
@@ -65,7 +65,7 @@ def test_votes_may_differ_in_a_fast_round_but_not_in_a_classic_one():
         (T3._replace(after=b"R0E9"), "two terms after"),
     ],
 )
-def test_a_second_choice_that_does_not_follow_is_refused(second, promise):
+def test_a_second_choice_that_does_not_follow_from_the_first_is_rejected(second, promise):
     monitor = of_three()
     accept(monitor, "01", B, T1)
     with pytest.raises(Violation, match=promise):
@@ -110,7 +110,7 @@ def accept_record(monitor: ElectorateMonitor, voters: str, record: Electorate, b
         monitor.accepted(f"n{voter}", Register(ballot, ballot, value))
 
 
-def test_a_record_is_entered_once_a_quorum_has_accepted_it_at_one_ballot():
+def test_a_record_is_adopted_once_a_quorum_has_accepted_it_at_one_ballot():
     monitor = electorates()
     accept_record(monitor, "0", JOINT)
     accept_record(monitor, "1", JOINT, C)
@@ -140,7 +140,7 @@ def test_two_records_of_one_epoch_are_refused():
         (JOINT._replace(voter_sets=(THREE.voter_set, majority_of(0, 1).voter_set)), "no coordinator wants"),
     ],
 )
-def test_a_record_that_does_not_follow_is_refused(record, why):
+def test_a_record_that_does_not_follow_its_predecessor_is_rejected(record, why):
     monitor = electorates()
     accept_record(monitor, "01", record)
     with pytest.raises(Violation, match=why):
@@ -164,7 +164,7 @@ def in_joint_epoch() -> RoleMonitor:
     return RoleMonitor(monitor)
 
 
-def test_in_a_joint_epoch_both_rolls_choose():
+def test_a_choice_in_a_joint_epoch_needs_both_voter_sets():
     for voters, is_chosen in (("01", False), ("345", False), ("0134", True)):
         monitor = in_joint_epoch()
         accept(monitor, voters, B, VACANT)
@@ -177,7 +177,7 @@ def test_fast_votes_choose_nothing_in_a_joint_epoch():
     assert not monitor.has_chosen(ZERO.fast, T1)
 
 
-def test_votes_of_different_epochs_are_not_added_up_until_their_voters_meet():
+def test_votes_count_together_only_once_their_voters_are_in_the_same_epoch():
     known = electorates()
     monitor = RoleMonitor(known)
     accept_record(known, "01", JOINT)

@@ -12,7 +12,7 @@ from tests.simulator.electorates import entered_record
 
 
 @pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 300), marks=pytest.mark.release)])
-def test_no_promise_is_broken_while_voters_know_different_horizons(seeds):
+def test_invariants_hold_while_voters_know_different_horizons(seeds):
     different = handed_on = only_new = 0
     for script in map(run_script, seeds):
         known, changes = set(script.horizons()), script.checker.changes
@@ -25,11 +25,11 @@ def test_no_promise_is_broken_while_voters_know_different_horizons(seeds):
     assert min(handed_on, only_new) > len(seeds) / 20
 
 
-def test_one_seed_makes_one_script():
+def test_the_same_seed_gives_the_same_script():
     assert run_script(3, verbose=True).transcript == run_script(3, verbose=True).transcript
 
 
-def test_the_judge_accepts_a_term_above_the_horizon_that_only_its_recall_has_chosen():
+def test_the_checker_accepts_a_term_above_the_horizon_that_only_its_recall_has_chosen():
     script = Script("3-4")
     for purpose in (Purpose.ELECT, Purpose.RECALL, Purpose.FORGET):
         script.talk(script.begin(purpose, 0), (0, 1, 2))

@@ -1,4 +1,4 @@
-"""Random and scripted schedules in which the electorate changes.
+"""Random and scripted schedules in which the voter set changes.
 
 More of the random ones: `python -m tests.simulation --changes --random 10000`.
 """
@@ -55,7 +55,7 @@ def test_schedules_with_changes_reach_every_verdict_and_phase():
 
 
 @pytest.mark.slow
-def test_changes_that_pass_leases_on_break_no_promise(monkeypatch):
+def test_invariants_hold_when_changes_carry_leases_over(monkeypatch):
     monkeypatch.setattr(MemoryLedger, "leased_s", lambda _: 41)
     monkeypatch.setattr(MemoryLedger, "running_leases", lambda _: [RunningLease("job", "n0", 1, 41_000)])
     passed_on = 0
@@ -65,7 +65,7 @@ def test_changes_that_pass_leases_on_break_no_promise(monkeypatch):
     assert passed_on >= 100
 
 
-def test_one_seed_makes_one_schedule_with_changes_on_real_ledgers_too(tmp_path):
+def test_schedules_with_changes_are_deterministic_on_real_ledgers_too(tmp_path):
     for seed, shape in enumerate(("3-others", "1-3", "5-3")):
         first = run_schedule(seed, shape, transcript=True).checker.transcript
         assert first
@@ -79,7 +79,7 @@ def test_one_seed_makes_one_schedule_with_changes_on_real_ledgers_too(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("every", [2, 4])
-def test_changes_among_voters_of_earlier_versions_break_no_promise(every, monkeypatch):
+def test_invariants_hold_in_changes_among_voters_of_earlier_versions(every, monkeypatch):
     """They do not know messages about several roles: half of the voters, or a minority."""
     kinds: Counter[type] = Counter()
     shipped = handler.answer
@@ -98,7 +98,7 @@ def test_changes_among_voters_of_earlier_versions_break_no_promise(every, monkey
     assert (kinds[m.AcceptMany] > 100) == (every == 4)
 
 
-def test_roles_carried_over_before_the_joint_epoch_break_no_promise(monkeypatch):
+def test_invariants_hold_for_roles_carried_over_before_the_joint_epoch(monkeypatch):
     """As with agents and many roles."""
     monkeypatch.setattr("polity_cli.consensus.reconfiguration_state._MANY_ROLES_BYTES", 0)
     epochs: Counter[bool] = Counter()
@@ -116,7 +116,7 @@ def test_roles_carried_over_before_the_joint_epoch_break_no_promise(monkeypatch)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("shape", ["3-4", "4-3", "5-3", "3-replaced"])
-def test_records_of_many_pages_travel_as_deltas_and_break_no_promise(shape, monkeypatch):
+def test_invariants_hold_when_multi_page_records_are_sent_as_deltas(shape, monkeypatch):
     kinds: Counter[type] = Counter()
     shipped = handler.handle
 
@@ -137,7 +137,7 @@ def test_records_of_many_pages_travel_as_deltas_and_break_no_promise(shape, monk
 
 @pytest.mark.slow
 @pytest.mark.parametrize("harmless", ["", "a_ballot_goes_on_in_the_next_epoch"])
-def test_an_election_goes_on_at_any_step_of_a_change(harmless, monkeypatch):
+def test_an_election_can_proceed_at_any_step_of_a_change(harmless, monkeypatch):
     if harmless:
         all_bugs()[harmless].plant(monkeypatch)
     steps = 0
@@ -178,7 +178,7 @@ def _vote_unseen(script, stand, lists, joint):
     assert [o.verdict for o in outcomes if o is not None].count(Verdict.WON) == 1
 
 
-def test_votes_of_nodes_that_are_not_enrolled_yet_decide_nothing(monkeypatch):
+def test_votes_of_nodes_not_yet_in_the_voter_set_decide_nothing(monkeypatch):
     monkeypatch.setitem(CHANGING, "1-4", (ONE, FOUR))
     _vote_unseen(Script("1-4"), (1, 2, 3), (0,), (0, 1, 2))
 

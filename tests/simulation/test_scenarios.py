@@ -16,7 +16,7 @@ FOLDER = Path(__file__).parent / "transcripts"
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_the_conversation_is_the_one_on_record(name, request):
+def test_the_messages_match_the_recorded_transcript(name, request):
     script, doc = SCENARIOS[name].run(), SCENARIOS[name].steps.__doc__
     voters = len(script.electorates[0].numbers)
     text = "\n".join([f"# {voters} voters. {doc}", "", *script.transcript, ""])

@@ -1,4 +1,4 @@
-"""A schedule that breaks a promise is shortened to one that breaks the same promise, and can be read."""
+"""A schedule that violates an invariant is shrunk to a readable one with the same violation."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def first_violation(shape: str) -> tuple[int, Violation]:
         pytest.param("fast_votes_of_old_are_judged_by_the_new_roll", "1-3", 150, marks=pytest.mark.slow),
     ],
 )
-def test_what_is_left_is_short_and_breaks_the_same_promise(bug, shape, most, monkeypatch):
+def test_the_shrunk_schedule_is_short_and_violates_the_same_invariant(bug, shape, most, monkeypatch):
     all_bugs()[bug].plant(monkeypatch)
     seed, violation = first_violation(shape)
     short = shorten(seed, shape, wait_limit_s=600)
@@ -56,12 +56,12 @@ def test_the_recorded_deliveries_replay_a_schedule():
         assert again.checker.transcript == lines
 
 
-def test_there_is_nothing_to_shorten_where_nothing_is_broken():
+def test_a_passing_schedule_is_not_shrunk():
     with pytest.raises(AssertionError, match="breaks nothing"):
         shorten(11, "3")
 
 
-def test_shortening_ends_when_its_time_is_over(monkeypatch):
+def test_shrinking_stops_at_its_time_limit(monkeypatch):
     all_bugs()["fast_quorum_is_the_classic_one"].plant(monkeypatch)
     seed, violation = first_violation("3")
     short = shorten(seed, "3", wait_limit_s=0)

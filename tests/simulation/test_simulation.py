@@ -1,4 +1,4 @@
-"""Random schedules of the shipped code, each judged.
+"""Checks the invariants of the real code in random schedules.
 
 A failure names the command that replays its schedule, and shows a short one that fails in the same way. Run
 more schedules with `pytest tests/simulation --schedules 100000 --first-seed 1`, or on all cores with `python
@@ -36,14 +36,14 @@ FEW = 8
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-def test_a_few_random_schedules_break_no_promise(shape):
+def test_invariants_hold_in_a_few_random_schedules(shape):
     _, failure = campaign.run(range(FEW), shape)
     assert failure is None, explain(failure)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("shape", SHAPES)
-def test_random_schedules_break_no_promise(shape, request):
+def test_invariants_hold_in_random_schedules(shape, request):
     first, count = (request.config.getoption(option) for option in ("--first-seed", "--schedules"))
     last = first + count // (1 if shape in FIXED else 35)
     _, failure = campaign.run(range(max(first, FEW), last), shape)
@@ -94,14 +94,14 @@ def test_schedules_reach_every_verdict_and_fault():
     assert slots[Verdict.TAKEN]
 
 
-def test_one_seed_makes_one_schedule():
+def test_the_same_seed_gives_the_same_schedule():
     transcripts = [run_schedule(11, "5", transcript=True).checker.transcript for _ in range(2)]
     assert transcripts[0]
     assert transcripts[0] == transcripts[1]
     assert transcripts[0] != run_schedule(12, "5", transcript=True).checker.transcript
 
 
-def test_one_seed_makes_one_transcript_in_every_process():
+def test_the_same_seed_gives_the_same_transcript_in_every_process():
     def replay(seed: str) -> bytes:
         command = [sys.executable, "-m", "tests.simulation", "14", "5"]
         environment = {**os.environ, "PYTHONHASHSEED": seed}
@@ -150,7 +150,7 @@ def test_the_first_failure_is_reported_with_the_command_that_replays_it(monkeypa
 
 
 @pytest.mark.parametrize("error", [RuntimeError("the judge fails"), RecursionError()], ids=str)
-def test_an_exception_in_the_judge_is_a_failure(error, monkeypatch):
+def test_an_exception_in_the_checker_is_a_failure(error, monkeypatch):
     def evaluate(*_: object) -> None:
         raise error
 
@@ -160,7 +160,7 @@ def test_an_exception_in_the_judge_is_a_failure(error, monkeypatch):
     assert type(error).__name__ in failure.error
 
 
-def test_a_judge_that_does_not_end_is_a_failure(monkeypatch):
+def test_a_checker_that_does_not_finish_is_a_failure(monkeypatch):
     def evaluate(*_: object) -> None:
         while True:
             pass

@@ -1,9 +1,9 @@
-"""Simultaneous take-overs keep E1 to E4 of `take_over.py`."""
+"""Simultaneous failovers keep the invariants E1 to E4 of `take_over.py`."""
 
 from tests.simulation.take_over import SEEDS, simulate
 
 
-def test_simultaneous_take_overs_have_one_winner():
+def test_simultaneous_failovers_have_one_winner():
     for seed in SEEDS:
         print("seed", seed)
         simulate(seed)

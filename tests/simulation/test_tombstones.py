@@ -1,4 +1,4 @@
-"""Today's coordinator after those of commit 290e780: what they left half-done, and their known faults."""
+"""The current coordinator handles unfinished changes and known bugs of commit 290e780."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ for node, (voter, messages) in pickle.load(sys.stdin.buffer).items():
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_a_scenario_has_a_horizon_and_ends_well(name):
+def test_each_scenario_creates_a_horizon_and_passes(name):
     assert max(SCENARIOS[name].run().horizons()) != ZERO
 
 
@@ -99,7 +99,7 @@ def change_twice_and_elect(script, record, voters):
 
 @pytest.mark.parametrize("voters", [(0, 1, 3, 4), (1, 2, 4, 5)], ids=["with n3", "without n3"])
 @pytest.mark.parametrize("state", HALF_DONE)
-def test_a_name_comes_back_above_its_terms_two_changes_after_a_horizon(state, voters):
+def test_a_role_reused_two_changes_after_a_horizon_gets_a_higher_term(state, voters):
     script = Script("among-6")
     change_twice_and_elect(script, raise_a_horizon(script, HALF_DONE[state]), voters)
 
@@ -191,7 +191,7 @@ def test_a_bare_promise_after_the_list_makes_the_coordinator_list_again(message_
     assert sync.state.roles.carried == ("job",)
 
 
-def test_the_next_change_merges_the_horizons_of_two_old_rivals():
+def test_the_next_change_merges_the_horizons_of_two_competing_old_changes():
     """One horizon has the higher round, and the other the higher term: an unused name's term may fall."""
     script, everybody = Script("among-4"), range(4)
     for purpose in (Purpose.ELECT, Purpose.RECALL) * 5:

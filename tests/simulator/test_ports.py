@@ -1,4 +1,4 @@
-"""Both ways to the voters, of which the shipped code chooses."""
+"""The real code chooses between direct connections and Serf in the simulator."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def test_what_does_not_arrive_directly_arrives_by_serf(step_by_step, hook):
     assert ("ask by Serf at n0: answer" in log.lines) != hook, "a quorum that has answered gets no query"
 
 
-def test_an_operation_goes_on_by_serf_when_its_agent_ends():
+def test_an_operation_continues_over_serf_when_its_agent_exits():
     net, log, electorate = with_agents(Only(Route.DIRECT, Delay(1.0, 0.01)))
     e = operation(net, electorate, "E", "n0", seed=1)
     e.begin(local=m.Register())

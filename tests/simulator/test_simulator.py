@@ -39,7 +39,7 @@ from tests.simulator.operations import SimOperation
 from tests.simulator.three_voters import Log, network, operation, operations, run
 
 
-def test_the_shipped_operation_runner_runs_on_it():
+def test_the_real_operation_runner_works_in_the_simulator():
     net, electorate = network()
     won = run(net, electorate, Purpose.ELECT, "n1")
     assert (won.verdict, won.round_trips) == (Verdict.WON, 2)
@@ -50,7 +50,7 @@ def test_the_shipped_operation_runner_runs_on_it():
     assert (answer.tenure.term, answer.tenure.holder) == (2, None)
 
 
-def test_a_polity_is_founded_on_it_and_its_electorate_is_learnt():
+def test_a_simulated_cluster_is_bootstrapped_and_its_voter_set_is_fetched():
     net = SimNet(handler.answer, seed=3, faults=[Drop(0.1), Duplicate(0.1, 0.2)])
     for number in range(4):
         net.add(f"n{number}", MemoryLedger(voter_id(number)))
@@ -71,7 +71,7 @@ def test_only_waiting_takes_time():
     assert net.clock() == 5
 
 
-def test_simulated_operations_run_beside_an_operation_runner():
+def test_simulated_operations_run_concurrently_with_an_operation_runner():
     net, electorate = network()
     rivals = [operation(net, electorate, f"E{i}", f"n{i}", seed=100 + i) for i in range(3)]
     for rival in rivals:
@@ -83,7 +83,7 @@ def test_simulated_operations_run_beside_an_operation_runner():
 
 
 @pytest.mark.parametrize("step", range(1, 9))
-def test_an_operation_dies_after_any_step(step):
+def test_an_operation_can_be_killed_after_any_step(step):
     net, electorate = network()
     dying = operation(net, electorate, "E0", "n0", seed=1, dies_after=step)
     dying.begin(local=m.Register())
@@ -159,13 +159,13 @@ def through(fault: Fault, *parcels: Parcel) -> list[Sequence[Parcel]]:
         (During(1.0, 2.0, Drop(1.0)), parcel(sent_s=2.0), 1),
     ],
 )
-def test_a_fault_lets_parcels_pass_or_not(fault, sent, arrive):
+def test_each_fault_lets_the_expected_number_of_messages_arrive(fault, sent, arrive):
     (passed,) = through(fault, sent)
     assert len(passed) == arrive
     assert sum(hits([fault]).values()) == (0 if arrive == 1 else 1)
 
 
-def test_a_delay_a_copy_and_a_slow_node_come_later_than_they_would():
+def test_delays_duplicates_and_slow_nodes_make_messages_arrive_later():
     on_time = parcel().due_s
     ((late,),) = through(Delay(1.0, 0.5), parcel())
     ((_, copy),) = through(Duplicate(1.0, 0.5), parcel())
@@ -177,7 +177,7 @@ def test_a_delay_a_copy_and_a_slow_node_come_later_than_they_would():
     assert other.due_s == on_time
 
 
-def test_a_parcel_that_is_held_back_arrives_after_the_next_one():
+def test_a_message_that_is_held_back_arrives_after_the_next_one():
     first, second = parcel(), parcel(sent_s=1.0)
     held, both = through(Reorder(1.0), first, second)
     assert held == ()
@@ -185,7 +185,7 @@ def test_a_parcel_that_is_held_back_arrives_after_the_next_one():
     assert both[0].due_s < both[1].due_s
 
 
-def test_an_answer_goes_astray_to_another_caller():
+def test_an_answer_can_be_misdelivered_to_another_caller():
     net, _ = network()
     other = net.port("n3")
     ((stray,),) = through(Stray(1.0, lambda: [other]), ANSWER)
@@ -280,7 +280,7 @@ def test_the_failure_detector_is_late():
     assert {node.status for node in net.members()} == {"alive"}
 
 
-def test_a_message_that_is_no_reply_is_counted_and_ignored():
+def test_a_message_that_is_not_a_reply_is_counted_and_ignored():
     net, _ = network()
     port = net.port("n0")
     port.receive(ANSWER._replace(data=b"rubbish"))

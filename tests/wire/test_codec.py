@@ -48,13 +48,13 @@ def test_every_kind_of_message_and_reply_has_a_strategy_and_a_largest_example() 
 
 
 @given(some.messages)
-def test_a_decoded_message_is_the_encoded_one(message: m.Message) -> None:
+def test_a_message_round_trips(message: m.Message) -> None:
     back = codec.decode_message(codec.encode(message))
     assert (type(back), back) == (type(message), message)
 
 
 @given(some.replies)
-def test_a_decoded_reply_is_the_encoded_one(reply: m.Reply) -> None:
+def test_a_reply_round_trips(reply: m.Reply) -> None:
     back = codec.decode_reply(codec.encode(reply))
     assert (type(back), back) == (type(reply), reply)
 
@@ -66,7 +66,7 @@ def test_parts_of_a_decoded_message_have_the_right_classes(kind: type) -> None:
     assert list(map(type, back)) == list(map(type, LARGEST[kind]))
 
 
-def test_a_query_is_no_reply_and_a_reply_is_no_query() -> None:
+def test_queries_and_replies_cannot_be_decoded_as_each_other() -> None:
     for kind in ALL_KINDS:
         wrong = codec.decode_message if kind in REPLY_KINDS else codec.decode_reply
         with pytest.raises(codec.Garbled, match="came where a"):
@@ -76,7 +76,7 @@ def test_a_query_is_no_reply_and_a_reply_is_no_query() -> None:
 # Sizes
 
 
-def test_the_largest_of_every_kind_fits_what_serf_carries_with_a_margin() -> None:
+def test_the_largest_message_of_each_kind_fits_serfs_limit_with_a_margin() -> None:
     for kind, message in LARGEST.items():
         size = len(codec.encode(message))
         if kind in REPLY_KINDS:
@@ -116,7 +116,7 @@ def serf_event(payload: bytes) -> bytes:
     return b"\x03" + packed({"CC": False, "LTime": 2**32 - 1, "Name": "p" * 32, "Payload": payload})[1:]
 
 
-def test_our_limits_fit_serf_s_own_between_nodes_with_the_longest_names() -> None:
+def test_our_limits_fit_serfs_own_between_nodes_with_the_longest_names() -> None:
     assert len(serf_query(b"\xff" * codec.QUERY_BYTES)) <= 1024
     assert len(serf_relayed_response(b"\xff" * codec.RESPONSE_BYTES)) <= 1024
     assert len(serf_event(b"\xff" * codec.EVENT_BYTES)) <= 512
@@ -162,7 +162,7 @@ def test_a_message_cut_short_at_any_byte_is_garbled() -> None:
 
 
 @given(some.messages | some.replies, st.randoms(use_true_random=False))
-def test_a_mutated_message_is_garbled_or_a_message_in_its_own_right(
+def test_a_mutated_message_is_garbled_or_another_valid_message(
     message: m.Message | m.Reply, rng: random.Random
 ) -> None:
     data = flip(codec.encode(message), rng)
@@ -294,7 +294,7 @@ def test_several_attempts_send_every_serial_entry() -> None:
     assert seen == set(ENTRIES)
 
 
-def test_no_check_is_sent_in_each_attempt_however_many_voters_there_are() -> None:
+def test_the_no_check_entry_is_sent_in_every_attempt_however_many_voters_there_are() -> None:
     for attempt in range(256):
         query = m.Read(bytes([attempt]) * 8, ID, EPOCH, ROLE)
         assert (

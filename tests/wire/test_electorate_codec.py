@@ -1,4 +1,4 @@
-"""Encoded records of the electorate: each has one encoding and one digest, and travels in pages."""
+"""Encoded voter records: each has one encoding and one digest, and is sent in pages."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def named_in_full(size: int) -> VoterSet:
 
 
 @given(some.records())
-def test_a_decoded_record_is_the_encoded_one(record: Electorate) -> None:
+def test_a_record_round_trips(record: Electorate) -> None:
     back = electorate_codec.decode_record(electorate_codec.encode_record(record))
     assert back == record
     assert all(
@@ -76,7 +76,7 @@ def test_the_record_of_many_voters_with_the_longest_names_travels_in_pages(recor
     )
 
 
-def test_a_small_record_is_one_page_and_no_record_none() -> None:
+def test_a_small_record_has_one_page_and_a_missing_record_has_none() -> None:
     data = electorate_codec.encode_record(Electorate(ID, 1, (voter_set(5),)))
     assert electorate_codec.pages(data) == [data]
     assert electorate_codec.pages(b"") == []
@@ -129,9 +129,7 @@ def test_a_record_has_one_encoding_only() -> None:
 
 
 @given(some.records(), st.randoms(use_true_random=False))
-def test_a_mutated_record_is_garbled_or_a_record_in_its_own_right(
-    record: Electorate, rng: random.Random
-) -> None:
+def test_a_mutated_record_is_garbled_or_another_valid_record(record: Electorate, rng: random.Random) -> None:
     data = flip(electorate_codec.encode_record(record), rng)
     try:
         other = electorate_codec.decode_record(data)

@@ -88,7 +88,7 @@ BASE = b"0123456789"
         [None],
     ],
 )
-def test_rubbish_is_garbled(pieces: object) -> None:
+def test_an_invalid_delta_is_garbled(pieces: object) -> None:
     with pytest.raises(codec.Garbled, match="delta"):
         apply(BASE, msgpack.packb(pieces))
 

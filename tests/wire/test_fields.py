@@ -72,7 +72,7 @@ def test_an_invalid_version_is_garbled(version: object) -> None:
             assert caught.type is codec.Garbled
 
 
-def test_a_message_with_a_longer_header_than_its_own_is_garbled() -> None:
+def test_a_message_with_a_non_minimal_header_is_garbled() -> None:
     """msgpack can write the same array in several ways, and polity uses the shortest."""
     data = codec.encode(LARGEST[m.BallotList])
     assert 0x90 <= data[0] <= 0x9F

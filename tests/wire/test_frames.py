@@ -10,7 +10,7 @@ from polity_cli.wire.frames import HEAD, frame, take_frame
 
 
 @given(st.lists(st.tuples(st.integers(0, 2**32 - 1), st.binary()), max_size=5), st.integers(1, 40))
-def test_messages_arrive_whole_and_in_order_however_the_stream_is_cut(messages, step):
+def test_messages_arrive_complete_and_in_order_however_the_stream_is_split(messages, step):
     stream = b"".join(frame(*message) for message in messages)
     received, taken = bytearray(), []
     for at in range(0, len(stream), step):

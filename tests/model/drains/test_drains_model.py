@@ -1,4 +1,4 @@
-"""Drains keep their promises in every state of the small cases, and each planted bug breaks one."""
+"""Drain invariants hold in every state of the small cases, and each injected bug violates one."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("case", SMALL, ids=lambda case: case.name)
-def test_every_state_keeps_the_promises(case: Case) -> None:
+def test_invariants_hold_in_every_state(case: Case) -> None:
     result = check(case)
     assert not result.violation, "\n".join(result.trace)
     assert result.states == SMALL[case]
 
 
 @pytest.mark.parametrize("case", BUGS, ids=lambda case: case.name)
-def test_a_planted_bug_is_found(case: Case) -> None:
+def test_an_injected_bug_is_found(case: Case) -> None:
     result = check(case)
     assert result.violation.startswith(f"{BUGS[case]}: ")
     assert any(step.endswith("succeeds") for step in result.trace)

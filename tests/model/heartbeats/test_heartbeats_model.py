@@ -1,4 +1,4 @@
-"""Beats keep their promises in every state of the small cases, and each planted bug breaks one."""
+"""Heartbeat invariants hold in every state of the small cases, and each injected bug violates one."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ def marked(cases):
 
 
 @pytest.mark.parametrize("case", marked(SMALL))
-def test_every_state_keeps_the_promises(case: Case) -> None:
+def test_invariants_hold_in_every_state(case: Case) -> None:
     result = check(case)
     assert not result.violation, "\n".join(result.trace)
     assert result.states == SMALL[case]
 
 
 @pytest.mark.parametrize("case", marked(BUGS))
-def test_a_planted_bug_is_found(case: Case) -> None:
+def test_an_injected_bug_is_found(case: Case) -> None:
     assert check(case).violation.startswith(f"{BUGS[case]}: ")
 
 

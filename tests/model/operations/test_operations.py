@@ -1,4 +1,4 @@
-"""The shipped code keeps its promises in every state of the smaller cases, and no reduction hides a state.
+"""The real code keeps its invariants in every state of the smaller cases; no reduction hides a state.
 
 `python -m tests.model` explores the same cases and prints a line for each; with `--full` it explores more.
 """
@@ -45,7 +45,7 @@ def _marks(case):
     "case",
     [pytest.param(case, id=case.name, marks=_marks(case)) for case in CI],
 )
-def test_the_shipped_code_keeps_every_promise_in_every_state(case):
+def test_the_real_code_keeps_all_invariants_in_every_state(case):
     states = 0
     for _, _, found in explore_all([case], processes=1):
         assert not found.violation, "\n".join((found.violation, *found.trace))
@@ -84,7 +84,7 @@ def _reached(case: Case, assume: Assumptions = ALL, reductions: Reductions = EVE
 
 
 @pytest.mark.parametrize("ways", [DIRECT, BOTH], ids=NAMES.get)
-def test_operations_on_one_role_reach_the_same_by_each_way(ways):
+def test_operations_on_one_role_reach_the_same_states_over_each_transport(ways):
     """Their messages fit into a Serf query, and a pace only says when a wait ends."""
     assert _reached(OUTLIVED.by(ways), NOT_READS) == _reached(OUTLIVED, NOT_READS)
 
@@ -108,7 +108,7 @@ def test_operations_on_one_role_reach_the_same_by_each_way(ways):
         (UNDONE, NOT_MESSAGES, True),
     ],
 )
-def test_the_same_is_reached_without_an_assumption(case, assume, symmetric):
+def test_the_same_states_are_reached_without_an_assumption(case, assume, symmetric):
     reduced = _reached(case, ALL._replace(reads=assume.reads))
     assert _reached(case, assume, EVERY._replace(symmetric=symmetric)) == reduced
     assert len(reduced.ledgers) >= 10
@@ -119,7 +119,7 @@ def test_the_same_is_reached_without_an_assumption(case, assume, symmetric):
     "case", [ONE_ELECTION, OUTLIVED, UNDONE, SECOND_AT_ONE_VOTER, SPLIT_VOTE], ids=lambda case: case.name
 )
 @pytest.mark.parametrize("reduction", ["dead_votes", "hopeless_operations"])
-def test_the_same_is_reached_without_pruning(case, reduction):
+def test_the_same_states_are_reached_without_pruning(case, reduction):
     assert _reached(case) == _reached(case, reductions=EVERY._replace(**{reduction: False}))
 
 
@@ -160,7 +160,7 @@ def test_reads_that_settle_too_much_are_noticed(monkeypatch):
             assert check_reads(space.rules, shown)[1], bug.name
 
 
-def test_ballots_have_every_order_up_to_the_names_of_like_operations():
+def test_all_ballot_orders_are_explored_up_to_symmetry():
     def count(*ops):
         return len(list(Case("", 3, ops).orders()))
 
@@ -171,6 +171,6 @@ def test_ballots_have_every_order_up_to_the_names_of_like_operations():
     assert count(elect("E", 0, 2), recall("R")) == 3
 
 
-def test_a_case_names_its_bounds():
+def test_a_case_reports_its_bounds():
     for case in (*CI, *FULL):
         assert case.bound.startswith("; one ballot each") != ("-again" in case.name)

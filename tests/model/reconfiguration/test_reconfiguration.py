@@ -1,4 +1,4 @@
-"""The shipped code keeps its promises in every state of small reconfigurations; no reduction hides a state.
+"""The real code keeps its invariants in every state of small voter changes; no reduction hides a state.
 
 `python -m tests.model` explores the same cases and prints a line for each; with `--full` it explores more.
 """
@@ -38,7 +38,7 @@ def _marks(case):
     "case",
     [pytest.param(case, id=case.name, marks=_marks(case)) for case in CI],
 )
-def test_a_change_keeps_every_promise_in_every_state(case):
+def test_a_voter_change_keeps_all_invariants_in_every_state(case):
     states = 0
     for _, _, found in explore_all([case], processes=1):
         assert not found.violation, "\n".join((found.violation, *found.trace))
@@ -47,13 +47,13 @@ def test_a_change_keeps_every_promise_in_every_state(case):
     assert states >= FLOORS[case.name]
 
 
-def test_every_case_has_a_floor_and_a_name_of_its_own():
+def test_every_case_has_a_minimum_size_and_a_unique_name():
     names = [case.name for case in (*parallel.CI, *parallel.FULL)]
     assert len(names) == len(set(names))
     assert set(parallel.FLOORS) == set(names)
 
 
-def test_a_case_that_is_cut_says_so():
+def test_a_truncated_case_is_reported_as_such():
     for case in (*CI, *FULL):
         assert ("the first" in case.bound) == (case.limit is not None)
     assert all(case.limit is None for case in CI)
@@ -84,7 +84,7 @@ def _without_count(it: Reached) -> Reached:
     return it._replace(states=0)
 
 
-def test_nodes_that_are_not_enrolled_yet_may_vote_before_that():
+def test_nodes_may_vote_before_they_join_the_voter_set():
     """Their votes of the first epoch do not count there, and go with them into the next one."""
     case = STANDS["3-others"]
     space = ReconfigurationSpace(case, next(case.orders()))
@@ -102,7 +102,7 @@ def test_nodes_that_are_not_enrolled_yet_may_vote_before_that():
     assert voted >= {(1, 1), (1, 2), (2, 2)}
 
 
-def test_ballots_have_every_order_up_to_the_names_of_like_operations():
+def test_all_ballot_orders_are_explored_up_to_symmetry():
     assert len(list(STANDS["1-3"].orders())) == 6
     assert len(list(JOINT["1-3"].orders())) == 12
     alike = across("1-3", "alike", elect("A", 0, 2), elect("B", 5, 2))

@@ -1,4 +1,4 @@
-"""Retries keep their promises in every state of the small cases, and each planted bug breaks one."""
+"""Retry invariants hold in every state of the small cases, and each injected bug violates one."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.model.retries.space import Bug, Case, check
 
 
 @pytest.mark.parametrize("case", SMALL, ids=lambda case: case.name)
-def test_every_state_keeps_the_promises(case: Case) -> None:
+def test_invariants_hold_in_every_state(case: Case) -> None:
     result = check(case)
     assert not result.violation, "\n".join(result.trace)
     assert result.states == SMALL[case]
@@ -19,7 +19,7 @@ def test_every_state_keeps_the_promises(case: Case) -> None:
     "case",
     [pytest.param(case, id=case.name, marks=[pytest.mark.slow] * (case.attempts > 2)) for case in BUGS],
 )
-def test_a_planted_bug_is_found(case: Case) -> None:
+def test_an_injected_bug_is_found(case: Case) -> None:
     result = check(case)
     assert result.violation.startswith(f"{BUGS[case]}: ")
     assert result.trace[0].endswith("wins the role")

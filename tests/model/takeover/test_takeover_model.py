@@ -1,4 +1,4 @@
-"""The take-over keeps its promises in every state of the small cases, and each planted bug breaks one."""
+"""Failover invariants hold in every state of the small cases, and each injected bug violates one."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("case", SMALL, ids=lambda case: case.name)
-def test_every_state_keeps_the_promises(case: Case) -> None:
+def test_invariants_hold_in_every_state(case: Case) -> None:
     result = check(case)
     assert not result.violation, "\n".join(result.trace)
     assert result.states == SMALL[case]
@@ -23,7 +23,7 @@ def test_every_state_keeps_the_promises(case: Case) -> None:
     "case",
     [pytest.param(case, id=case.name, marks=[pytest.mark.slow] * (len(case.leases) > 2)) for case in BUGS],
 )
-def test_a_planted_bug_is_found(case: Case) -> None:
+def test_an_injected_bug_is_found(case: Case) -> None:
     result = check(case)
     assert result.violation.startswith(f"{BUGS[case]}: ")
     assert result.trace[0] == "run 0 wins the vacant role"

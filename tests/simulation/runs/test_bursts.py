@@ -1,4 +1,4 @@
-"""Many jobs at the same second, with the shipped code and slow hooks."""
+"""Many jobs at the same second, with the real code and slow hooks."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def test_a_loser_that_missed_the_freeing_of_a_slot_runs_the_command():
     assert [event.node for event in done.events if event.kind == "start"] == ["n1"]
 
 
-def test_a_late_loser_asks_a_quorum_about_a_slot_that_was_cut_off():
+def test_a_late_loser_asks_a_quorum_about_an_interrupted_slot():
     first, recall = RunPlan(1.0, "n0", 60.0, slot="1"), [Incident(5.0, "n2", Kind.RECALL)]
     alone = burst(3, 0.1, [first], recall)
     both = burst(3, 0.1, [first, first._replace(at_s=30.0, node="n1")], recall)
@@ -73,5 +73,5 @@ def test_without_a_quorum_all_runs_of_a_node_fail_soon():
 
 
 @pytest.mark.parametrize("lease_s", [2, 3, 8])
-def test_a_short_lease_has_no_time_to_wait(lease_s):
+def test_a_short_lease_does_not_wait_at_the_gate(lease_s):
     assert Bounds.of_lease(lease_s).slack_s == 0

@@ -21,7 +21,7 @@ def test_a_service_is_back_after_its_own_lease(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("draw", [under_a_command, beside_a_long_lease])
-def test_random_changes_keep_the_promises(request, draw):
+def test_invariants_hold_under_random_voter_changes(request, draw):
     first, count = (request.config.getoption(it) for it in ("--first-seed", "--schedules"))
     for seed in range(first, first + count // SHARE):
         simulate(seed, draw(seed))
@@ -37,7 +37,7 @@ def test_random_changes_keep_the_promises(request, draw):
     ],
     ids=lambda value: getattr(value, "__name__", ""),
 )
-def test_a_planted_bug_is_found(monkeypatch, plant, schedule, promise):
+def test_an_injected_bug_is_found(monkeypatch, plant, schedule, promise):
     """`takeover_bugs.py` has schedules for the other bugs of `changes.py`."""
     simulate(schedule.seed, schedule)
     plant(monkeypatch)

@@ -1,4 +1,4 @@
-"""Green statuses and drains, taken at their word. `scripts/prove` tries 1,000 schedules."""
+"""A healthy status and a successful drain can be trusted. `scripts/prove` tries 1,000 schedules."""
 
 import pytest
 
@@ -8,12 +8,12 @@ from tests.simulation.runs.green import SERVICE, Fault, Script, Trusting, simula
 from tests.simulation.runs.green_bugs import BUGS, is_found
 
 
-def test_a_service_that_no_standby_brings_up_returns():
+def test_a_service_that_no_standby_can_start_returns_to_its_node():
     script = Script((("n1", Fault.BROKEN), ("n2", Fault.BROKEN)), drains=True, workers=("n0", "n1", "n2"))
     assert simulate(script).outcomes == ["refused", "returned", "recovered", "killed"]
 
 
-def test_a_drain_that_is_typed_again_brings_the_service_back_too():
+def test_a_repeated_drain_also_brings_the_service_back():
     script = Script((("n1", Fault.BROKEN),), drains=True, has_health=True, drain_limits_s=(6.0, 75.0))
     assert simulate(script).outcomes[:2] == ["refused", "returned"]
 
@@ -28,11 +28,11 @@ def test_a_drain_waits_for_a_service_that_is_on_its_way_back():
     assert simulate(145).outcomes[:2] == ["refused", "returned"]
 
 
-def test_a_drain_still_answers_for_a_service_whose_role_was_back_for_a_moment():
+def test_a_drain_still_tracks_a_service_whose_role_returned_briefly():
     assert simulate(192).outcomes[0] == "refused"
 
 
-def test_a_repeated_drain_answers_for_a_service_whose_role_was_back_for_a_moment():
+def test_a_repeated_drain_tracks_a_service_whose_role_returned_briefly():
     assert simulate(880).outcomes[0] == "refused"
 
 
@@ -65,28 +65,28 @@ def test_a_service_that_fails_while_the_drain_waits_is_not_left_down(monkeypatch
     assert any("did not come up on another node" in line for line in simulation.environment.lines)
 
 
-def test_a_repeated_drain_does_not_go_by_the_times_of_a_wrong_clock():
+def test_a_repeated_drain_does_not_rely_on_a_wrong_clock():
     assert simulate(731).outcomes[0] == "refused"
 
 
-def test_one_clock_against_another_locks_no_job_out():
+def test_two_disagreeing_clocks_do_not_lock_out_a_job():
     assert "recovered" in simulate(Script((("n2", Fault.DOWN), ("n1", Fault.AHEAD)), drains=True)).outcomes
 
 
 @pytest.mark.parametrize("unfit", ["n1", "n2"])
-def test_a_fit_standby_goes_first(unfit):
+def test_an_eligible_standby_goes_first(unfit):
     simulation = simulate(Script(((unfit, Fault.TYPO),), drains=True, workers=("n0", "n1", "n2")))
     assert simulation.outcomes == ["drained"]
     assert all(event.node != unfit for event in simulation.events if event.role == SERVICE)
 
 
 @pytest.mark.slow
-def test_random_faults_break_no_promise():
+def test_invariants_hold_under_random_faults():
     outcomes = {outcome for seed in range(16) for outcome in simulate(seed).outcomes}
     assert outcomes >= {"killed", "drained", "refused", "recovered"}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
-def test_a_planted_bug_is_found(bug):
+def test_an_injected_bug_is_found(bug):
     assert is_found(bug)

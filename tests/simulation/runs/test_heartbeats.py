@@ -1,4 +1,4 @@
-"""Holders confirm by beats in any trouble. `tests/planted_bugs/heartbeats.py` has the planted bugs."""
+"""Heartbeats confirm holders under faults. `tests/planted_bugs/heartbeats.py` has the injected bugs."""
 
 from collections import Counter
 
@@ -18,13 +18,13 @@ SHARE = 400
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", DRAWS)
-def test_random_schedules_keep_the_promises(request, name):
+def test_invariants_hold_in_random_schedules(request, name):
     first, count = (request.config.getoption(it) for it in ("--first-seed", "--schedules"))
     for seed in range(first, first + count // SHARE):
         simulate(seed, DRAWS[name](seed))
 
 
-def test_a_holder_runs_on_by_beats_alone_while_all_disks_hang(monkeypatch):
+def test_a_holder_keeps_running_on_heartbeats_alone_while_all_disks_hang(monkeypatch):
     asked, receive = Counter(), Host.receive
 
     def count(host, parcel):
@@ -38,7 +38,7 @@ def test_a_holder_runs_on_by_beats_alone_while_all_disks_hang(monkeypatch):
 
 
 @pytest.mark.slow
-def test_a_power_cut_is_taken_over_no_later_than_without_beats():
+def test_heartbeats_do_not_delay_failover_after_a_power_cut():
     """A single cut may come just after a beat and long after a renewal, so the cuts span several of both."""
 
     def gap_s(cut_s, heartbeats):
@@ -56,7 +56,7 @@ def test_a_power_cut_is_taken_over_no_later_than_without_beats():
     assert sum(by_heartbeats) <= sum(without)
 
 
-def test_the_note_of_a_dead_agent_does_not_keep_its_waiter_from_a_take_over():
+def test_the_ledger_note_of_a_dead_agent_does_not_prevent_its_standby_from_taking_over():
     runs = service(1.0, "n0", 4), service(2.0, "n1", 4, seconds=0.1)
     faults = Incident(6.0, "n1", Kind.KILL_AGENT), Incident(8.0, "n0", Kind.CRASH)
     assert spans(simulate(0, with_agents(*runs, *faults, shape="5")).events)[1].began < 8.0 + 4 + 6

@@ -96,7 +96,7 @@ def test_two_drains_at_once_do_not_wait_for_each_other(monkeypatch) -> None:
     assert not crossed_drains_succeed(0.0)
 
 
-def test_a_renewal_that_one_voter_has_missed_is_no_sign_of_life(monkeypatch) -> None:
+def test_a_renewal_that_one_voter_has_missed_does_not_prove_that_the_holder_is_alive(monkeypatch) -> None:
     place = Place("n1", 0, 7, 0)
     view = View(members={"n1": "alive"}, queues={"web": [place]})
     monkeypatch.setattr(confirmation, "ask_to_renew", lambda *_: None)

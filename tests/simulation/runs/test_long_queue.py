@@ -1,4 +1,4 @@
-"""What waiters cost does not grow with their number. Three nodes vote, and the waiters are on other nodes."""
+"""The cost of a waiter does not grow with the queue. Three nodes vote; waiters are on other nodes."""
 
 from collections import Counter
 from tempfile import TemporaryDirectory
@@ -50,7 +50,7 @@ def losing(is_lost, from_s, until_s):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("waiters", [12, 36])
-def test_an_idle_waiter_and_a_take_over_cost_the_same_in_any_queue(waiters):
+def test_idle_waiting_and_failover_cost_the_same_at_any_queue_length(waiters):
     crowd = play(waiters, Incident(70.0, "w0", Kind.CRASH), span_s=80.0)
     for node in nodes(11, waiters):
         minute = crowd.count(QUEUED_S, QUEUED_S + 60, [node])
@@ -67,7 +67,7 @@ def test_an_idle_waiter_and_a_take_over_cost_the_same_in_any_queue(waiters):
 
 
 @pytest.mark.release
-def test_a_hand_over_costs_the_same_in_any_queue_and_the_order_is_kept():
+def test_a_handover_costs_the_same_at_any_queue_length_and_keeps_the_order():
     crowd = play(36, Incident(QUEUED_S, "w0", Kind.STOP), span_s=QUEUED_S + 5, seconds=0.05)
     assert [node for node, _ in crowd.starts()] == nodes(0, 36)
     assert crowd.count(QUEUED_S, 99)["hint"] < 12 * 36
@@ -75,7 +75,7 @@ def test_a_hand_over_costs_the_same_in_any_queue_and_the_order_is_kept():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("lost", [m.QueueQuery, m.Query | m.Beat], ids=["hints", "everything"])
-def test_silent_voters_make_no_waiter_far_back_ask_more_and_the_queue_recovers(lost):
+def test_unresponsive_voters_cause_no_extra_queries_from_the_back_and_the_queue_recovers(lost):
     overload = losing(lambda message: isinstance(message, lost), QUEUED_S, 70.0)
     crowd = play(16, span_s=90.0, prepare=overload)
     for node in nodes(11, 16):
@@ -99,14 +99,14 @@ def test_the_first_living_waiter_takes_over_however_many_ahead_are_gone(end):
     assert [node for node, _ in crowd.starts()] == ["w0", "w21"]
 
 
-def test_voters_that_know_no_excerpts_show_the_whole_queue():
+def test_voters_without_excerpt_support_return_the_whole_queue():
     earlier = losing(lambda message: isinstance(message, m.AskExcerpt), 0, 99)
     crowd = play(11, Incident(5.0, "w0", Kind.STOP), span_s=8.0, prepare=earlier, seconds=0.05)
     assert [node for node, _ in crowd.starts()] == nodes(0, 11)
 
 
 @pytest.mark.slow
-def test_a_place_is_back_soon_after_a_reboot_of_the_voters_and_lapses_after_a_kill():
+def test_a_queue_entry_returns_soon_after_the_voters_reboot_and_expires_after_a_kill():
     seen = []
 
     def look(crowd):

@@ -1,4 +1,4 @@
-"""Drains and pauses with the shipped code: in written scripts, under random faults, and with planted bugs."""
+"""Drains and pauses with the real code: scripted, under random faults, and with injected bugs."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ both_ways = pytest.mark.parametrize("agents", [False, True], ids=["hooks", "agen
 both_kinds = pytest.mark.parametrize("is_block", [False, True], ids=["commands", "blocks"])
 
 
-def test_random_faults_break_no_promise() -> None:
+def test_invariants_hold_under_random_faults() -> None:
     simulations = [simulate(seed) for seed in range(8)]
     for verb in (Verb.DRAIN, Verb.PAUSE):
         assert sum(len(it.successes(verb)) for it in simulations) >= 4, "too few to prove something"
@@ -42,7 +42,7 @@ def test_random_faults_break_no_promise() -> None:
 
 
 @pytest.mark.release
-def test_random_nested_work_breaks_no_promise() -> None:
+def test_invariants_hold_with_random_nested_runs() -> None:
     spared = refused = 0
     for seed in range(40):
         simulation = simulate(seed, nested=True)
@@ -54,17 +54,17 @@ def test_random_nested_work_breaks_no_promise() -> None:
     assert min(spared, refused) >= 8, "too few to prove something"
 
 
-def test_one_seed_makes_one_schedule() -> None:
+def test_the_same_seed_gives_the_same_schedule() -> None:
     assert simulate(2).environment.lines == simulate(2).environment.lines
     assert simulate(4, nested=True).environment.lines == simulate(4, nested=True).environment.lines
 
 
 @pytest.mark.parametrize("name", PLANTED)
-def test_a_planted_bug_is_found(name: str) -> None:
+def test_an_injected_bug_is_found(name: str) -> None:
     assert is_found(name)
 
 
-def test_every_bug_of_the_model_is_planted_in_the_shipped_code() -> None:
+def test_every_bug_of_the_model_is_also_injected_into_the_real_code() -> None:
     assert {bug.value for bug in Bug} <= PLANTED.keys()
 
 
@@ -107,7 +107,7 @@ def test_work_that_a_drain_stops_still_gets_a_lock_for_its_last_step(is_block: b
     assert drain.began_s + 1.0 < last.began < last.ended < drain.ended_s
 
 
-def test_an_outer_run_of_an_earlier_version_spares_its_steps(monkeypatch) -> None:
+def test_nested_steps_of_an_older_outer_run_are_exempt_from_a_drain(monkeypatch) -> None:
     monkeypatch.setattr(nesting, "has_command", lambda *_, **__: False)
     drain = drain_of("n0", 3.0, limit_s=ENDLESS_S)
     assert simulate(nested(job("n0", 1.0, 1.0), step("n0", 4.0, 1.0), drain, is_awaited=True)).successes(
@@ -142,7 +142,7 @@ def test_a_nested_service_does_not_start_on_a_drained_node() -> None:
 
 
 @pytest.mark.parametrize("fault", ["cut", "absent"])
-def test_a_drain_finds_a_recalled_command_that_no_list_of_leases_names(fault: str, monkeypatch) -> None:
+def test_a_drain_finds_a_recalled_command_that_is_in_no_lease_list(fault: str, monkeypatch) -> None:
     def list_nothing(session, deadline):
         raise NoQuorum("voters of earlier versions list no leases")
 
@@ -161,13 +161,13 @@ def test_a_service_without_a_standby_keeps_its_node_from_being_drained() -> None
     assert not simulation.removals
 
 
-def test_a_drain_of_a_node_that_is_cut_off_waits_for_its_lease() -> None:
+def test_a_drain_of_a_partitioned_node_waits_for_its_lease() -> None:
     cut = Incident(3.0, "n0", Kind.PART, ("n0",))
     drain = drain_of("n0", 4.0, node="n1", limit_s=30.0)
     assert simulate(script_of(service("n0", obeys_s=10.0), cut, drain)).successes(Verb.DRAIN)
 
 
-def test_a_drain_outlasts_a_change_of_all_voters() -> None:
+def test_a_drain_survives_the_replacement_of_all_voters() -> None:
     changes = (
         Incident(0.5, "n0", Kind.REPLACE, ("n0", "n1", "n2")),
         Incident(6.0, "n1", Kind.REPLACE, ("n2", "n3", "n4")),

@@ -1,4 +1,4 @@
-"""Work that outlives its process. `tests/planted_bugs/` has the planted bugs."""
+"""Services whose resources outlive their process. `tests/planted_bugs/` has the injected bugs."""
 
 import pytest
 
@@ -19,7 +19,7 @@ def _seeds(count, in_ci):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", _seeds(9, in_ci=3))
-def test_random_faults_break_no_promise(seed):
+def test_invariants_hold_under_random_faults(seed):
     assert play(draw(seed)).starts
 
 
@@ -39,14 +39,14 @@ def test_random_faults_break_no_promise(seed):
         pytest.param("none", [POWER_CUT], 0.1, [], (7, 11), id="no fence"),
     ],
 )
-def test_the_work_moves_in_time_and_without_a_needless_reset(fence, incidents, stop_s, resets, back_s):
+def test_the_service_moves_in_time_and_without_an_unnecessary_reset(fence, incidents, stop_s, resets, back_s):
     done = play(Script(tuple(incidents), (fence, fence), (stop_s,)))
     assert done.resets == resets
     assert back_s[0] <= done.starts[1][1] - 6.0 <= back_s[1]
 
 
 @pytest.mark.slow
-def test_random_adoptions_replacements_and_pins_break_no_promise():
+def test_invariants_hold_under_random_adoptions_replacements_and_pins():
     played = [play(draw_care(seed)) for seed in range(12)]
     assert sum(done.pins for done in played) >= 5
     assert sum(done.replacements for done in played) >= 5
@@ -54,12 +54,12 @@ def test_random_adoptions_replacements_and_pins_break_no_promise():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", _seeds(20, in_ci=6))
-def test_all_that_people_and_faults_do_to_the_members_breaks_no_promise(seed):
+def test_invariants_hold_whatever_operators_and_faults_do_to_the_resources(seed):
     play(draw_members(seed))
 
 
 @pytest.mark.slow
-def test_an_unpin_starts_a_member_whose_stop_began_under_the_pin_and_was_repeated():
+def test_an_unpin_starts_a_resource_whose_stop_began_under_the_pin_and_was_repeated():
     lines = [line.split(maxsplit=1)[1] for line in play(draw_members(48)).environment.lines]
     later = lines[lines.index("user 4 on n2: the unpin has succeeded") + 1 :]
     assert later[:4] == [
@@ -83,7 +83,7 @@ def _at(at_s, deed, unit="web.service"):
         pytest.param([_at(5.0, Deed.STOP), _at(5.5, Deed.START)], 2.0, id="of a start that waits"),
     ],
 )
-def test_the_stop_of_a_person_lasts(incidents, stop_s):
+def test_a_service_stopped_by_an_operator_stays_stopped(incidents, stop_s):
     script = Script(
         (*incidents, _at(6.0, Deed.STOP)),
         fences=("manual",),
@@ -110,7 +110,7 @@ STEPS = {
 @pytest.mark.parametrize("every", [17, pytest.param(1, marks=pytest.mark.release)])
 @pytest.mark.parametrize("fault", [Kind.PART, Kind.KILL_RUNNER])
 @pytest.mark.parametrize("name", STEPS)
-def test_a_cut_or_a_kill_at_each_step_never_puts_the_work_on_two_nodes(name, fault, every):
+def test_a_partition_or_kill_at_any_step_never_puts_the_service_on_two_nodes(name, fault, every):
     """The first moments are a message apart, and the last one comes after the new program's start."""
     began_s, incidents = STEPS[name]
     moments_s = [0.001 * number for number in range(1, 40)] + [0.04 * 1.5**number for number in range(13)]
@@ -122,7 +122,7 @@ def test_a_cut_or_a_kill_at_each_step_never_puts_the_work_on_two_nodes(name, fau
         )
 
 
-def test_pinned_work_outlasts_a_lost_quorum_a_reload_and_a_moved_role_and_is_fenced_afterwards():
+def test_a_pinned_service_survives_quorum_loss_a_reload_and_a_moved_role_and_is_then_fenced():
     incidents = (
         PIN,
         Incident(7.0, "n0", Kind.SCATTER),
@@ -138,7 +138,7 @@ def test_pinned_work_outlasts_a_lost_quorum_a_reload_and_a_moved_role_and_is_fen
 
 
 @pytest.mark.parametrize("nodes", [("n0", "n1"), ("n1", "n0")])
-def test_a_change_that_needs_a_restart_costs_one_in_any_order(nodes):
+def test_a_change_that_needs_a_restart_causes_only_one_in_any_order(nodes):
     incidents = [Incident(4.0 + 8 * turn, node, Care.REFENCE, ("manual",)) for turn, node in enumerate(nodes)]
     done = play(Script(tuple(incidents), stops_s=(2.0,)))
     assert (done.replacements, [node for node, _ in done.starts]) == (2, ["n0", "n0"])
@@ -146,7 +146,7 @@ def test_a_change_that_needs_a_restart_costs_one_in_any_order(nodes):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(15, 19))
-def test_random_cold_backups_break_no_promise(seed):
+def test_invariants_hold_under_random_cold_backups(seed):
     lines = play(draw_backups(seed)).environment.lines
     assert any(line.endswith(".service is dead") for line in lines)
 
@@ -160,7 +160,7 @@ def test_a_job_stops_before_its_disk_is_unmounted(seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
-def test_random_rollbacks_break_no_promise(seed):
+def test_invariants_hold_under_random_rollbacks(seed):
     world = play(draw_change(seed))
     if seed % 4 == 0:
         assert (world.stops, world.replacements) == ([], 2)

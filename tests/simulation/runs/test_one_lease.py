@@ -1,4 +1,4 @@
-"""A take-over takes one lease, whatever happened earlier (T5)."""
+"""A failover takes one lease, whatever happened earlier (T5)."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def test_a_service_is_back_after_one_lease(seed):
         pytest.param(takeover, "first_lease_s", lambda bounds: 15.0, 2, id="every winner gets 15 s"),
     ],
 )
-def test_a_planted_bug_delays_the_service(monkeypatch, module, name, bug, seed):
+def test_an_injected_bug_delays_the_service(monkeypatch, module, name, bug, seed):
     monkeypatch.setattr(lease_list, "_MOST_LEASES", 0)  # only a bound for all roles can outlast its role
     simulate(seed, draw(seed))
     monkeypatch.setattr(module, name, bug)
@@ -114,7 +114,7 @@ def test_a_voter_that_returns_with_a_long_lease_of_an_earlier_term_delays_nothin
     ("agents_s", "bounds"),
     [(3.0, Bounds.of_lease(3)), (12.0, Bounds.of_lease(3)), (80.0, Bounds())],
 )
-def test_runs_that_start_before_the_agents_go_on_as_soon_as_these_vote(monkeypatch, agents_s, bounds):
+def test_runs_started_before_the_agents_continue_as_soon_as_the_agents_vote(monkeypatch, agents_s, bounds):
     """There are no hooks, so no voter answers until then. Two runs on a node are company for each other."""
     runs = [
         service(1.0, "n0", seconds=1.0, role=role, bounds=bounds, timeout_s=15.0) for role in ("web", "mail")

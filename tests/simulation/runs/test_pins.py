@@ -28,12 +28,12 @@ def _starts_after(done, after_s):
 
 
 @pytest.mark.slow
-def test_random_disk_pins_break_no_promise():
+def test_invariants_hold_under_random_disk_pins():
     assert sum(play(draw_disk(seed)).disk_pins for seed in range(4))
 
 
 @pytest.mark.parametrize("cause", [PAUSE, DAMAGE], ids=["paused", "failing"])
-def test_the_chosen_node_has_only_the_disk_also_after_a_reload_and_a_boot(cause):
+def test_a_disk_pin_mounts_only_the_disk_even_after_a_reload_and_a_reboot(cause):
     reload = Incident(15.0, "n1", Care.RELOAD, ("5",))
     boot = Incident(20.0, "n1", Kind.CRASH, ("12",))
     done = _play(cause, PIN, reload, boot, units=("web.service", "data.mount", "db.service"))
@@ -41,13 +41,13 @@ def test_the_chosen_node_has_only_the_disk_also_after_a_reload_and_a_boot(cause)
     assert _starts_after(done, 8.0) == ["n1", "n1"]
 
 
-def test_a_reload_does_not_mount_what_a_person_has_unmounted():
+def test_a_reload_does_not_mount_what_an_operator_has_unmounted():
     stop = Incident(12.0, "n1", Deed.STOP, ("data.mount",))
     done = _play(PAUSE, PIN, stop, Incident(15.0, "n1", Care.RELOAD, ("5",)))
     assert (done.replacements, _starts_after(done, 8.0)) == (1, ["n1"])
 
 
-def test_a_mount_that_fails_is_no_success():
+def test_a_failed_mount_is_not_reported_as_success():
     done = _play(PAUSE, Incident(7.0, "n1", Deed.FAIL_STARTS, ("data.mount",)), PIN)
     assert done.complaints[0].endswith("is pinned to n1, but data.mount is not up")
 
@@ -67,7 +67,7 @@ def test_the_pause_outlasts_the_pin(end):
     assert (done.disk_pins, _starts_after(done, 8.0)) == (2, ["n1", "n0"])
 
 
-def test_resume_and_another_node_are_refused_under_the_pin():
+def test_resuming_or_pinning_to_another_node_is_refused_while_pinned():
     done = _play(PAUSE, PIN, Incident(12.0, "n0", Repair.RESUME), Incident(13.0, "n0", Repair.PIN))
     resume, second_pin = done.complaints
     assert "was pinned while it was paused" in resume
@@ -82,7 +82,7 @@ def test_an_earlier_supervisor_gets_no_request(monkeypatch):
     assert not _starts_after(done, 4.0)
 
 
-def test_the_lock_alone_keeps_a_request_from_a_busy_disk(monkeypatch):
+def test_the_work_lock_alone_prevents_pinning_a_disk_that_is_in_use(monkeypatch):
     monkeypatch.setattr(pin.Pinning, "_obstacle_to_request", lambda *_: None)
     done = _play(PAUSE, PIN, stops_s=(20.0,))
     assert (done.pins, _starts_after(done, 4.0)) == (0, [])
@@ -106,7 +106,7 @@ def test_the_same_command_finishes_after_a_kill(after_s):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("after_s", [0.0, 0.006, 0.012, 0.018, 0.024, 0.03])
-def test_a_pause_that_loses_against_a_pin_stops_nothing(after_s):
+def test_a_pause_that_loses_a_race_with_a_pin_stops_nothing(after_s):
     unpin = Incident(12.0, "n0", Care.UNPIN)
     done = _play(Incident(4.0, "n0", Care.PIN), PAUSE._replace(at_s=4.0 + after_s), unpin)
     is_refused = any("will not move or stop" in text for text in done.complaints)
@@ -120,7 +120,7 @@ def test_pin_all_waits_until_a_moving_service_is_up():
     assert (done.pins, done.disk_pins, done.complaints) == (1, 0, [])
 
 
-def test_pin_all_names_the_paused_service_that_it_leaves_alone():
+def test_pin_all_reports_the_paused_service_that_it_skips():
     done = _play(PAUSE, Incident(8.0, "n2", Repair.PIN_ALL))
     assert done.complaints[0].endswith("is paused, and is not pinned")
     assert not _starts_after(done, 4.0)
@@ -159,14 +159,14 @@ def _rescue_under_disk_pin():
 
 
 @pytest.mark.slow
-def test_a_pin_outlasts_a_rescue_and_ends_in_the_new_polity():
+def test_a_pin_survives_a_rescue_and_can_be_removed_in_the_new_cluster():
     done = _rescue_under_disk_pin()
     assert (done.disk_pins, done.complaints) == (1, [])
     assert _starts_after(done, 8.0) == ["n2"]
 
 
 @pytest.mark.slow
-def test_a_holder_that_stays_with_the_old_polity_is_caught(monkeypatch):
+def test_a_holder_that_stays_with_the_old_cluster_is_detected(monkeypatch):
     monkeypatch.setattr(Renewer, "_check_polity", lambda *_: None)
     with pytest.raises(Violation, match="G4"):
         _rescue_under_disk_pin()

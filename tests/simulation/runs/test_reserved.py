@@ -1,4 +1,4 @@
-"""`--fence disk` over a shared disk. `tests/planted_bugs/reservations.py` has the planted bugs."""
+"""`--fence disk` with a shared disk. `tests/planted_bugs/reservations.py` has the injected bugs."""
 
 import pytest
 
@@ -62,7 +62,7 @@ def test_a_pause_while_a_blocked_path_is_restored_harms_neither_the_disk_nor_the
         assert _nodes(done)[:2] == ["n0", "n1"]
 
 
-def test_no_disk_can_refuse_a_registration_that_a_pause_has_delayed_under_a_mount():
+def test_a_registration_delayed_by_a_pause_while_mounted_is_a_known_limit():
     """The manual names this limit."""
     with pytest.raises(Violation, match="D1"):
         play(Scene((FORGETS,), (Pause("n0", 3.0, "before --register-ignore"),)))
@@ -70,11 +70,11 @@ def test_no_disk_can_refuse_a_registration_that_a_pause_has_delayed_under_a_moun
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 20))])
-def test_random_pauses_and_faults_break_no_promise(seed):
+def test_invariants_hold_under_random_pauses_and_faults(seed):
     assert play(draw(seed)).starts
 
 
-def test_adopted_work_outlasts_a_pin_an_upgrade_and_storage_that_forgets_or_hangs():
+def test_an_adopted_service_survives_a_pin_an_upgrade_lost_reservations_and_hung_storage():
     incidents = (
         Incident(3.0, "n0", Care.PIN),
         Incident(5.0, "n0", Care.RELOAD, ("5",)),
@@ -94,7 +94,7 @@ def test_storage_that_hangs_delays_no_move():
 
 
 @pytest.mark.parametrize(("kind", "span_s"), [(San.LOSE_PATH, 6.0), (San.HANG, 36.0)])
-def test_a_standby_is_unfit_for_as_long_as_it_cannot_reach_the_disk(kind, span_s):
+def test_a_standby_is_ineligible_while_it_cannot_reach_the_disk(kind, span_s):
     back = Incident(span_s, "n1", San.LOG_IN)
     incidents = (Incident(0.0, "n1", kind, (str(span_s),)), back, MOVE._replace(at_s=span_s + 7))
     done = play(Scene(incidents, span_s=span_s + 10))
@@ -102,7 +102,7 @@ def test_a_standby_is_unfit_for_as_long_as_it_cannot_reach_the_disk(kind, span_s
     assert _nodes(done) == ["n0", "n1"]
 
 
-def test_a_change_to_this_fence_and_a_pin_of_the_disk_reserve_it():
+def test_switching_to_the_disk_fence_and_a_disk_pin_both_reserve_the_disk():
     changes = [Incident(3.0, node, Care.REFENCE, ("disk",)) for node in ("n0", "n1")]
     pin = Incident(10.0, "n2", Repair.PAUSE), Incident(13.0, "n1", Repair.PIN)
     done = play(Scene((*changes, *pin), fences=("watchdog", "watchdog"), span_s=17.0))

@@ -1,4 +1,4 @@
-"""`--retries` with the shipped code: in written scripts, under random faults, and with planted bugs."""
+"""`--retries` with the real code: scripted, under random faults, and with injected bugs."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ def nodes_of(simulation: Retries) -> list[str]:
 
 
 @pytest.mark.slow
-def test_random_faults_break_no_promise() -> None:
+def test_invariants_hold_under_random_faults() -> None:
     simulations = [simulate(seed) for seed in range(20)]
     assert sum(len(it.starts) > 1 for it in simulations) >= 5, "too few retries to prove something"
 
 
 @pytest.mark.parametrize("bug", Bug, ids=lambda bug: bug.value)
-def test_a_bug_of_the_model_is_found_in_the_shipped_code(bug: Bug) -> None:
+def test_a_bug_of_the_model_is_found_in_the_real_code(bug: Bug) -> None:
     assert is_found(bug)
 
 
@@ -66,14 +66,14 @@ def test_a_lone_node_makes_all_attempts() -> None:
 @pytest.mark.parametrize(
     "kind", [Kind.CRASH, Kind.KILL_RUNNER, Kind.KILL_BOTH, Kind.KILL_WATCHDOG, Kind.STOP]
 )
-def test_an_attempt_that_is_cut_off_is_repeated_elsewhere(kind: Kind) -> None:
+def test_an_interrupted_attempt_is_retried_on_another_node(kind: Kind) -> None:
     simulation = night(Incident(4.0, "n0", kind), codes=(0,), seconds=10.0)
     first, second = nodes_of(simulation)
     assert first == "n0" != second
     assert simulation.reports.keys() <= {"n0"}
 
 
-def test_a_line_that_is_stopped_ends_at_once() -> None:
+def test_a_job_that_is_stopped_exits_immediately() -> None:
     simulation = night(Incident(10.0, "n0", Kind.STOP), codes=(7, 0), delay_s=30.0)
     assert simulation.reports == {"n0": (143, "polity: interrupted; this node will not make another attempt")}
 
@@ -85,25 +85,25 @@ def test_one_node_reports_that_the_node_of_the_last_attempt_has_died() -> None:
     assert f"the lease of {nodes_of(simulation)[1]} was over" in said
 
 
-def test_a_recall_by_a_person_ends_the_attempts() -> None:
+def test_a_manual_recall_stops_the_retries() -> None:
     simulation = night(Incident(4.0, "n1", Kind.RECALL), codes=(0,), seconds=10.0)
     assert nodes_of(simulation) == ["n0"]
     assert {node: code for node, (code, _) in simulation.reports.items()} == {"n0": 122, "n1": 3, "n2": 3}
 
 
 @pytest.mark.parametrize(("codes", "starts"), [((0,), 1), ((7, 0), 2)])
-def test_a_line_without_retries_may_make_the_first_attempt(codes: tuple[int, ...], starts: int) -> None:
+def test_a_job_without_retries_may_make_the_first_attempt(codes: tuple[int, ...], starts: int) -> None:
     assert len(night(codes=codes, plain=("n0",)).starts) == starts
 
 
-def test_a_retry_outlasts_a_missing_quorum() -> None:
+def test_a_retry_survives_a_missing_quorum() -> None:
     outage = Incident(5.0, "all", Kind.SCATTER), Incident(80.0, "all", Kind.CLEAR)
     simulation = night(*outage, codes=(7, 0), delay_s=10.0)
     assert simulation.starts[1].at > 80.0
     assert [code for code, _ in simulation.reports.values() if code] == []
 
 
-def test_unfit_nodes_leave_the_retries_to_the_fit_one() -> None:
+def test_ineligible_nodes_leave_the_retries_to_the_eligible_one() -> None:
     simulation = night(codes=(7, 7, 0), unfit=("n1", "n2"))
     assert (nodes_of(simulation), simulation.reports) == (["n0"] * 3, {})
 
@@ -124,7 +124,7 @@ def test_a_slot_that_its_winner_frees_is_run_by_a_node_that_was_told_it_is_used(
     [{"line": "* * * * *"}, {"line": "0 3 * * *", "options": (("start_within_s", 60.0),)}],
     ids=["the next slot", "--start-within"],
 )
-def test_the_clock_ends_the_attempts_with_one_report(limit) -> None:
+def test_the_deadline_stops_the_retries_with_one_report(limit) -> None:
     simulation = night(codes=(7,), retries=9, delay_s=40.0, **limit)
     _, last = nodes_of(simulation)
     ((node, (code, said)),) = simulation.reports.items()
@@ -138,7 +138,7 @@ def test_an_attempt_that_runs_into_the_next_slot_is_the_last() -> None:
     assert {node: code for node, (code, _) in simulation.reports.items()} == {"n0": 7}
 
 
-def test_the_clock_ends_the_wait_for_a_quorum() -> None:
+def test_the_deadline_ends_the_wait_for_a_quorum() -> None:
     simulation = night(Incident(5.0, "all", Kind.SCATTER), codes=(7,), delay_s=10.0, line="* * * * *")
     assert {node: code for node, (code, _) in simulation.reports.items()} == {"n0": 7, "n1": 5, "n2": 5}
 

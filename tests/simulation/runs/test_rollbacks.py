@@ -1,4 +1,4 @@
-"""The claims of `rollbacks.py`."""
+"""Simulated rollbacks of service changes keep the invariants listed in `rollbacks.py`."""
 
 import pytest
 

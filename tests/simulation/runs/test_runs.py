@@ -42,7 +42,9 @@ def test_no_two_commands_run_at_once_and_no_slot_is_run_twice(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "promise"), RANDOM.items())
-def test_random_schedules_catch(name: str, promise: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_random_schedules_find_injected_bugs(
+    name: str, promise: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     BUGS[name](monkeypatch)
     seed, violation = _first_that_breaks(promise)
     assert f"replay: python -m tests.simulation.runs {seed}" in violation.__notes__
@@ -59,7 +61,7 @@ def _first_that_breaks(promise: str) -> tuple[int, Violation]:
 
 
 @pytest.mark.parametrize("name", DIRECTED)
-def test_a_directed_schedule_catches(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_directed_schedule_finds_its_injected_bug(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     simulate(0, DIRECTED[name])
     BUGS[name](monkeypatch)
     with pytest.raises(Violation, match=r"^(R2|R4|L): "):
@@ -77,7 +79,7 @@ def test_every_bug_has_a_directed_schedule() -> None:
 
 
 @pytest.mark.parametrize("schedule", ["1", "11"])
-def test_one_seed_makes_one_schedule_in_every_process(schedule: str) -> None:
+def test_the_same_seed_gives_the_same_schedule_in_every_process(schedule: str) -> None:
     def replay(seed: str) -> bytes:
         command = [sys.executable, "-m", "tests.simulation.runs", schedule]
         environment = {**os.environ, "PYTHONHASHSEED": seed}

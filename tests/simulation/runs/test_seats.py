@@ -84,7 +84,7 @@ def roll_out(seed):
 
 @pytest.mark.release
 @pytest.mark.parametrize("seed", [0, 1], ids=["agents", "hooks"])
-def test_twenty_nodes_get_through_under_kills_while_the_seats_change(seed):
+def test_twenty_nodes_all_get_a_turn_despite_kills_and_changing_seat_counts(seed):
     fleet = roll_out(seed)
     codes = fleet.environment.exit_codes
     assert {call.plan.node for call in fleet.calls if codes.get(call.name) == 0} == set(
@@ -115,7 +115,7 @@ def test_waiters_are_woken_for_each_seat_in_order_and_do_not_contend(ends):
         assert max(it.at for it in starts) < 11.2
 
 
-def test_waiters_without_hints_get_through():
+def test_waiters_get_a_turn_without_notifications():
     runs = [waiter(1, n, 3, 2, in_container=True) for n in range(3)]
     fleet = play(runs, shape="3", old=("n0", "n1", "n2"))
     assert (len(fleet.starts()), fleet.most_at_once()) == (3, 2)
@@ -145,7 +145,7 @@ def test_a_dead_holder_loses_its_seat_unless_it_is_kept(options):
 
 
 @pytest.mark.parametrize("takes_over", [False, True])
-def test_of_runs_that_do_not_wait_as_many_start_as_there_are_seats(takes_over):
+def test_without_waiting_as_many_runs_start_as_there_are_seats(takes_over):
     fleet = play([waiter(1, n, 30, wait=False, takes_over=takes_over) for n in (0, 0, 1, 2, 3)])
     assert sorted(fleet.environment.exit_codes.values()) == [0, 0, 0, 3, 3]
     assert fleet.most_at_once() == 3
@@ -172,7 +172,7 @@ def test_a_run_says_once_that_others_use_more_seats_or_that_reboots_may_cost_the
     assert not any("may fail" in line for line in said["run 4 on n3"])
 
 
-def test_a_limited_wait_names_the_holders():
+def test_a_wait_that_times_out_lists_the_holders():
     fleet = play([waiter(1, 0, 30, 2), waiter(2, 1, 30, 2), waiter(3, 2, 1, 2, wait_for_s=4)])
     assert fleet.environment.exit_codes["run 3 on n2"] == 3
     assert f"polity: all 2 seats of {ROLE} are taken: n0, n1" in fleet.environment.said["run 3 on n2"]

@@ -56,7 +56,7 @@ def test_all_nodes_power_off_in_any_order_without_a_kill(order, gap_s):
 @pytest.mark.parametrize(
     "seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.release) for seed in range(3, 45))]
 )
-def test_random_shutdowns_with_cancellations_and_crashes(seed):
+def test_invariants_hold_in_random_shutdowns_with_cancellations_and_crashes(seed):
     assert play(draw(seed)).exits
 
 
@@ -65,7 +65,7 @@ def test_two_voters_that_leave_at_the_same_moment_both_wait():
     assert min(world.exits.values()) > 10 + SAVE_S
 
 
-def test_a_mount_is_released_before_the_quorum_goes():
+def test_a_mount_is_released_before_the_quorum_is_lost():
     world = play(TOGETHER._replace(units=("data.mount", "db.service")))
     assert not world.resets
 
@@ -87,7 +87,7 @@ def test_a_failing_health_check_does_not_cut_the_stop_short():
     ],
     ids=["one of three", "two of five", "agent restart", "reboot during a restart", "cancelled", "pinned"],
 )
-def test_the_service_keeps_running(script):
+def test_the_service_keeps_running_while_another_node_shuts_down(script):
     world = play(script)
     assert not world.stops
     assert world.exits["n2"] < 22 + rules.STRAGGLER_S

@@ -1,4 +1,4 @@
-"""Each way in which a line with `--conflict-exit-code 0` ends without starting its command.
+"""Each way in which a job with `--conflict-exit-code 0` exits without starting its command.
 
 The line is silent only if the slot has started elsewhere. `tests/cluster/test_cron.py` has two more ways: a
 slot that another job has used, and a line that waits until the next line arrives.
@@ -104,13 +104,13 @@ def test_a_slot_that_no_node_starts_is_reported(way: str, retries: int) -> None:
 
 @pytest.mark.parametrize("retries", [0, 1])
 @pytest.mark.parametrize("way", RUN_ELSEWHERE)
-def test_a_slot_that_another_node_starts_is_not(way: str, retries: int) -> None:
+def test_a_slot_that_another_node_starts_is_not_reported(way: str, retries: int) -> None:
     simulation = simulate(RUN_ELSEWHERE[way]._replace(retries=retries))
     assert [start.slot for start in simulation.starts] == [SLOT]
     assert simulation.reports == {}
 
 
-def test_a_slot_that_was_passed_over_is_reported_although_the_log_cannot_be_read(monkeypatch) -> None:
+def test_a_skipped_slot_is_reported_even_if_the_log_cannot_be_read(monkeypatch) -> None:
     def fail(*_, **__):
         raise NoQuorum("no answer")
 

@@ -78,7 +78,7 @@ AMPLIFIERS = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", AMPLIFIERS)
-def test_each_amplifier_shows_in_the_count(monkeypatch, name):
+def test_each_injected_traffic_bug_raises_the_message_count(monkeypatch, name):
     calm = messages(10, 0.8).total()
     monkeypatch.setattr(*AMPLIFIERS[name])
     assert messages(10, 0.8).total() > 1.1 * calm

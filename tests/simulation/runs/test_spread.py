@@ -1,4 +1,4 @@
-"""Take-overs, drains and `polity rebalance` with many services, by the shipped code."""
+"""Failovers, drains and `polity rebalance` with many services, using the real code."""
 
 from collections import Counter
 from contextlib import contextmanager
@@ -162,7 +162,7 @@ def test_the_nine_services_of_a_dead_node_go_to_both_survivors(shape, nodes, gap
     play(story, shape)
 
 
-def test_spreading_costs_no_question_at_rest_and_no_time_in_a_take_over(monkeypatch):
+def test_spreading_adds_no_idle_queries_and_no_failover_time(monkeypatch):
     found = []
 
     def story(fleet):
@@ -193,7 +193,7 @@ def test_a_drain_spreads_the_services_too():
     play(story)
 
 
-def test_locks_keep_their_order_beside_services():
+def test_locks_keep_their_queue_order_alongside_services():
     def story(fleet):
         fleet.add(names(3), ["n1"])
         fleet.add(["first", "second"], wait_for_s=1e4)
@@ -204,7 +204,7 @@ def test_locks_keep_their_order_beside_services():
     play(story)
 
 
-def test_a_service_goes_home_at_a_take_over_or_when_asked_and_else_stays():
+def test_a_service_moves_to_its_preferred_node_only_on_failover_or_on_request():
     def story(fleet):
         fleet.homes = dict.fromkeys("abcd", "n2")
         fleet.add(["a"], ["n0", "n1", "n2"])
@@ -219,7 +219,7 @@ def test_a_service_goes_home_at_a_take_over_or_when_asked_and_else_stays():
     play(story)
 
 
-def test_the_heirs_of_services_that_have_not_moved_are_in_order_when_a_rebalance_ends(monkeypatch):
+def test_standbys_of_unmoved_services_are_in_order_when_a_rebalance_ends(monkeypatch):
     monkeypatch.setattr(spread, "_BY_LEDGER_S", inf)
 
     def story(fleet):

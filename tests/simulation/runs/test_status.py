@@ -1,4 +1,4 @@
-"""The status beside what really runs. `scripts/prove` tries each fault, more seeds, and all planted bugs."""
+"""Compares the status with what really runs. `scripts/prove` tries more faults, seeds and bugs."""
 
 import pytest
 
@@ -17,15 +17,15 @@ pytestmark = pytest.mark.slow
     ],
     ids=["a bad deploy", "nothing ends"],
 )
-def test_the_status_turns_red_and_green_again(faults, has_agents):
+def test_the_status_reports_a_fault_and_then_the_recovery(faults, has_agents):
     simulation = simulate(Script((faults,), has_agents=has_agents))
     assert simulation.verdicts == {(role, is_done) for role in (SERVICE, JOB) for is_done in (False, True)}
 
 
-def test_random_faults_break_no_promise():
+def test_invariants_hold_under_random_faults():
     assert simulate(8).verdicts
 
 
 @pytest.mark.parametrize("bug", ["a holder counts as work", "a finished service is down"])
-def test_a_planted_bug_is_found(bug):
+def test_an_injected_bug_is_found(bug):
     assert is_found(bug)

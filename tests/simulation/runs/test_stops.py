@@ -1,4 +1,4 @@
-"""The claims K1 to K6 of `stops.py`."""
+"""Simulated service stops keep the invariants K1 to K6 of `stops.py`."""
 
 import pytest
 

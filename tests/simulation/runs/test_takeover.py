@@ -1,4 +1,4 @@
-"""Take-over and queue in written schedules, with the shipped code. `test_runs.py` has random ones."""
+"""Failover and queueing in scripted schedules, with the real code. `test_runs.py` has random ones."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def commands(schedule: Schedule) -> list[Span]:
 
 
 @pytest.mark.parametrize("bug", Bug, ids=lambda bug: bug.value)
-def test_a_bug_of_the_model_is_found_in_the_shipped_code(bug: Bug, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_bug_of_the_model_is_found_in_the_real_code(bug: Bug, monkeypatch: pytest.MonkeyPatch) -> None:
     plant, promise, schedule = PLANTED[bug]
     simulate(0, schedule)
     plant(monkeypatch)
@@ -66,14 +66,14 @@ def test_a_lease_that_ran_when_all_voters_went_down_resumes_at_their_boot() -> N
 
 
 @pytest.mark.parametrize(("slot", "takeovers"), [("monday", 1), ("", 0)])
-def test_an_old_run_is_deposed_only_if_it_has_used_a_slot(slot: str, takeovers: int) -> None:
+def test_a_run_of_an_older_version_is_replaced_only_if_it_has_used_a_slot(slot: str, takeovers: int) -> None:
     schedule = plan_of(
         RunPlan(1.0, "n0", 60.0, slot=slot, is_old=True), Incident(3.0, "n0", Kind.CRASH), service(4.0, "n1")
     )
     assert simulate(0, schedule).takeovers == takeovers
 
 
-def test_a_short_lease_outlasts_changes_of_the_electorate() -> None:
+def test_a_short_lease_survives_voter_changes() -> None:
     schedule = plan_of(
         service(1.0, "n0", 2, seconds=20.0),
         RunPlan(2.0, "n3", wait=True, takes_over=True, bounds=Bounds.of_lease(2)),

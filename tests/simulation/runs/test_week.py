@@ -19,13 +19,13 @@ HOURS = 15
 """With the night in which summer time ends."""
 
 
-def test_each_slot_is_run_once_or_told() -> None:
+def test_each_slot_is_run_once_or_reported() -> None:
     report = simulate_week(0, HOURS).report
     assert report.slots == HOURS, "each hour but the first, and a night"
 
 
 @pytest.mark.release
-def test_a_week() -> None:
+def test_all_slots_of_a_simulated_week_are_accounted_for() -> None:
     assert simulate_week(1).report.slots == 174
 
 
@@ -49,7 +49,7 @@ OUTAGE = (Incident(7_000.0, "n0", Kind.SCATTER), Incident(9_000.0, "n0", Kind.CL
 """The second hour finds no quorum."""
 
 
-def test_a_slot_without_a_quorum_is_told() -> None:
+def test_a_slot_without_a_quorum_is_reported() -> None:
     assert simulate_week(0, 4, OUTAGE).report.missed == 1
 
 
@@ -72,7 +72,7 @@ def test_a_job_runs_the_night_after_its_node_died(has_agents: bool, is_back: boo
         (_write_no_errors, "W2"),
     ],
 )
-def test_a_bug_is_found(bug, rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_injected_bug_is_found(bug, rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     bug(monkeypatch)
     with pytest.raises(Violation, match=f"^{rule}: "):
         simulate_week(0, 4, OUTAGE)

@@ -1,4 +1,4 @@
-"""The model shows the facts that the scenarios name, and a wrong model does not."""
+"""The systemd model produces the results that the scenarios expect, and a wrong model does not."""
 
 from math import inf
 from signal import SIGKILL, SIGTERM
@@ -63,7 +63,7 @@ def test_a_service_warms_up_after_each_start(stage):
         assert web.answers
 
 
-def test_an_external_process_lives_while_it_moves_its_watchdog(stage):
+def test_an_external_process_lives_while_it_extends_its_watchdog_timeout(stage):
     heard = []
     supervisor = stage.units["supervisor"]
     supervisor.external = External(lambda: heard.append("spawn"), heard.append)
@@ -81,7 +81,7 @@ def test_an_external_process_lives_while_it_moves_its_watchdog(stage):
     assert supervisor.is_down
 
 
-def test_a_hook_sees_the_states_that_one_signal_sums_up(stage):
+def test_a_change_callback_sees_the_states_that_one_signal_coalesces(stage):
     stage.play("start disk web")
     states = []
     signals = []
@@ -92,7 +92,7 @@ def test_a_hook_sees_the_states_that_one_signal_sums_up(stage):
     assert [signal.kind for signal in signals] == [SignalKind.MAIN_PID, SignalKind.UNIT_STATE]
 
 
-def test_a_caller_that_waits_hears_of_a_failed_start(stage):
+def test_a_waiting_caller_is_notified_of_a_failed_start(stage):
     stage.play("break other")
     with pytest.raises(Unfit, match=r"Job for cast-other\.service failed"):
         stage.run("systemctl", "start", "--", "cast-other.service")

@@ -1,4 +1,4 @@
-"""After each step of each scenario, real systemd comes to show all the facts that the model shows."""
+"""After each step of each scenario, real systemd reaches the same state as the model."""
 
 from contextlib import closing
 from itertools import count
