@@ -42,7 +42,7 @@ def test_a_gigabyte_passes_while_journal_and_disk_hang() -> None:
     assert b"arrived too fast" in logged
 
 
-def test_a_full_disk_fails_nothing() -> None:
+def test_a_full_disk_does_not_fail_the_job() -> None:
     def save(tail: bytes, size: int) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 

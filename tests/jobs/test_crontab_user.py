@@ -25,7 +25,7 @@ USER = pwd.getpwuid(os.geteuid() or 65534)
         ("/bin/true", ["sh", "-c", "date;{home}/program"], USER.pw_name),
     ],
 )
-def test_the_line_runs_as_the_user_who_can_replace_a_program(monkeypatch, tmp_path, polity, argv, user):
+def test_the_cron_line_runs_as_the_user_who_can_replace_a_program(monkeypatch, tmp_path, polity, argv, user):
     (tmp_path / "program").touch(0o555)
     (tmp_path / "link").symlink_to("/bin/true")
     os.chown(tmp_path, USER.pw_uid, -1)

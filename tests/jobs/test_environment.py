@@ -1,4 +1,4 @@
-"""What a job's command finds: variables, its folder, and its user's limits."""
+"""The environment of a job's command: variables, working directory, and its user's limits."""
 
 import os
 import pwd
@@ -55,7 +55,7 @@ def test_the_system_files_are_read_as_pam_reads_them(etc: Path) -> None:
         ("daemon - nofile many\ndaemon - nofile -7\ndaemon both nofile 9\ndaemon\ndaemon - what 1", None),
     ],
 )
-def test_the_closest_line_of_limits_conf_wins(
+def test_the_most_specific_line_of_limits_conf_wins(
     etc: Path, lines: str, expected: tuple[int, int] | None
 ) -> None:
     (etc / "limits.conf").write_text(lines)
@@ -79,7 +79,7 @@ def test_limits_get_the_units_of_the_kernel_and_root_needs_its_own_line(etc: Pat
 
 
 @needs_root
-def test_a_new_job_gets_all_that_and_an_earlier_job_nothing(etc: Path) -> None:
+def test_a_new_job_gets_the_cron_environment_and_an_older_job_does_not(etc: Path) -> None:
     (etc / "environment").write_text("PROXY=system\nOWN=system")
     (etc / "limits.conf").write_text("daemon - nofile 99\ndaemon - priority 19")
     script = 'echo "$(id -un) $PROXY $OWN $PWD"; ulimit -n; nice'

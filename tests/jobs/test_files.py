@@ -76,7 +76,7 @@ def test_a_job_is_read_as_it_was_written() -> None:
         JOB._replace(argv=("echo", *ODD), user="1", chdir="/a b", with_service="-db", options={"reason": ""}),
     ],
 )
-def test_the_printed_line_adds_the_same_job(job: JobDefinition, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_printed_command_adds_the_same_job(job: JobDefinition, monkeypatch: pytest.MonkeyPatch) -> None:
     assert added_by(job.add_args(), monkeypatch) == job._replace(since=0)
 
 
@@ -111,7 +111,7 @@ print(json.dumps(JobUnits.of("backup").files(Definition{job[:7]!r}, ["/usr/bin/p
     assert added_by([*words, "--cron-environment"], monkeypatch).has_cron_environment
 
 
-def test_the_report_has_the_jobs_of_its_own_polity_without_their_commands(tmp_path: Path) -> None:
+def test_the_report_lists_the_jobs_of_its_own_cluster_without_their_commands(tmp_path: Path) -> None:
     write(JOB)
     write(JOB._replace(role="other", options={"namespace": "other"}))
     (tmp_path / "polity-job@broken.service").write_bytes(b"\nExecStart=\xff --since=x -- a b")
@@ -122,7 +122,9 @@ def test_the_report_has_the_jobs_of_its_own_polity_without_their_commands(tmp_pa
 
 
 @pytest.mark.parametrize(("members", "is_missing"), [("db.service", True), ("srv.mount db.service", False)])
-def test_only_a_disk_of_its_service_excuses_a_missing_program(monkeypatch, members, is_missing) -> None:
+def test_a_missing_program_is_accepted_only_on_a_disk_of_the_jobs_service(
+    monkeypatch, members, is_missing
+) -> None:
     line = ["polity", "service", "supervise", "--role=db", "--", *members.split()]
     monkeypatch.setattr(ManagedService, "all", lambda: [ManagedService.of("db.service")])
     monkeypatch.setattr(ManagedService, "command", lambda service: line)
@@ -146,7 +148,7 @@ def test_output_stays_on_its_node_if_the_job_is_or_was_private(tmp_path: Path, w
     assert output.read(SETTINGS, "backup", SLOT, with_private=True) == Output(OutputState.SHOWN, b"secret", 6)
 
 
-def test_a_question_reaches_no_other_file(tmp_path: Path) -> None:
+def test_an_output_request_cannot_read_other_files(tmp_path: Path) -> None:
     write(JOB)
     for role in ("backup", "other"):
         output.save(JOB._replace(role=role), str(tmp_path), SLOT, b"secret", 6)
@@ -154,7 +156,7 @@ def test_a_question_reaches_no_other_file(tmp_path: Path) -> None:
     assert {ask(role=role).state for role in ("other", "backup/../other", "\0", 1)} == {OutputState.NOT_ADDED}
 
 
-def test_arguments_stay_text_in_a_crontab() -> None:
+def test_arguments_are_quoted_safely_in_a_crontab() -> None:
     job = JOB._replace(argv=ODD, schedule=Schedule("@daily", zone_name()))
     command = crontab_line(job, ["printf", "%s\\n"]).removeprefix("0 0 * * *  root  ")
     by_cron = re.sub(r"\\([\\%])|%.*", lambda found: found[1] or "", command)
@@ -191,7 +193,7 @@ def test_arguments_stay_text_in_a_crontab() -> None:
         ("--with db no-such-program", 127, "no-such-program"),
     ],
 )
-def test_add_without_systemd(words: str, code: int, said: str) -> None:
+def test_add_reports_the_expected_result_without_systemd(words: str, code: int, said: str) -> None:
     done = CliRunner().invoke(cli, f"job add backup --json --at @daily {words}", catch_exceptions=False)
     answer = json.loads(done.stdout.splitlines()[0])
     assert (answer["exit_code"], mismatches(answer)) == (code, [])
@@ -201,7 +203,7 @@ def test_add_without_systemd(words: str, code: int, said: str) -> None:
 @pytest.mark.parametrize(
     ("script", "said"), [('echo "a', "check its quotes"), ("date +\\%F", "write % alone"), ("touch ran", "")]
 )
-def test_add_warns_of_a_doubtful_script_and_never_runs_it(
+def test_add_warns_about_a_suspicious_script_and_never_runs_it(
     script: str, said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -72,7 +72,7 @@ FURTHER_SEEDS = [pytest.param(first, marks=pytest.mark.release) for first in ran
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first_seed", [0, *FURTHER_SEEDS])
-def test_generated_lines(first_seed: int) -> None:
+def test_timers_match_the_slots_of_random_cron_schedules(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 20):
         chance = random.Random(seed)
         schedule = Schedule(generated_line(chance), chance.choice(ZONES))
@@ -88,17 +88,17 @@ def test_generated_lines(first_seed: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("line", ["30 2 * * *", "*/30 * * * *", "0 3 1 * fri", "0 3 1-7 * */7", "@weekly"])
 @pytest.mark.parametrize("night", ["2027-03-27T23:45Z", "2060-10-30T23:45Z"])
-def test_clock_changes_and_both_day_fields(line: str, night: str) -> None:
+def test_timers_match_slots_across_clock_changes_and_with_both_day_fields(line: str, night: str) -> None:
     compare(Schedule(line, "Europe/Berlin"), datetime.fromisoformat(night), 5)
 
 
-def test_a_usual_line_stays_readable() -> None:
+def test_a_common_schedule_stays_readable() -> None:
     assert on_calendar(Schedule("0 3 * * sat-sun", "Europe/Berlin"), ADDED) == [
         "Sat,Sun *-*-* 03:00:00 Europe/Berlin"
     ]
 
 
 @pytest.mark.parametrize("line", ["0 3 L * *", "0 3 * * 1#2", "0 3 30 2 *", "@reboot", ""])
-def test_a_line_that_cron_would_not_run_is_refused(line: str) -> None:
+def test_a_schedule_that_cron_would_not_run_is_refused(line: str) -> None:
     with pytest.raises(BadInput):
         on_calendar(Schedule(line, "UTC"), ADDED)

@@ -25,7 +25,9 @@ from polity_cli.jobs.schedule import Schedule, ScheduleEffect, effect_of_change
         ("0 * * * *", "0 3 * * *", 12, ScheduleEffect.NONE),
     ],
 )
-def test_the_effect_of_a_change(old: str, new: str, hour: int, effect: ScheduleEffect) -> None:
+def test_the_effect_of_a_schedule_change_is_predicted(
+    old: str, new: str, hour: int, effect: ScheduleEffect
+) -> None:
     tuesday = datetime(2026, 11, 24, hour, 10, tzinfo=UTC)
     assert effect_of_change(Schedule(old, "UTC"), Schedule(new, "UTC"), tuesday) is effect
 

@@ -1,4 +1,4 @@
-"""What a job of --with makes of its node's report."""
+"""How a job with --with uses its node's report."""
 
 from contextlib import nullcontext
 from unittest.mock import Mock
@@ -31,7 +31,7 @@ def command_with(
 
 
 @pytest.mark.parametrize("phase", [None, "", "standby", "starting", "stopping", "blocked"])
-def test_a_job_stands_only_where_its_service_is_up(
+def test_a_job_requests_its_role_only_where_its_service_is_up(
     phase: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     command_with("up", monkeypatch).check_eligible(SESSION, RUN)
@@ -54,7 +54,7 @@ def test_a_job_does_not_start_once_its_disk_is_about_to_be_unmounted(monkeypatch
     assert command.run(held) == Ended(0)
 
 
-def test_a_folder_that_the_service_has_not_brought_uses_up_no_slot(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_service_directory_does_not_use_up_a_slot(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(NotFit, match="does not exist on this node"):
         command_with("up", monkeypatch, DUMP._replace(chdir="/no/such")).check_eligible(SESSION, RUN)
 
@@ -63,7 +63,7 @@ def test_a_folder_that_the_service_has_not_brought_uses_up_no_slot(monkeypatch: 
     ("phase", "is_retried"),
     [("up", False), ("starting", False), ("", False), (None, False), ("stopping", True), ("ended", True)],
 )
-def test_an_end_with_0_is_no_success_if_the_service_has_left(
+def test_exit_status_0_is_not_a_success_if_the_service_has_moved_away(
     phase: str | None, is_retried: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(SupervisedCommand, "run", lambda *_: Ended(0))
@@ -76,7 +76,7 @@ def test_an_end_with_0_is_no_success_if_the_service_has_left(
     ("news", "why"),
     [({"phase": "stopping"}, "db is no longer up on db1"), ({"restarts": 2}, "db has crashed on db1")],
 )
-def test_the_news_of_a_crash_may_come_after_the_end_of_the_job(
+def test_a_service_crash_reported_just_after_the_job_exits_still_counts(
     news: dict[str, object], why: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     command = command_with("up", monkeypatch)

@@ -47,13 +47,13 @@ def test_each_parameter_of_each_method_is_checked(method, parameter):
         (lambda it: Polity(SerfClient(), rpc_addr="n1:7373"), "has its own address"),
     ],
 )
-def test_the_error_says_what_is_wanted(call, words):
+def test_the_error_states_the_expected_type(call, words):
     with Polity() as polity, pytest.raises(BadInput) as caught:
         call(polity)
     assert words in str(caught.value)
 
 
-def test_loose_arguments_of_earlier_programs_still_pass(tmp_path: Path):
+def test_loosely_typed_arguments_of_earlier_programs_are_still_accepted(tmp_path: Path):
     with Polity(state_dir=tmp_path) as polity:
         polity.hold("job", wait=0, slot=None, reason=None, lease_s=10.0, take_over=1, kill=None)
         assert isinstance(polity.run_election("job", wait=1, timeout_s=5).exception(20), SerfUnreachable)

@@ -1,4 +1,4 @@
-"""What a program reads speaks of the library's arguments, and never of `polity run` or an option."""
+"""Library messages refer to the library's arguments, never to `polity run` or its options."""
 
 import ast
 import logging
@@ -98,7 +98,7 @@ def all_texts():
 
 
 @pytest.mark.slow
-def test_no_text_that_can_reach_a_program_speaks_of_commands(all_texts):
+def test_no_library_message_mentions_cli_commands(all_texts):
     found, excused = [], set()
     for file, function, text in all_texts:
         if speaks_of_commands(reworded(text)):
@@ -131,7 +131,7 @@ def test_each_phrase_is_in_use(all_texts):
         lambda it: it.watch("job"),
     ],
 )
-def test_each_way_out_of_the_library_rewords_its_error(call):
+def test_every_library_entry_point_rewords_its_errors(call):
     with Polity() as polity, pytest.raises(PolityError) as caught:
         call(polity)
     assert "pass rpc_addr= or set SERF_RPC_ADDR" in caught.value.hint

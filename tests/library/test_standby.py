@@ -164,7 +164,7 @@ def program(node, role, body):
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_the_successor_starts_when_the_work_has_ended_and_the_loser_stands_again(
+def test_the_successor_starts_after_the_work_ends_and_the_old_holder_stands_by_again(
     polities, role, service, form, caplog
 ):
     first = service(polities[0], form).started()
@@ -237,7 +237,7 @@ def test_after_a_failure_a_healthy_node_gets_its_turn(polities, role, service, f
 @pytest.mark.parametrize("polities", ["fake"], indirect=True)
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["function", "coroutine", "exit"])
-def test_work_that_keeps_ending_pauses_longer_each_time(polities, role, kind, caplog):
+def test_work_that_keeps_exiting_is_restarted_with_backoff(polities, role, kind, caplog):
     times = []
 
     def function(held):
@@ -275,7 +275,9 @@ def test_a_stop_that_raises_ends_the_standby_and_keeps_the_role(polities, role, 
 
 @pytest.mark.parametrize("polities", ["agents"], indirect=True)
 @pytest.mark.parametrize("form", ["function", "coroutine"])
-def test_an_error_of_the_node_is_logged_and_may_heal(nodes, polities, service, form, caplog, monkeypatch):
+def test_a_node_error_is_logged_and_the_standby_can_recover(
+    nodes, polities, service, form, caplog, monkeypatch
+):
     def acquire(self):
         raise LedgerError("the disk is full", hint="make room")
 
@@ -382,7 +384,7 @@ def test_a_loop_that_shuts_down_lets_the_work_clean_up(polities, role, form, cap
     assert (steps, polities[1].query_role(role), caplog.text) == (["stopped"], None, "")
 
 
-def test_a_start_that_the_end_of_the_loop_cancels_gets_its_stop(polities, role):
+def test_stop_is_called_if_loop_shutdown_cancels_start(polities, role):
     steps = []
 
     async def main():
@@ -413,7 +415,7 @@ def test_a_thread_of_the_work_does_not_wait_for_itself(polities, role):
     assert closed == [False]
 
 
-def test_a_thread_that_the_coroutine_awaits_ends_before_the_role_is_given_back(polities, role):
+def test_a_thread_that_the_coroutine_awaits_ends_before_the_role_is_released(polities, role):
     holders, started = [], threading.Event()
 
     def blocking(held):
@@ -497,7 +499,7 @@ standby = Polity().standby(role, work)
     ],
     ids=["exit", "fork", "signal"],
 )
-def test_a_program_that_ends_stops_its_work_and_gives_the_role_back(nodes, polities, role, rest):
+def test_an_exiting_program_stops_its_work_and_releases_the_role(nodes, polities, role, rest):
     blocked = "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])"  # until the handler is there
     with program(nodes["n1"], role, blocked + WORK + rest) as process:
         assert process.stdout.readline() == "started\n"

@@ -50,7 +50,7 @@ def way_back(session):
     return MoveBack(failed, "n1")
 
 
-def test_a_slow_stop_is_no_part_of_the_next_start(session):
+def test_a_slow_stop_does_not_count_towards_the_next_start(session):
     watched = TargetStartup("db", 1, ["n2"])
     assert not failure_after(session, watched, 2 * LONGEST_START_S)
     session.held[lock_of("db")] = Tenure(3, "n2", b"claim")
@@ -64,7 +64,7 @@ def test_no_service_returns_to_a_node_that_has_died(session):
     session.transfer.assert_not_called()
 
 
-def test_a_role_that_has_returned_to_no_run_is_left_to_the_standbys(session):
+def test_a_role_returned_to_a_node_that_does_not_run_it_is_left_to_the_standbys(session):
     back = way_back(session)
     assert back.look(session)
     assert session.transfer.call_args.args == ("db", "n1")

@@ -86,7 +86,7 @@ def test_a_service_makes_room_for_one_that_can_go_nowhere_else():
     assert plan(services, {}) == [Move("b", "n1", "n2"), Move("c", "n2", "n3")]
 
 
-def test_services_go_home_first_even_if_that_is_uneven():
+def test_services_move_to_their_preferred_node_even_if_that_is_uneven():
     free = SeatOptions(frozenset(["n2"]), frozenset(["n1"]))
     away = SeatOptions(frozenset(["n1"]), frozenset(["n2"]), "n2")
     assert [move.role for move in plan({"a": free, "y": away, "z": away}, {})] == ["y", "z", "a"]

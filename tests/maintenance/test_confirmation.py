@@ -3,6 +3,6 @@
 from polity_cli.maintenance.confirmation import StandbyConfirmation
 
 
-def test_a_watch_of_one_node_says_nothing_of_other_standbys():
+def test_a_check_of_one_node_does_not_mention_other_standbys():
     assert StandbyConfirmation("web").obstacle == "has no other standby"
     assert StandbyConfirmation("web", only="n2").obstacle == "has no standby on n2"

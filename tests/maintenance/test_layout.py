@@ -87,7 +87,7 @@ def test_a_service_that_is_up_may_move_to_each_standby_but_only_once():
     assert (found.options, found.staying) == ({}, {"n1": 1})
 
 
-def test_a_standby_counts_if_any_voter_knows_its_place():
+def test_a_standby_counts_if_any_voter_knows_its_queue_entry():
     world = World()
     world.missed_by_voter = [("n2", "n3"), ("n2",), ("n3",)]
     assert world.look().options == options("n2", "n3")
@@ -108,7 +108,7 @@ def test_a_paused_service_counts_nowhere():
 
 
 @pytest.mark.parametrize("why", UNABLE)
-def test_a_home_that_cannot_take_over_is_no_target(why):
+def test_an_ineligible_preferred_node_is_not_a_target(why):
     (world := World()).report("n1", "n3", prefer="n2")
     assert world.look().options == options("n2", "n3", preferred_node="n2")
     UNABLE[why](world)
@@ -117,7 +117,7 @@ def test_a_home_that_cannot_take_over_is_no_target(why):
     assert found.notes["web"].startswith(f"cannot move to its preferred node n2: {why.strip()}")
 
 
-def test_nodes_that_name_different_homes_give_the_service_none():
+def test_conflicting_preferred_nodes_are_ignored():
     (world := World()).report("n1", prefer="n2")
     world.report("n3", prefer="n3")
     found = world.look()
@@ -125,7 +125,7 @@ def test_nodes_that_name_different_homes_give_the_service_none():
     assert "disagree on --prefer (n2, n3)" in found.notes["web"]
 
 
-def test_only_its_home_takes_a_service_to_a_worse_priority():
+def test_a_service_moves_to_a_worse_priority_only_on_its_preferred_node():
     (world := World()).priorities.update(n2=2, n3=1)
     assert "higher `priority`" in world.look().notes["web"]
     world.report("n1", priority=1)

@@ -1,4 +1,4 @@
-"""For which services of an earlier drain a repeated one answers, and whether it may undrain its node."""
+"""Which moved services a repeated drain is responsible for, and whether it may undrain its node."""
 
 import pytest
 
@@ -10,7 +10,7 @@ BARRED = f"{NOT_STARTED}: n1 is drained"
 
 
 @pytest.mark.parametrize(("holder", "stays_drained"), [("n2", False), (PAUSED, True)])
-def test_a_pause_is_no_failed_start(simulated, holder, stays_drained):
+def test_a_pause_is_not_a_failed_start(simulated, holder, stays_drained):
     session = simulated(3).session("n1")
     for node in ("n1", holder):
         session.elect("db", as_node=node)

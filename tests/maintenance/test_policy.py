@@ -75,7 +75,7 @@ def handling_of_job(step, session):
 
 @pytest.mark.parametrize("handling", Handling)
 @pytest.mark.parametrize("step", [pause, pin, drain, mark])
-def test_a_command_obeys_every_ruling(session, monkeypatch, step, handling):
+def test_a_command_obeys_every_policy_decision(session, monkeypatch, step, handling):
     monkeypatch.setitem(policy._TABLE, Concern.JOB_RUNNING, [handling] * len(Operation))
     # A drain marks the node before it waits, so that no other job starts.
     expected = IGNORE if (step, handling) == (mark, WAIT) else handling

@@ -1,4 +1,4 @@
-"""Commands that another command overtakes, or that follow a killed one. n1 has the service db."""
+"""Commands that race with another command, or follow a killed one. n1 runs the service db."""
 
 from functools import partial
 
@@ -47,7 +47,7 @@ def drain(cluster, *, force=False):
 
 
 @pytest.mark.parametrize("force", [False, True])
-def test_a_drain_that_loses_against_a_pin_removes_its_mark(cluster, force):
+def test_a_drain_that_loses_a_race_with_a_pin_removes_its_mark(cluster, force):
     cluster.before("elect", pin, cluster)
     with pytest.raises(Pinned, match="n1 is not drained: db is pinned"):
         drain(cluster, force=force)
@@ -76,14 +76,14 @@ def test_a_transfer_is_refused_if_the_holder_obeys_a_late_pin(cluster):
         transfer_beside_a_pin(cluster)
 
 
-def test_a_transfer_holds_if_the_pin_is_too_late_for_the_holder(cluster):
+def test_a_transfer_succeeds_if_the_pin_comes_too_late_for_the_holder(cluster):
     n1 = cluster.session("n1")
     cluster.at(cluster.now_s + 3, n1.recall, LOCK)
     with n1.changing_work_locks():
         assert transfer_beside_a_pin(cluster).verdict is Verdict.TRANSFERRED
 
 
-def test_a_transfer_beside_a_pin_is_unknown_while_the_holder_is_silent(cluster):
+def test_a_transfer_racing_with_a_pin_is_unknown_while_the_holder_is_unreachable(cluster):
     with pytest.raises(OutcomeUnknown):
         transfer_beside_a_pin(cluster)
 

@@ -75,7 +75,7 @@ def test_an_elected_role_and_a_lock_without_a_waiter_move_permanently(cluster, i
     assert (tenure.holder, tenure.is_leased) == ("n2", False)
 
 
-def test_a_silent_target_is_refused_only_if_it_ignores_pings(cluster, reports):
+def test_a_target_without_a_report_is_refused_only_if_it_ignores_pings(cluster, reports):
     reports.clear()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(SimSerf, "query", lambda *_, **__: [])
@@ -86,7 +86,7 @@ def test_a_silent_target_is_refused_only_if_it_ignores_pings(cluster, reports):
 
 
 @pytest.mark.parametrize("force", [False, True])
-def test_a_transfer_names_the_job_that_it_interrupts(cluster, force):
+def test_a_transfer_reports_the_job_that_it_interrupts(cluster, force):
     cluster.session("n1").elect("dump", leased=True)
     tenure, warnings = transfer(cluster, force=force)
     assert tenure.holder == "n2"
@@ -104,13 +104,13 @@ def test_a_transfer_can_wait_for_the_job(cluster, force):
     assert (tenure.term, warnings, n1.tenure_of("dump").holder) == (3, [], None)
 
 
-def test_a_silent_holder_may_be_running_a_job(cluster, reports):
+def test_an_unresponsive_holder_may_be_running_a_job(cluster, reports):
     del reports["n1"]
     with pytest.raises(StillWorking, match="n1 does not report whether a job is running"):
         transfer(cluster, wait_for_jobs=True)
 
 
-def test_a_target_that_falls_silent_is_not_up_although_it_has_a_lease(cluster, reports):
+def test_a_target_that_stops_responding_is_not_up_although_it_has_a_lease(cluster, reports):
     cluster.before("transfer", reports.clear)
     cluster.at(cluster.now_s + 2, cluster.session("n2").renew, "db", 3, 60, deadline=soon())
     with pytest.raises(StillWorking, match="db is not up yet on n2"):

@@ -1,4 +1,4 @@
-"""What can be known before a transfer about runs on the new holder."""
+"""How a transfer determines whether its target has a standby."""
 
 import pytest
 
@@ -41,7 +41,7 @@ def enter(cluster, node):
     cluster.session(node).renew_place("web", Place(node, 0, 2, 0), 30, deadline=Deadline(5))
 
 
-def test_only_a_place_of_the_node_itself_counts(cluster):
+def test_only_a_queue_entry_of_the_target_node_counts(cluster):
     enter(cluster, "n2")
     assert [standby(cluster, node) for node in ("n2", "n3")] == [
         "present",
@@ -49,38 +49,38 @@ def test_only_a_place_of_the_node_itself_counts(cluster):
     ]
 
 
-def test_a_place_in_the_queue_of_the_role_counts_for_each_seat(cluster):
+def test_a_queue_entry_for_the_role_counts_for_each_seat(cluster):
     enter(cluster, "n2")
     session = cluster.session("n1")
     session.elect("web#2", leased=True)
     assert standby_on(session, "web#2", "n2") == "present"
 
 
-def test_a_run_that_is_just_starting_is_awaited(cluster, monkeypatch):
+def test_a_standby_that_is_just_starting_is_awaited(cluster, monkeypatch):
     monkeypatch.setattr(transfer_target, "sleep", lambda _: enter(cluster, "n2"))
     assert standby(cluster, "n2") == "present"
 
 
-def test_a_place_counts_although_this_voter_has_missed_it(cluster, monkeypatch):
+def test_a_queue_entry_counts_even_if_the_local_voter_missed_it(cluster, monkeypatch):
     monkeypatch.setattr(transfer_target, "sleep", lambda _: pytest.fail("waited for a known standby"))
     with cluster.without("n1"):
         enter(cluster, "n2")
     assert standby(cluster, "n2") == "present"
 
 
-def test_a_node_whose_voter_does_not_tell_may_have_an_earlier_version(cluster):
+def test_the_standby_is_unknown_if_the_targets_voter_does_not_answer(cluster):
     assert standby(cluster, "n4") == "unknown"
     with cluster.without("n3"):
         assert standby(cluster, "n3") == "unknown"
 
 
-def test_places_may_be_missing_just_after_a_change_of_the_electorate(cluster, monkeypatch):
+def test_queue_entries_may_be_missing_just_after_a_voter_change(cluster, monkeypatch):
     monkeypatch.setattr(Session, "leases", lambda *_, **__: [Lease(b"", b"", b"", 3, None, 0, 0, older_s=9)])
     assert standby(cluster, "n2") == "unknown"
 
 
 @pytest.mark.parametrize("seat", ["web", "web#2"])
-def test_a_place_counts_although_a_change_had_no_room_for_it(simulated, seat):
+def test_a_queue_entry_counts_even_if_a_voter_change_had_no_room_for_it(simulated, seat):
     cluster = simulated(3, 4)
     cluster.keep_time_of(transfer_target)
     n1 = cluster.session("n1")
@@ -94,7 +94,7 @@ def test_a_place_counts_although_a_change_had_no_room_for_it(simulated, seat):
     assert standby_on(cluster.session("n4"), seat, "n4") == "present"
 
 
-def test_after_a_run_of_an_earlier_version_only_a_node_with_a_newer_run_is_known(cluster):
+def test_after_an_older_run_standby_state_is_known_only_for_nodes_with_a_newer_run(cluster):
     for node, leased in (("n1", False), ("n2", True)):
         cluster.session(node).elect("web", leased=leased)
         cluster.session(node).recall("web")
@@ -104,7 +104,7 @@ def test_after_a_run_of_an_earlier_version_only_a_node_with_a_newer_run_is_known
     ]
 
 
-def test_a_rescue_is_not_taken_for_a_run_of_an_earlier_version(cluster, monkeypatch):
+def test_a_rescue_is_not_mistaken_for_a_run_of_an_earlier_version(cluster, monkeypatch):
     cluster.session("n1").elect("web", leased=True)
     registers = {"web": cluster.ledger("n1").register("web")}
     rescued = dict(rescue(registers, "n1", rng=SystemRandomness(), codec=electorate_codec).registers)

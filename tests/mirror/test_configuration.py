@@ -114,7 +114,7 @@ def test_the_handlers_use_the_fallback_file_only_while_it_is_needed(folder, call
 
 
 @pytest.mark.parametrize("status", [STATUS, ""], ids=["up", "after a boot"])
-def test_a_draft_does_not_stand_in_for_a_broken_resource(folder, monkeypatch, status):
+def test_a_draft_file_does_not_replace_an_invalid_resource(folder, monkeypatch, status):
     monkeypatch.setattr(drbd, "status", lambda: status)
     (folder / "r0.res").write_text(RESOURCE.replace("internal;", "internal"))
     (folder / "r1.res").write_text(RESOURCE.replace("r0", "r1"))

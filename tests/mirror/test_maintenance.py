@@ -25,7 +25,7 @@ def times_of(world, node, words):
 @pytest.mark.parametrize(
     "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(2, 30))]
 )
-def test_random_maintenance(seed):
+def test_random_maintenance_loses_no_confirmed_write(seed):
     assert play(draw_maintenance(seed), seed).writes
 
 

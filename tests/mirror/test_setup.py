@@ -1,4 +1,4 @@
-"""What polity makes of DRBD's texts. `dump.txt` and `show.txt` are from drbd-utils 9.22 on DRBD 8.4.11."""
+"""Interpreting DRBD's output. `dump.txt` and `show.txt` are from drbd-utils 9.22 on DRBD 8.4.11."""
 
 import os
 import shutil
@@ -57,7 +57,7 @@ def test_each_device_has_its_own_state(texts):
 
 
 @pytest.mark.parametrize("source", ["/dev/drbd0", "/dev/drbd/by-res/r0/0"])
-def test_the_settings_of_the_recipe_are_admitted(texts, source):
+def test_the_settings_of_the_recipe_are_accepted(texts, source):
     texts["sources"] = source
     assert mirror().admit("db1") == []
     assert not list(mirror().problems())
@@ -84,7 +84,7 @@ def test_the_settings_of_the_recipe_are_admitted(texts, source):
         ("sources", "drbd0", "data/srv", "directly on one"),
     ],
 )
-def test_add_and_the_inspection_name_what_is_wrong(texts, text, old, new, words):
+def test_add_and_inspection_report_what_is_wrong(texts, text, old, new, words):
     texts[text] = texts[text].replace(old, new)
     with pytest.raises((BadInput, Unfit)) as refusal:
         mirror().admit("db1")
@@ -92,7 +92,7 @@ def test_add_and_the_inspection_name_what_is_wrong(texts, text, old, new, words)
     assert [problem.text for problem in mirror().problems()] == [str(refusal.value)]
 
 
-def test_a_mark_from_before_the_tie_makes_no_half_discard_its_data(texts, monkeypatch):
+def test_a_mark_that_predates_the_service_makes_no_replica_discard_its_data(texts, monkeypatch):
     tenure = Tenure(3, "A@db2", marked_claim(bytes(8), marks._BY_RULE))
     monkeypatch.setattr(marks, "read", lambda *_: marks.Mark("mark", tenure))
     with pytest.raises(Unfit, match="would stop the service on db1"):
@@ -105,7 +105,7 @@ def test_a_mark_from_before_the_tie_makes_no_half_discard_its_data(texts, monkey
         check_new_replica(SimpleNamespace(node="db1"), mirror().resource())
 
 
-def test_a_proof_ends_with_the_tie(texts, monkeypatch, tmp_path):
+def test_removing_the_service_clears_the_verified_flag_of_its_replica(texts, monkeypatch, tmp_path):
     texts["dump"] = texts["dump"].replace("fence-peer ", "# ")
     monkeypatch.setattr(handler, "FOLDER", str(tmp_path))
     monkeypatch.setattr(disk_fence, "storage_of", lambda _: mirror())
@@ -115,7 +115,9 @@ def test_a_proof_ends_with_the_tie(texts, monkeypatch, tmp_path):
 
 
 @pytest.mark.parametrize(("mounts", "stays"), [(("opt.mount",), False), (("srv.mount", "opt.mount"), True)])
-def test_a_proof_ends_when_its_mount_leaves_the_line(texts, monkeypatch, tmp_path, mounts, stays):
+def test_dropping_the_mount_clears_the_verified_flag_of_its_replica(
+    texts, monkeypatch, tmp_path, mounts, stays
+):
     monkeypatch.setattr(handler, "FOLDER", str(tmp_path))
     monkeypatch.setattr(registry, "storage_of", lambda line: mirror() if "srv.mount" in line.mounts else None)
     handler.Note("r0", 0, "A", "db", was_proven=True).save()

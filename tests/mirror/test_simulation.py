@@ -1,4 +1,4 @@
-"""The rules hold in the model, and the shipped code keeps them. `planted_bugs/mirrors.py` has more scenes."""
+"""The mirror invariants hold in the model and the real code. `planted_bugs/mirrors.py` has more cases."""
 
 import pytest
 
@@ -9,18 +9,18 @@ from tests.simulation.runs.plan import Incident, Kind
 
 
 @pytest.mark.release
-def test_the_model_keeps_its_claims_after_any_two_faults():
+def test_the_model_keeps_its_invariants_after_any_two_faults():
     assert model.search((model.ANY, model.ANY))
 
 
 @pytest.mark.slow
-def test_the_model_keeps_its_claims_after_a_cut():
+def test_the_model_keeps_its_invariants_after_a_partition():
     assert model.search(("cut",), model.Current.OWN)
 
 
 @pytest.mark.release
 @pytest.mark.parametrize("seed", range(30))
-def test_random_faults(seed):
+def test_invariants_hold_under_random_faults(seed):
     assert play(draw(seed), seed).writes
 
 
@@ -54,7 +54,7 @@ def test_a_standby_can_take_over_soon_after_its_resync():
 
 
 @pytest.mark.release
-def test_a_deposed_half_that_stays_primary_is_cut_off():
+def test_a_former_holder_that_stays_primary_does_not_block_the_new_holders_writes():
     busy = Incident(4.0, "all", Fault.BUSY, ("40",))
     world = play([busy, Incident(4.0, "n0", Kind.PART, ("n0",)), Incident(45.0, "all", Kind.CLEAR)])
     assert any(node == "n1" and at_s < 40 for node, at_s in world.writes)

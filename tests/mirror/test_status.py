@@ -1,4 +1,4 @@
-"""What status and metrics show of a mirror, from the state of each half."""
+"""What status and metrics show for a mirror, based on the state of each replica."""
 
 from types import SimpleNamespace
 
@@ -41,7 +41,7 @@ def judged(facts, **works):
     )
 
 
-def test_a_whole_mirror_is_no_problem():
+def test_a_mirror_in_sync_reports_no_problem():
     holder = report("up", WHOLE, Current.BOTH)
     assert not judged(service(held("db1")), db1=holder, db2=report("standby", WHOLE, Current.BOTH)).problems
     assert not has_only_copy("db1", holder)
@@ -112,20 +112,20 @@ def test_a_stale_copy_blocks_the_role_only_once_the_holder_is_known_to_be_gone()
     assert f"db1 has had the only up-to-date copy of r0 since {utc(NOW - 60)}" in work.problems[0].text
 
 
-def test_the_hint_for_a_loss_names_the_node_with_the_better_copy():
+def test_the_data_loss_hint_names_the_node_with_the_better_copy():
     rebooted = report("unfit", ReplicaState(MirrorLink.CONNECTING, CONSISTENT), Current.OWN)
     work = judged(service(held("db1"), waiting=(), idle="lease_over"), db1=rebooted)
     assert "accept-loss web` on db1" in work.problems[0].hint
 
 
-def test_no_loss_is_accepted_while_the_current_copy_is_up(monkeypatch):
+def test_data_loss_cannot_be_accepted_while_the_current_copy_is_up(monkeypatch):
     current = NodeReport(work=(report("standby", ALONE, Current.OWN),))
     monkeypatch.setattr(mirrors, "read_reports", lambda *_, **__: {"db1": current})
     with pytest.raises(StillWorking, match="db1 is up"):
         mirrors._check_no_better_copy(SimpleNamespace(node="db2"), "web", Deadline(1))
 
 
-def test_a_drain_notices_a_mirror_that_has_broken_meanwhile(monkeypatch):
+def test_a_drain_notices_a_mirror_that_has_degraded_meanwhile(monkeypatch):
     current = NodeReport(work=(report("standby", ALONE, Current.OWN),))
     monkeypatch.setattr(node_checks, "read_view", lambda *_, **__: View(reports={"db1": current}))
     monkeypatch.setattr(node_checks, "check_dispensable", lambda *_: None)

@@ -48,12 +48,12 @@ def _mislead_outage_detector(patch, change):
     _wrap(patch, OutageDetector, "changes", changes)
 
 
-@found_by("whatever_its_kind")
+@found_by("any_outage_sends_one_alert_and_one_recovery_message")
 def each_kind_of_outage_is_news(patch):
     patch.setattr(subjects, "_SAME_AS", {})
 
 
-@found_by("whatever_its_kind")
+@found_by("any_outage_sends_one_alert_and_one_recovery_message")
 def a_starting_service_is_settled(patch):
     def hide(work):
         return work._replace(services=[it for it in work.services if it.state != ServiceState.STARTING])
@@ -61,12 +61,12 @@ def a_starting_service_is_settled(patch):
     _hide_from_is_unsettled(patch, hide)
 
 
-@found_by("becomes_a_block")
+@found_by("an_outage_that_becomes_blocked_sends_an_alert_and_no_recovery_message")
 def a_role_with_an_error_is_settled(patch):
     _hide_from_is_unsettled(patch, lambda work: work._replace(problems=[]))
 
 
-@found_by("silent_node")
+@found_by("a_disk_problem_is_not_resolved_by_its_node_becoming_unreachable")
 def an_all_clear_needs_no_report(patch):
     def may_be_hidden(shipped, incident, *rest):
         return shipped(incident._replace(needs_report=False), *rest)
@@ -74,12 +74,12 @@ def an_all_clear_needs_no_report(patch):
     _wrap(patch, tracker, "may_be_hidden", may_be_hidden)
 
 
-@found_by("whatever_its_kind")
+@found_by("any_outage_sends_one_alert_and_one_recovery_message")
 def a_take_over_is_told_beside_its_all_clear(patch):
     patch.setattr(Tracker, "_ends_an_error", lambda *_: False)
 
 
-@found_by("take_over")
+@found_by("a_failover_is_notified_once_and_frequent_ones_are_damped")
 def an_old_take_over_is_news(patch):
     patch.setattr(tracker, "_RECENT_S", inf)
 
@@ -89,7 +89,7 @@ def warnings_add_up(patch):
     _wrap(patch, Tracker, "_stays_suspect", lambda shipped, *args, **_: shipped(*args, may_be_present=True))
 
 
-@found_by("flicker")
+@found_by("a_brief_handover_is_not_notified_but_rapid_flapping_is")
 def errors_do_not_add_up(patch):
     def stays_suspect(shipped, *args, may_be_present):
         return may_be_present and shipped(*args, may_be_present=True)
@@ -106,7 +106,7 @@ def a_booting_voter_has_lost_its_quorum(patch):
     _wrap(patch, Tracker, "_delay_s", delay_s)
 
 
-@found_by("that_a_retry")
+@found_by("a_failure_fixed_by_a_retry_is_not_notified")
 def a_running_retry_is_not_awaited(patch):
     def delay_s(shipped, job, retries):
         return shipped(job._replace(last=job.last._replace(fate=tracker.SlotOutcome.ENDED)), retries)
@@ -114,7 +114,7 @@ def a_running_retry_is_not_awaited(patch):
     _wrap(patch, tracker, "_delay_for_retries_s", delay_s)
 
 
-@found_by("flapping")
+@found_by("flapping_is_damped")
 def earlier_returns_do_not_count(patch):
     _wrap(patch, tracker, "_stable_s", lambda shipped, incident, journal: shipped(incident, ()))
 
@@ -171,12 +171,12 @@ def a_voter_stays_fresh_among_older_ones(patch):
     _wrap(patch, Notifier, "hear", hear)
 
 
-@found_by("alone_tells")
+@found_by("a_power_cut_sends_no_separate_message_if_a_service_is_present")
 def an_outage_is_told_beside_that_of_a_service(patch):
     _mislead_outage_detector(patch, lambda it: it._replace(work=it.work._replace(services=[])))
 
 
-@found_by("power_cut")
+@found_by("a_power_cut_is_notified_once_even_if_only_jobs_run")
 def the_first_boot_is_an_outage(patch):
     def changes(shipped, self, journal, *rest):
         return shipped(self, [*journal, self.mark], *rest)
@@ -184,12 +184,12 @@ def the_first_boot_is_an_outage(patch):
     _wrap(patch, OutageDetector, "changes", changes)
 
 
-@found_by("only_voter")
+@found_by("rebooting_the_only_notifying_voter_is_not_an_outage")
 def a_fresh_minority_is_an_outage(patch):
     _mislead_outage_detector(patch, lambda snapshot: snapshot._replace(voters=0))
 
 
-@found_by("power_cut")
+@found_by("a_power_cut_is_notified_once_even_if_only_jobs_run")
 def an_outage_leaves_no_mark(patch):
     _wrap(patch, OutageDetector, "changes", lambda shipped, *args: shipped(*args)[-1:])
 

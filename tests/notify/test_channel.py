@@ -25,7 +25,7 @@ def send(*texts, **table):
     Channel(settings, "n1", Stop()).send(*compose_versions(batch, batch, settings, "n1"))
 
 
-def test_a_message_says_what_since_when_and_what_helps(tmp_path):
+def test_a_message_states_the_problem_its_start_time_and_the_fix(tmp_path):
     with receiver() as server:
         (tmp_path / "url").write_text(server.url.replace("//", "//me:p%40ss@") + "\n")
         send(url_file=str(tmp_path / "url"), format="text", name="shop")
@@ -39,7 +39,7 @@ def test_a_message_says_what_since_when_and_what_helps(tmp_path):
     ]
 
 
-def test_a_name_mentions_nobody_and_500_problems_fit_into_one_message():
+def test_a_name_cannot_trigger_a_chat_mention_and_500_problems_fit_into_one_message():
     with receiver() as server:
         send(UNRULY, "postgresql@15-main", *map(str, range(498)), url=server.url)
     text = json.loads(server.requests[0].body)["text"]
@@ -73,7 +73,7 @@ def test_a_message_that_is_refused_as_too_long_is_shortened(limit, code, tries, 
     assert f"And {len(texts) - listed} FAIL" in text or f"(and {len(texts) - listed} more)" in text
 
 
-def test_a_receiver_that_refuses_every_version_has_no_message():
+def test_delivery_fails_if_the_receiver_refuses_every_version_of_a_message():
     with receiver(lambda _: 400) as server, pytest.raises(DeliveryFailed, match="returned HTTP 400"):
         send(url=server.url)
     assert len(server.requests) == 2
@@ -86,7 +86,7 @@ def test_only_2xx_is_a_delivery(code):
     assert len(server.requests) == 1
 
 
-def test_a_failure_names_its_cause_and_no_part_of_the_url(tmp_path):
+def test_a_failure_reports_its_cause_and_no_part_of_the_url(tmp_path):
     def check(cause, **table):
         with pytest.raises(DeliveryFailed, match=cause) as caught:
             send(**table)

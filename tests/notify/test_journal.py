@@ -1,4 +1,4 @@
-"""Copies of the journal agree, stay small, and bear anything that another process sends."""
+"""Copies of the journal agree, stay small, and tolerate any input from another process."""
 
 from itertools import permutations
 from random import Random
@@ -9,7 +9,7 @@ from polity_cli.notify.message import compose
 from polity_cli.transport.questions import decode, encode
 
 
-def test_an_incident_that_ends_while_its_beginning_is_sent_still_needs_its_all_clear():
+def test_an_incident_that_ends_while_being_notified_still_needs_a_recovery_message():
     versions = (
         Incident("a"),
         Incident("a", ended_at=5, serial=2),
@@ -30,7 +30,7 @@ def test_only_incidents_of_an_earlier_change_are_forgotten():
         assert {it.id for it in journal} == {"open", "untold", *(f"{change}{n}" for n in range(600))}
 
 
-def test_any_data_gives_a_journal_that_can_be_stored_and_told():
+def test_any_input_gives_a_journal_that_can_be_stored_and_notified():
     rng = Random(0)
     values = [None, True, -1, 0, 1, 7, 2**37, 2**63, 1.5, "", "a", "\n\0😀" * 999, b"x", [], {}]
     for _ in range(50):

@@ -1,4 +1,4 @@
-"""What is told, when, and by which voter, on a simulated clock. Each planted bug must fail its test."""
+"""What is notified, when, and by which voter, on a simulated clock. Each injected bug must be found."""
 
 from itertools import product
 
@@ -30,7 +30,7 @@ def moved(world, term, ago_s=0):
     return [TakeOver("web", "web", term, "n2", "n1", EPOCH + int(world.now_s) - ago_s, "its lease was over")]
 
 
-def test_an_outage_is_one_message_and_one_all_clear_whatever_its_kind():
+def test_any_outage_sends_one_alert_and_one_recovery_message():
     world = World()
     assert world.show(14, error()) == ["FAIL"]
     world.show(60, error("crashing", node="n3"))
@@ -39,7 +39,7 @@ def test_an_outage_is_one_message_and_one_all_clear_whatever_its_kind():
     assert world.messages[1].subject == "[polity] OK web is running on n2"
 
 
-def test_an_outage_that_becomes_a_block_is_news_and_no_all_clear():
+def test_an_outage_that_becomes_blocked_sends_an_alert_and_no_recovery_message():
     world = World()
     world.show(60, error())
     world.show(60, error("blocked"))
@@ -51,7 +51,7 @@ def timed(state, at, upcoming=None):
     return [ScheduledJob("backup", state, None, None, run, upcoming)]
 
 
-def test_only_a_later_run_ends_a_missed_slot():
+def test_only_a_later_run_resolves_a_missed_slot():
     world = World()
     world.show(60, error("missed", "backup"), jobs=timed("missed", EPOCH - 86_400))
     world.show(60, reports={"n2": False})
@@ -59,12 +59,12 @@ def test_only_a_later_run_ends_a_missed_slot():
     assert world.show(60, jobs=timed("done", EPOCH + 200)) == ["FAIL", "OK"]
 
 
-def test_no_attempt_is_awaited_that_the_next_slot_overtakes():
+def test_an_alert_does_not_wait_for_a_retry_that_the_next_slot_supersedes():
     jobs = timed("failed", 5, "1970-01-01T00:01Z")
     assert World().show(14, FAILED, jobs=jobs, retries=RETRIES) == ["FAIL"]
 
 
-def test_a_move_is_news_while_an_earlier_outage_only_calms_down():
+def test_a_failover_is_notified_while_an_earlier_outage_is_being_damped():
     world = World()
     for _ in range(2):
         world.show(30, error())
@@ -72,7 +72,7 @@ def test_a_move_is_news_while_an_earlier_outage_only_calms_down():
     assert world.show(30, services=web("running"), take_overs=moved(world, 9))[-1] == "MOVED"
 
 
-def test_a_hand_over_is_silent_but_a_flicker_is_not():
+def test_a_brief_handover_is_not_notified_but_rapid_flapping_is():
     world = World()
     for _ in range(10):
         world.show(2, error())
@@ -97,7 +97,7 @@ def test_flapping_is_damped():
     assert world.show(300) == ["FAIL", "OK", "FAIL", "OK"]
 
 
-def test_a_rolling_reboot_is_silent_and_a_node_that_stays_away_is_not():
+def test_a_rolling_reboot_is_not_notified_but_a_node_that_stays_down_is():
     world = World()
     for name in world.names * 2:
         world.kill(name)
@@ -110,7 +110,7 @@ def test_a_rolling_reboot_is_silent_and_a_node_that_stays_away_is_not():
     assert world.show(920, warning()) == ["WARN"]
 
 
-def test_an_attempt_that_a_retry_mends_is_silent():
+def test_a_failure_fixed_by_a_retry_is_not_notified():
     world = World()
     world.show(64, FAILED, jobs=backup("failed"), retries=RETRIES)
     world.show(600, FAILED, jobs=backup("running", 2), retries=RETRIES)
@@ -118,14 +118,14 @@ def test_an_attempt_that_a_retry_mends_is_silent():
 
 
 @pytest.mark.parametrize(("attempt", "seconds"), [(3, 14), (1, 110)])
-def test_the_last_attempt_and_a_retry_that_never_comes_are_told(attempt, seconds):
+def test_a_failed_last_attempt_and_a_missing_retry_are_notified(attempt, seconds):
     world = World()
     assert world.show(seconds, FAILED, jobs=backup("failed", attempt), retries=RETRIES) == ["FAIL"]
     assert world.show(60, jobs=backup("unknown")) == ["FAIL"]
     assert world.show(60, jobs=backup("done")) == ["FAIL", "OK"]
 
 
-def test_a_lost_quorum_is_told_once_and_is_no_all_clear():
+def test_a_lost_quorum_is_notified_once_and_resolves_no_other_problem():
     world = World(size=5)
     world.show(60, error())
     world.kill("n1", "n2", "n3")
@@ -135,7 +135,7 @@ def test_a_lost_quorum_is_told_once_and_is_no_all_clear():
     assert "the quorum is restored" in world.messages[2].subject
 
 
-def test_a_silent_node_is_no_all_clear_for_its_disk():
+def test_a_disk_problem_is_not_resolved_by_its_node_becoming_unreachable():
     world = World()
     world.show(920, warning("disk", node="n9"), reports={"n9": True})
     assert world.show(60, reports={"n9": False}) == ["WARN"]
@@ -143,7 +143,7 @@ def test_a_silent_node_is_no_all_clear_for_its_disk():
 
 
 @pytest.mark.parametrize("kind", ["stray", "unguarded"])
-def test_an_error_of_one_node_outlasts_its_report(kind):
+def test_a_node_error_stays_open_when_its_report_disappears(kind):
     world = World()
     world.show(60, error(kind, node="n9"), reports={"n9": True})
     assert world.show(60, services=web("running"), reports={"n9": False}) == ["FAIL"]
@@ -151,14 +151,14 @@ def test_an_error_of_one_node_outlasts_its_report(kind):
 
 
 @pytest.mark.parametrize("kind", ["two_roles", "hidden_job"])
-def test_a_conflict_between_nodes_outlasts_the_report_of_one(kind):
+def test_a_conflict_between_nodes_stays_open_when_one_report_disappears(kind):
     world = World()
     world.show(60, error(kind), reports={"n8": True, "n9": True})
     assert world.show(60, services=web("running"), reports={"n8": True, "n9": False}) == ["FAIL"]
     assert world.show(60, services=web("running"), reports={"n8": True, "n9": True}) == ["FAIL", "OK"]
 
 
-def test_a_take_over_is_told_once_and_frequent_ones_are_damped():
+def test_a_failover_is_notified_once_and_frequent_ones_are_damped():
     world = World()
     assert world.show(20, take_overs=moved(world, 1, ago_s=86_400)) == []
     world.show(20, take_overs=moved(world, 3))
@@ -195,7 +195,7 @@ def test_another_voter_delivers_for_the_leader_which_shows_its_failure():
 
 
 @pytest.mark.slow
-def test_a_receiver_that_was_down_hears_once_what_it_has_missed():
+def test_a_receiver_that_was_down_gets_what_it_missed_once():
     for seed in range(20):
         world = World(seed, size=5)
         world.mute = set(world.names)
@@ -233,7 +233,7 @@ def power_cut(world, pause_s=0):
 
 
 @pytest.mark.slow
-def test_a_power_cut_is_told_once_although_only_jobs_run():
+def test_a_power_cut_is_notified_once_even_if_only_jobs_run():
     for seed, size, pause_s in product(range(5), (1, 3, 5), (0, 2, 20)):
         world = World(seed, size)
         world.show(20, jobs=backup("done"))
@@ -246,14 +246,14 @@ def test_a_power_cut_is_told_once_although_only_jobs_run():
         assert world.run(200) == ["OVER"] * 2
 
 
-def test_a_service_alone_tells_of_its_outage():
+def test_a_power_cut_sends_no_separate_message_if_a_service_is_present():
     world = World()
     world.show(20, services=web("running"))
     power_cut(world)
     assert world.run(200) == []
 
 
-def test_the_reboot_of_the_only_voter_that_notifies_is_no_outage():
+def test_rebooting_the_only_notifying_voter_is_not_an_outage():
     world = World()
     world.kill(*world.names)
     world.hooks = {"n2", "n3"}
@@ -274,7 +274,7 @@ FURTHER_SEEDS = [pytest.param(first, marks=pytest.mark.release) for first in ran
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first_seed", [0, *FURTHER_SEEDS])
-def test_after_any_faults_each_problem_was_told_and_its_last_word_is_the_end(first_seed):
+def test_after_any_faults_each_problem_is_notified_and_finally_resolved(first_seed):
     for seed in range(first_seed, first_seed + 20):
         world = World(seed, size=5)
         rng, names = world.rng, world.names
@@ -301,7 +301,7 @@ def test_after_any_faults_each_problem_was_told_and_its_last_word_is_the_end(fir
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("plant", "finder"), BUGS)
-def test_a_planted_bug_is_found(monkeypatch, plant, finder):
+def test_an_injected_bug_is_found(monkeypatch, plant, finder):
     (test,) = (it for name, it in globals().items() if name.startswith("test_") and finder in name)
     plant(monkeypatch)
     with pytest.raises(AssertionError):

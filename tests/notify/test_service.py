@@ -98,7 +98,7 @@ def test_a_command_that_keeps_failing_gets_a_short_message(tmp_path):
         until(lambda: "FAIL j" in mail.read_text(), "a short message")
 
 
-def test_a_thread_that_hangs_leaves_the_lead_to_others_and_shows_in_the_report(tmp_path, sessions, hang):
+def test_a_hung_thread_lets_another_voter_send_and_shows_in_the_report(tmp_path, sessions, hang):
     with running(tmp_path, exec="true") as (made, _):
         answer = made.topics[peers.TOPIC].answer
         until(lambda: answer({}).get("card", {}).get("leads"), "the node to lead")
@@ -111,7 +111,7 @@ def test_a_missing_file_shows_before_any_message_is_due(tmp_path):
         until(lambda: stop.waits and "cannot read the URL" in made.error(), "the error")
 
 
-def test_a_non_voter_asks_nobody(tmp_path, sessions):
+def test_a_non_voter_sends_no_queries(tmp_path, sessions):
     with running(tmp_path, votes=False, exec="true") as (made, stop):
         until(lambda: stop.waits > 3, "some rounds")
         assert (sessions.call_count, made.error(), made.topics[peers.TOPIC].answer({})) == (0, "", {})

@@ -1,4 +1,4 @@
-"""Which changes of holder are take-overs."""
+"""Which changes of holder count as failovers."""
 
 import pytest
 
@@ -30,7 +30,7 @@ from tests.status.facts import held, service, vacated
         ([(PAUSED, ""), (None, ""), ("n2", "")], False),
     ],
 )
-def test_only_a_move_after_a_failure_is_a_take_over(after_n1, is_take_over):
+def test_only_a_move_after_a_failure_is_a_failover(after_n1, is_take_over):
     log = [
         HistoryEntry(term, holder, b"", b"", "", 0, True, reason)
         for term, (holder, reason) in enumerate([("n1", ""), *after_n1], 1)
@@ -40,13 +40,13 @@ def test_only_a_move_after_a_failure_is_a_take_over(after_n1, is_take_over):
     assert [(it.previous, it.holder) for it in found] == [("n1", "n2")] * is_take_over
 
 
-def test_a_later_move_hides_no_take_over():
+def test_a_later_move_does_not_hide_a_failover():
     facts = service(held("n1"), vacated(reasons.KILLED, 9), held("n2", 9), held("n3", 8))
     assert [(move.previous, move.holder) for move in take_overs([facts], [])] == [("n1", "n2")]
 
 
 @pytest.mark.parametrize("reason", [reasons.LEFT_HELD, "no quorum has confirmed it for 5 s"])
-def test_an_outage_of_all_nodes_is_told_once_it_is_over(reason):
+def test_an_outage_of_all_nodes_is_notified_once_it_is_over(reason):
     world = World()
     world.kill(*world.names)
     world.start(*world.names)
@@ -55,7 +55,7 @@ def test_an_outage_of_all_nodes_is_told_once_it_is_over(reason):
     assert "web was down, and is back on n1" in world.messages[0].subject
 
 
-def test_the_failover_of_a_role_without_a_run_is_a_take_over():
+def test_the_failover_of_an_elected_role_also_counts():
     gone = f"{HOLDER_GONE} for 10 s"
     changes = [HolderChange("db", 3, "n2", "n1", 0, reason, True) for reason in (gone, "by hand")]
     assert [it.reason for it in take_overs([], changes)] == [gone]

@@ -1,4 +1,4 @@
-"""Malformed, huge and late reports harm neither an agent nor the one who asks."""
+"""Malformed, huge and late reports harm neither the agent nor the client."""
 
 import json
 from types import SimpleNamespace
@@ -59,7 +59,7 @@ REPORT = maps(NodeReport, work=st.lists(WORK | st.none(), max_size=3))
 
 @pytest.mark.slow
 @given(st.dictionaries(st.sampled_from(["db1", "db2", "db3"]), REPORT, min_size=1))
-def test_any_reports_are_judged_and_shown_as_text(answers):
+def test_arbitrary_reports_are_evaluated_and_shown_as_text(answers):
     found = {node: NodeReport.of(decode(encode(answer))) for node, answer in answers.items()}
     work = evaluate([service(held("db1")), job()], reports.cluster_time(found, found), reports=found)
     json.dumps(work.data(), allow_nan=False)
@@ -70,7 +70,7 @@ def test_any_reports_are_judged_and_shown_as_text(answers):
 
 @pytest.mark.slow
 @given(WORK, st.fixed_dictionaries({}, optional=dict.fromkeys(("roles", "role", "fresh_s"), _VALUE)))
-def test_a_board_survives_any_run_and_any_question(told, question):
+def test_the_report_store_survives_arbitrary_runs_and_requests(told, question):
     report_store = ReportStore()
     with report_store.connection() as tell:
         tell(told, lambda reply: None)
@@ -80,12 +80,12 @@ def test_a_board_survives_any_run_and_any_question(told, question):
 
 
 @given(st.binary(max_size=40))
-def test_any_bytes_are_a_map_or_nothing(data):
+def test_arbitrary_bytes_decode_to_a_map_or_nothing(data):
     assert isinstance(decode(data), dict | None)
 
 
 @given(st.integers(1, 100_000), st.integers(1, 1000))
-def test_a_huge_report_is_cut(length, count):
+def test_a_huge_report_is_truncated(length, count):
     work = {"role": "x" * length, "members": ["y" * length] * count}
     found = NodeReport.of({"work": [work, *[{}] * MOST_WORK, work], "write_error": "z" * length})
     assert len(found.work) == 1
@@ -93,7 +93,7 @@ def test_a_huge_report_is_cut(length, count):
 
 
 @given(st.lists(st.tuples(st.floats(0, 1.9), st.booleans()), min_size=3, max_size=3))
-def test_late_reports_keep_the_time_limit_and_show_no_wrong_clock(nodes):
+def test_late_reports_respect_the_timeout_and_are_not_mistaken_for_clock_skew(nodes):
     now = [0.0]
 
     def ask_agents(asked, topic, body, deadline):

@@ -42,7 +42,7 @@ def run(report_store, work):
     return heard
 
 
-def test_the_latest_lost_quorums_outlast_their_runs(report_store):
+def test_recent_quorum_losses_are_remembered_after_their_runs_exit(report_store):
     losses = [f"{term} 900" for term in range(1, 13)]
     for loss in losses:
         for _ in range(2):  # each report of a run repeats it
@@ -53,9 +53,7 @@ def test_the_latest_lost_quorums_outlast_their_runs(report_store):
     assert list(work.lost_quorums) == losses[-10:]
 
 
-def test_a_double_mount_outlasts_a_new_line_a_good_start_and_the_agent_until_it_is_cleared(
-    report_store, clock
-):
+def test_a_double_mount_is_remembered_across_changes_and_restarts_until_cleared(report_store, clock):
     service = WEB._replace(origin="tie", members=("srv.mount",))
     run(report_store, service._replace(mounted_beside="db2"))
     restarted = ReportStore()
@@ -68,7 +66,7 @@ def test_a_double_mount_outlasts_a_new_line_a_good_start_and_the_agent_until_it_
         assert [work.mounted_beside for work in report(restarted).work] == [""]
 
 
-def test_only_supervisors_hear_the_log_level_and_each_change_of_it(report_store):
+def test_only_supervisors_receive_the_log_level_and_its_changes(report_store):
     report_store.announce_log_level("info")
     assert run(report_store, WEB) == [{"is_unfit": False}]
     heard = []
@@ -79,7 +77,7 @@ def test_only_supervisors_hear_the_log_level_and_each_change_of_it(report_store)
 
 
 @pytest.mark.parametrize(("up_s", "failure"), [(STEADY_S - 1, "no file"), (STEADY_S, "")])
-def test_a_failed_start_outlasts_its_run_until_a_start_has_lasted(report_store, clock, up_s, failure):
+def test_a_failed_start_is_remembered_until_a_later_start_is_stable(report_store, clock, up_s, failure):
     run(report_store, WEB._replace(failure="no file"))
     with report_store.connection() as tell:
         tell(WEB._replace(phase="up").data(), print)
@@ -88,18 +86,18 @@ def test_a_failed_start_outlasts_its_run_until_a_start_has_lasted(report_store, 
     assert run(report_store, WEB) == [{"is_unfit": bool(failure)}]
 
 
-def test_a_renamed_tie_leaves_no_former_role_that_would_seem_to_share_its_address(report_store):
+def test_a_renamed_service_leaves_no_old_role_that_appears_to_share_its_address(report_store):
     for role, address in [("other", "10.0.0.8/24"), ("before", "10.0.0.9/24"), ("after", "10.0.0.9/24")]:
         run(report_store, WEB._replace(role=role, origin="tie", members=(address,)))
     assert [work.role for work in report(report_store).work] == ["other", "after"]
 
 
-def test_another_command_clears_a_failure(report_store):
+def test_changing_the_command_clears_a_recorded_failure(report_store):
     run(report_store, WEB._replace(failure="no file"))
     assert run(report_store, WEB._replace(command="5678")) == [{"is_unfit": False}]
 
 
-def test_a_waiting_run_hears_each_change_of_its_fitness(report_store):
+def test_a_standby_is_notified_of_each_change_in_its_eligibility(report_store):
     heard = []
     with report_store.connection() as tell:
         tell(WEB._replace(failure="no file").data(), heard.append)
@@ -146,7 +144,7 @@ def test_the_memory_is_bounded(report_store):
 
 
 @pytest.mark.parametrize("is_damaged", [False, True])
-def test_the_file_outlasts_the_agent_and_is_written_only_after_a_change(tmp_path, is_damaged):
+def test_the_file_survives_an_agent_restart_and_is_written_only_after_a_change(tmp_path, is_damaged):
     settings, path = Settings("", None, str(tmp_path), "polity", None), tmp_path / "polity@n1.report"
 
     def agent(work):
@@ -175,7 +173,7 @@ def test_a_probe_writes_but_changes_nothing_and_keeps_the_log_short(tmp_path):
         assert (ledger.me(), ledger.check()) == (before, [])
 
 
-def test_ended_children_outlast_a_later_start_that_runs_nothing(report_store):
+def test_killed_children_are_remembered_after_a_later_start_that_runs_nothing(report_store):
     run(report_store, NIGHTLY._replace(children_ended_in="2026-11-24T03:00Z"))
     run(report_store, NIGHTLY)
     report_store.inspect(lambda: NodeReport(work=(NIGHTLY._replace(origin="timer"),)))

@@ -37,7 +37,7 @@ def lock(tmp_path):
     lock.close()
 
 
-def test_a_role_left_held_is_given_back_although_another_polity_has_joined(simulated, caplog):
+def test_a_leftover_role_is_released_even_if_a_foreign_cluster_has_joined(simulated, caplog):
     cluster = simulated(3, 4)
     session = cluster.session("n1")
     place = cluster.folder, "polity", "n1"
@@ -101,7 +101,7 @@ def test_an_earlier_command_has_ended_only_if_root_finds_none_of_its_processes(l
 
 
 @pytest.mark.parametrize("free_in", ["this polity", "another polity", "none yet"])
-def test_a_dead_block_is_released_only_if_it_had_outwaited_its_predecessors(simulated, free_in):
+def test_a_dead_hold_is_released_only_if_it_had_finished_waiting_for_its_predecessors(simulated, free_in):
     cluster = simulated(3)
     session = cluster.session("n1")
     session.elect("job")
@@ -116,7 +116,7 @@ def test_a_dead_block_is_released_only_if_it_had_outwaited_its_predecessors(simu
     assert ended_up_to == cluster.done[-1].order.released == (free_in == "this polity")
 
 
-def test_an_agent_gives_blocks_back_at_once_and_commands_later_and_backs_off(tmp_path, monkeypatch):
+def test_an_agent_releases_dead_holds_immediately_and_commands_later_with_backoff(tmp_path, monkeypatch):
     for role in ("block", "command"):
         place = str(tmp_path), "polity", "n1", role
         with closing(run_locks.lock_run(*place, agent=str(tmp_path), is_block=role == "block")) as lock:

@@ -1,4 +1,4 @@
-"""The thread that confirms roles by beats, with three agents on real ledgers, and a clock that tests move."""
+"""The thread that confirms roles by heartbeat, with three agents, real ledgers and a fake clock."""
 
 import os
 from contextlib import ExitStack
@@ -173,14 +173,14 @@ def world(tmp_path, monkeypatch):
             it.stop()
 
 
-def test_a_role_is_confirmed_by_two_beats_in_each_quarter_of_its_lease(world):
+def test_a_role_is_confirmed_by_two_heartbeats_in_each_quarter_of_its_lease(world):
     confirmed_s = world.hold()
     world.run(11)
     assert (confirmed_s[1:], world.renewers) == ([2.5, 5, 7.5, 10], [])
     assert [at_s for at_s, _ in world.heartbeats[-4:]] == [7.5, 7.51, 10, 10.01]
 
 
-def test_many_roles_share_one_thread_and_their_beats(world):
+def test_many_roles_share_one_thread_and_their_heartbeats(world):
     roles = [f"job{number}" for number in range(5)]
     confirmed = [world.hold(roles[0])]
     for number, role in enumerate(roles[1:]):
@@ -191,7 +191,7 @@ def test_many_roles_share_one_thread_and_their_beats(world):
     assert [it[-1] for it in confirmed] == [7.5] * 5
 
 
-def test_a_recall_between_the_two_beats_confirms_nothing(world):
+def test_a_recall_between_the_two_heartbeats_prevents_confirmation(world):
     confirmed_s = world.hold()
     for node in NODES[1:]:
         world.at(5.005, accept, world.agents[node].ledger, 1, RECALLED, "", "job")
@@ -210,7 +210,7 @@ def test_a_role_that_is_lost_does_not_hold_up_the_others(world):
 
 
 @pytest.mark.parametrize("fault", ["old", "silent"])
-def test_a_renewer_runs_while_beats_fail(world, fault):
+def test_a_renewer_runs_while_heartbeats_fail(world, fault):
     confirmed_s = world.hold()
     world.at(3, getattr(world, fault).update, NODES[1:])
     world.at(7, getattr(world, fault).clear)
@@ -232,7 +232,7 @@ def test_slow_voters_get_no_renewer(world, lease_s, dead):
 
 
 @pytest.mark.parametrize(("lease_s", "started_s"), [(2, 1.1), (10, 6.17)])
-def test_a_silent_agent_is_waited_for_while_the_grace_leaves_time_for_serf(world, lease_s, started_s):
+def test_an_unresponsive_agent_is_awaited_while_there_is_still_time_to_use_serf(world, lease_s, started_s):
     world.hold(bounds=Bounds.of_lease(lease_s))
     world.has_notices = False
     world.at(0.4 * lease_s, world.silent.update, NODES)
@@ -240,7 +240,7 @@ def test_a_silent_agent_is_waited_for_while_the_grace_leaves_time_for_serf(world
     assert [renewer.started_s for renewer in world.renewers] == [pytest.approx(started_s, abs=0.01)]
 
 
-def test_a_role_that_goes_on_without_a_quorum_beats_calmly_and_is_confirmed_soon_afterwards(world):
+def test_heartbeats_slow_down_without_a_quorum_and_confirm_the_role_soon_after_it_returns(world):
     confirmed_s = world.hold(bounds=Bounds.of_lease(2))
     world.at(3, world.old.update, NODES[1:])
     world.at(40, world.old.clear)
@@ -250,7 +250,7 @@ def test_a_role_that_goes_on_without_a_quorum_beats_calmly_and_is_confirmed_soon
 
 
 @pytest.mark.parametrize("lease_s", [1, 2, 4])
-def test_beats_return_after_failures_that_outlasted_the_notes(world, lease_s):
+def test_heartbeats_resume_after_failures_that_outlasted_their_ledger_notes(world, lease_s):
     confirmed_s = world.hold(bounds=Bounds.of_lease(lease_s))
     world.old.update(NODES[1:])
     world.at(30, world.old.clear)
@@ -259,7 +259,7 @@ def test_beats_return_after_failures_that_outlasted_the_notes(world, lease_s):
     assert world.renewers[-1].stopped_s
 
 
-def test_agents_of_earlier_versions_get_few_beats(world):
+def test_agents_of_earlier_versions_get_few_heartbeats(world):
     world.hold(bounds=Bounds.of_lease(2))
     world.old.update(NODES[1:])
     world.run(60)
@@ -267,7 +267,7 @@ def test_agents_of_earlier_versions_get_few_beats(world):
 
 
 @pytest.mark.parametrize("why", ["no agent", "a long lease", "a joint epoch"])
-def test_a_role_that_cannot_beat_gets_a_renewer_at_its_first_check(world, why):
+def test_a_role_that_cannot_use_heartbeats_gets_a_renewer_at_its_first_check(world, why):
     world.has_agent = why != "no agent"
     if why == "a joint epoch":
         world.held = world.held._replace(electorate=world.held.electorate._replace(epoch=2))
@@ -277,7 +277,7 @@ def test_a_role_that_cannot_beat_gets_a_renewer_at_its_first_check(world, why):
     assert (world.heartbeats, [it.started_s for it in world.renewers]) == ([], [bounds.check_s])
 
 
-def test_news_of_a_later_term_has_a_quorum_asked_at_once(world):
+def test_a_notification_of_a_later_term_triggers_an_immediate_quorum_read(world):
     world.hold()
     world.hold("other")
     world.at(3, world.tell, "job", 8)
@@ -286,7 +286,7 @@ def test_news_of_a_later_term_has_a_quorum_asked_at_once(world):
     assert [(it.role, it.started_s, it.hurried_s) for it in world.renewers] == [("job", 3, [4])]
 
 
-def test_news_is_heard_while_a_beat_waits_for_a_silent_voter(world):
+def test_notifications_arrive_while_a_heartbeat_waits_for_an_unresponsive_voter(world):
     world.hold()
     world.old.add("n2")
     world.silent.add("n3")
@@ -303,7 +303,7 @@ def test_a_renewer_that_cannot_be_started_is_tried_again(world):
     assert [3 <= it.started_s <= 3 + TEN.wait_limit_s for it in world.renewers] == [True]
 
 
-def test_a_stopped_role_is_beaten_no_more(world):
+def test_a_stopped_role_sends_no_more_heartbeats(world):
     world.hold()
     world.hold("other")
     world.at(5.005, world.confirmers[0].stop)

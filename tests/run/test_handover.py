@@ -49,7 +49,7 @@ def wait(quorum: Quorum, tenure: Tenure = MINE, *, ended_up_to: int = 0) -> Wait
     )
 
 
-def test_after_a_release_there_is_no_wait_and_no_question() -> None:
+def test_after_a_release_there_is_no_wait_and_no_query() -> None:
     quorum = Quorum()
     assert wait(quorum, FIRST.emptied(b"claim--2", released=True).filled_by("n2", b"claim--3")) == Wait()
     assert quorum.asked == []
@@ -128,7 +128,7 @@ def test_without_a_quorum_the_wait_is_unknown() -> None:
 
 
 @pytest.mark.parametrize(("left_s", "wait_s"), [(1, 0), (9, 7)])
-def test_the_question_to_a_dead_node_does_not_lengthen_the_wait(monkeypatch, left_s, wait_s):
+def test_the_query_to_a_dead_node_does_not_lengthen_the_wait(monkeypatch, left_s, wait_s):
     """Other runs would take the role from a winner that is late with its first lease."""
     now_s, quorum = [0.0], Quorum(lease("n1", 1, left_s))
 

@@ -89,7 +89,7 @@ def test_the_reason_has_the_last_line_of_the_check(capfd, tmp_path: Path, comman
     assert capfd.readouterr().out == ""
 
 
-def test_a_check_that_hangs_has_failed_and_is_killed_whole(tmp_path: Path) -> None:
+def test_a_hung_check_fails_and_is_killed_with_its_children(tmp_path: Path) -> None:
     check = quick(hanging(tmp_path), retries=1, timeout_s=1)
     assert run(make_runner(tmp_path, *SLEEP, health=check)).unhealthy == "the check took over 1 s: connecting"
     assert not any(is_running(int(pid)) for pid in written(tmp_path / "pids").split())
@@ -113,7 +113,7 @@ def test_a_check_dies_with_polity(tmp_path: Path) -> None:
     wait_until_gone(pids)
 
 
-def test_a_command_does_not_run_on_unchecked(tmp_path: Path) -> None:
+def test_a_command_does_not_keep_running_without_its_health_check(tmp_path: Path) -> None:
     check = quick(f"sleep 60 & echo $$ $! >{tmp_path}/pids; kill -9 $PPID; wait")
     ended = run(make_runner(tmp_path, *SLEEP, health=check))
     assert ended.unhealthy == "the process that runs the checks was killed"
@@ -121,7 +121,7 @@ def test_a_command_does_not_run_on_unchecked(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("trap", ["exit 0", ""], ids=["it ends well", "it needs KILL"])
-def test_a_command_that_reaches_its_time_limit_ends_with_124(tmp_path: Path, trap: str) -> None:
+def test_a_command_that_reaches_its_time_limit_exits_with_124(tmp_path: Path, trap: str) -> None:
     command = shell(f"trap '{trap}' TERM; sleep 60")
     ended = run(make_runner(tmp_path, *command, bounds=Bounds(600, 1200, 0.2), max_runtime_s=0.3))
     assert ended == Ended(124, timed_out_s=0.3)
@@ -165,7 +165,9 @@ def test_a_signal_counts_although_the_command_is_being_stopped_already(tmp_path:
 
 
 @pytest.mark.parametrize(("soon_s", "stopped_by"), [(60, signal.SIGHUP), (0, 0)], ids=["soon", "much later"])
-def test_a_crash_long_after_a_reload_is_no_stop(tmp_path: Path, monkeypatch, soon_s, stopped_by) -> None:
+def test_a_crash_long_after_a_reload_is_not_treated_as_a_stop(
+    tmp_path: Path, monkeypatch, soon_s, stopped_by
+) -> None:
     monkeypatch.setattr(runner_module, "_OBEYS_S", soon_s)
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # nohup(1) may have started the tests
     command = shell(f"trap 'exit 1' HUP; kill -HUP {os.getpid()}; while :; do sleep 0.02; done")

@@ -1,4 +1,4 @@
-"""How a held role is confirmed and given back."""
+"""How a held role is confirmed and released."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.run.jobs import held_role
 
 
 @pytest.mark.parametrize(("lost_at", "error"), [(Prepare, NoQuorum), (Accept, OutcomeUnknown)])
-def test_a_slot_that_no_quorum_has_confirmed_lets_no_command_begin(simulated, tmp_path, lost_at, error):
+def test_no_command_starts_for_a_slot_that_no_quorum_has_confirmed(simulated, tmp_path, lost_at, error):
     cluster = simulated(3)
     won = cluster.session("n1").elect("job", slot="2026-W10", spares_slot=True).tenure
     held = held_role(tmp_path, slot="2026-W10")._replace(tenure=won)
@@ -35,7 +35,7 @@ def test_a_later_term_of_the_same_node_belongs_to_another_run(tmp_path):
     assert not held.is_held_in(held.tenure._replace(holder="n2"))
 
 
-def test_the_run_file_names_the_role_until_it_is_given_back(simulated, tmp_path):
+def test_the_run_file_records_the_role_until_it_is_released(simulated, tmp_path):
     cluster = simulated(3)
     won = cluster.session("n1").elect("job").tenure
     held = held_role(tmp_path)._replace(client=cluster.client("n1"), electorate=cluster.record, tenure=won)
@@ -47,7 +47,7 @@ def test_the_run_file_names_the_role_until_it_is_given_back(simulated, tmp_path)
     assert held.lock.read() is None
 
 
-def test_with_survivors_the_run_file_names_no_term(tmp_path):
+def test_the_run_file_records_no_term_if_processes_survive(tmp_path):
     """A later run would conclude from a term that the command has ended."""
     held = held_role(tmp_path)
     held.lock.write("job", 7)
@@ -61,7 +61,7 @@ def test_a_node_without_a_voter_gets_no_ledger_from_a_run(tmp_path):
     assert not Path(ledger_path(str(tmp_path), "polity", "n1")).exists()
 
 
-def test_the_lease_is_renewed_before_the_question_for_the_holder(simulated, tmp_path):
+def test_the_lease_is_renewed_before_the_holder_is_queried(simulated, tmp_path):
     """In the other order, the next holder could ask for leases in between and not see this one."""
     cluster, held = simulated(3), held_role(tmp_path)
     assert held.confirm(cluster.session("n1"), Deadline(1.0)) == VACANT
@@ -72,7 +72,7 @@ def test_the_lease_is_renewed_before_the_question_for_the_holder(simulated, tmp_
         held.confirm(cluster.session("n1"), Deadline(1.0))
 
 
-def test_a_job_asks_only_its_own_polity(simulated, tmp_path):
+def test_a_job_queries_only_its_own_cluster(simulated, tmp_path):
     cluster = simulated(3, 4)
     cluster.found_another("n4")
     held = held_role(tmp_path)._replace(client=cluster.client("n1"), electorate=cluster.record)
@@ -81,7 +81,7 @@ def test_a_job_asks_only_its_own_polity(simulated, tmp_path):
 
 
 @pytest.mark.parametrize("lost", [Renew, Read])
-def test_a_lost_message_takes_little_of_a_short_grace(simulated, tmp_path, lost):
+def test_a_lost_message_uses_little_of_a_short_grace_period(simulated, tmp_path, lost):
     cluster = simulated(3)
     held = held_role(tmp_path, bounds=Bounds.of_lease(2))
     held = held._replace(client=cluster.client("n1"), electorate=cluster.record)

@@ -59,7 +59,7 @@ def lose_the_quorum(cluster):
     cluster.down |= {"n2", "n3"}
 
 
-def test_the_grace_counts_from_the_question(cluster):
+def test_the_grace_period_counts_from_when_the_request_was_sent(cluster):
     cluster.faults = [Slow(node, 0.3) for node in cluster.voters()]
     asked_s = []
     cluster.before("renew", lambda: asked_s.append(cluster.now_s))
@@ -81,7 +81,7 @@ def test_slow_voters_may_confirm_until_half_of_the_grace_is_over(cluster, timeou
     assert cluster.now_s == pytest.approx(limit_s, abs=0.1)
 
 
-def test_an_earlier_command_is_waited_for_with_a_question_each_second(cluster):
+def test_an_earlier_command_is_polled_once_per_second(cluster):
     after_a_run_on_n2(cluster, 9)
     cluster.at(1.5, cluster.ledger("n2").save_end, "job", 1, cluster.record.polity)
     assert 2.0 < acquire(cluster).held.confirmed_s < 2.5
@@ -103,7 +103,7 @@ def test_a_lease_renewed_after_the_loss_of_the_role_does_not_extend_the_wait(clu
     assert 2.0 < acquire(cluster).held.confirmed_s < 2.5
 
 
-def test_a_role_lost_before_the_start_is_not_given_back(cluster):
+def test_a_role_lost_before_the_start_is_not_released(cluster):
     cluster.before("renew", cluster.session("n3").transfer, "job", "n2")
     run = acquire(cluster, LostElection)
     assert (run.held, run.noted) == (None, None), "there is nothing to give back"
@@ -144,7 +144,7 @@ def test_after_a_recall_during_the_transfer_there_is_a_new_election(cluster):
 
 @pytest.mark.parametrize("error", [OutcomeUnknown, TwoPolities])
 @pytest.mark.parametrize("method", ["elect", "transfer"])
-def test_while_the_outcome_is_unknown_the_run_file_names_the_role(cluster, error, method):
+def test_while_the_outcome_is_unknown_the_run_file_records_the_role(cluster, error, method):
     def disturb(message):
         if isinstance(message, m.Stand | m.Accept):
             lose_the_quorum(cluster)
@@ -158,7 +158,7 @@ def test_while_the_outcome_is_unknown_the_run_file_names_the_role(cluster, error
     assert (run.held, run.noted) == (None, 0), "so that an agent gives it back"
 
 
-def test_a_role_that_was_won_is_given_back_without_a_quorum(cluster):
+def test_a_won_role_is_kept_in_the_run_file_for_release_if_the_quorum_is_lost(cluster):
     after_a_run_on_n2(cluster, 9)
     cluster.before("leases", lose_the_quorum, cluster)
     run = acquire(cluster, NoQuorum)
@@ -172,7 +172,7 @@ def test_a_role_that_another_run_may_use_is_not_in_the_run_file(cluster):
     assert acquire(cluster, NoQuorum).noted is None, "an agent would give it back"
 
 
-def test_what_an_earlier_run_has_left_is_given_back_first(cluster):
+def test_a_role_left_by_an_earlier_run_is_released_first(cluster):
     cluster.session("n1").elect("job")
     with closing(lock_run(cluster.folder, "polity", "n1", "job", agent=cluster.folder)) as lock:
         lock.write("job", 1)
@@ -181,7 +181,7 @@ def test_what_an_earlier_run_has_left_is_given_back_first(cluster):
     assert (first.order.purpose, first.order.term, first.timeout_s) == (Purpose.RECALL, 1, 15.0)
 
 
-def test_a_run_that_stood_by_holds_the_form_of_the_name_that_it_has_won(cluster):
+def test_a_standby_holds_the_role_under_the_spelling_that_it_won(cluster):
     """Earlier versions stored both forms. Confirming the other form would stop a healthy command."""
     composed, decomposed = "caf\u00e9", "cafe\u0301"
     n2 = cluster.session("n2")

@@ -1,4 +1,4 @@
-"""`only_if` counts in a thread of polity too, where a program that ignores SIGCHLD hides its exit code."""
+"""`only_if` also works in a thread of a program that ignores SIGCHLD, which hides exit codes."""
 
 import signal
 

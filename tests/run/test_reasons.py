@@ -1,4 +1,4 @@
-"""The reasons with which a run gives its role back."""
+"""The reasons that a run records when it releases its role."""
 
 import signal
 
@@ -48,7 +48,7 @@ LOST = "no quorum has confirmed it for 30 s"
         (Ended(127, unstarted="none"), "nothing was started", Ending(Cause.NOT_STARTED), None, None),
     ],
 )
-def test_a_reason_is_read_as_it_was_meant(ended, reason, ending, own_code, fate) -> None:
+def test_a_release_reason_is_parsed_back_correctly(ended, reason, ending, own_code, fate) -> None:
     """The texts are pinned, because ledgers keep them."""
     assert (ended.reason, ending_of(reason), ended.own_code) == (reason, ending, own_code)
     assert [(run.fate.value, run.exit_code) for run in slot_runs(log(("7", reason)))] == [fate] * bool(fate)
@@ -73,7 +73,9 @@ def test_other_reasons_have_no_exit_code(reason: str, cause: Cause) -> None:
 
 
 @pytest.mark.parametrize(("job", "word"), [("", "SIGTERM"), ("71", "SIGTERM_at_shutdown")])
-def test_a_shutdown_is_named_and_still_cuts_a_job_off(monkeypatch, job: str, word: str) -> None:
+def test_a_shutdown_is_recorded_and_still_counts_as_an_interrupted_job(
+    monkeypatch, job: str, word: str
+) -> None:
     monkeypatch.setattr(systemd, "is_running", lambda: True)
     monkeypatch.setattr(systemd, "run", lambda *_, **__: f"Id=shutdown.target\nJob={job}\n")
     reason = with_stop_cause(Ended(143, stopped_by=signal.SIGTERM)).reason

@@ -34,7 +34,9 @@ def log(nodes: str, *, last: str = SICK, run_s: int = 2) -> list[HistoryEntry]:
         pytest.param(log("ab"), -9999, 5, id="this clock is behind"),
     ],
 )
-def test_the_pause_of_node_a(entries: list[HistoryEntry], now: float, expected_s: float) -> None:
+def test_the_backoff_depends_on_the_recent_failures_in_the_log(
+    entries: list[HistoryEntry], now: float, expected_s: float
+) -> None:
     assert pause_s(entries, "a", now) == expected_s
 
 

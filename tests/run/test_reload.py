@@ -1,4 +1,4 @@
-"""A run that stands by reads its configuration again, and keeps the last good one."""
+"""A standby reloads its configuration, and keeps the last valid one."""
 
 from contextlib import closing
 from functools import partial
@@ -37,7 +37,7 @@ def config(tmp_path):
     return path
 
 
-def test_a_waiter_outlives_a_typo_and_gets_the_role(simulated, monkeypatch, config):
+def test_a_standby_survives_a_configuration_typo_and_gets_the_role(simulated, monkeypatch, config):
     cluster = simulated(3, 4)
     cluster.keep_time_of(candidacy, seats, spread, lifecycle, queue, waiter, takeover)
     monkeypatch.setattr(waiter, "random", Random(1))
@@ -72,7 +72,7 @@ def test_a_waiter_outlives_a_typo_and_gets_the_role(simulated, monkeypatch, conf
     ],
     ids=["syntax", "no file", "no token", "namespace", "state_dir", "rpc_addr"],
 )
-def test_a_mistake_is_reported_once_and_its_repair_is_used(config, monkeypatch, text, error):
+def test_a_mistake_is_reported_once_and_the_corrected_file_is_used(config, monkeypatch, text, error):
     def refuse(settings, limit_s):
         raise SerfUnreachable(f"no Serf agent at {settings.rpc_addr}")
 

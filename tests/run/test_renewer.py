@@ -54,7 +54,7 @@ def test_confirmations_that_are_as_slow_as_serf_come_less_often(cluster, confirm
     assert times(confirm(Bounds.of_lease(4), 3))[:3] == expected
 
 
-def test_an_answer_has_the_time_of_its_question(cluster, confirm):
+def test_an_answer_is_timestamped_with_the_time_of_its_request(cluster, confirm):
     cluster.faults = [Slow(node, 0.1) for node in cluster.voters()]
     sent_s = []
     cluster.on_ask = lambda message: isinstance(message, Renew) and sent_s.append(cluster.now_s)
@@ -69,13 +69,13 @@ def test_a_failed_query_leaves_room_for_another_within_the_grace(cluster, confir
     assert answers[2][0] <= 2.5
 
 
-def test_a_hurried_renewer_asks_once_more(cluster, confirm):
+def test_a_renewer_checks_once_more_on_request(cluster, confirm):
     cluster.at(1.0, cluster.session("n2").recall, "job")
     _, (asked_s, answer) = confirm(Bounds(), 4.9, hurried_s=[2.0])
     assert (round(asked_s, 1), answer.is_vacant) == (2.0, True)
 
 
-def test_a_role_that_goes_on_without_a_quorum_spares_serf_until_the_voters_are_back(cluster, confirm):
+def test_a_role_kept_without_a_quorum_limits_serf_queries_until_the_voters_return(cluster, confirm):
     sent_s = []
     cluster.on_ask = lambda message: sent_s.append(cluster.now_s)
     cluster.at(0.5, cluster.kill, "n2", "n3")

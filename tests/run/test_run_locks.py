@@ -51,7 +51,7 @@ def test_nodes_with_similar_names_do_not_share_run_files(tmp_path: Path) -> None
         assert [found[:2] for found in run_locks.orphans(str(tmp_path), "polity", name)] == [("job", term)]
 
 
-def test_a_hook_checks_a_left_role_twice_a_minute(tmp_path: Path) -> None:
+def test_a_hook_checks_a_leftover_role_twice_a_minute(tmp_path: Path) -> None:
     place = str(tmp_path), "polity", "n1"
     lock = run_locks.lock_run(*place, "job", agent=str(tmp_path))
     assert lock is not None
@@ -71,7 +71,7 @@ def test_a_hook_checks_a_left_role_twice_a_minute(tmp_path: Path) -> None:
     assert not run_locks.is_left_behind(f"{path}.none")
 
 
-def test_a_run_is_under_way_only_while_its_runner_is_alive(tmp_path: Path) -> None:
+def test_a_run_is_active_only_while_its_runner_is_alive(tmp_path: Path) -> None:
     place, agent = ("polity", "n1", "job"), str(tmp_path)
     assert not run_locks.has_runner(*place, agent=agent)
     lock = run_locks.lock_run(str(tmp_path), *place, agent=agent)
@@ -122,7 +122,7 @@ def test_only_a_file_that_is_empty_unlocked_and_old_is_removed(tmp_path: Path) -
     taken["busy"].close()
 
 
-def test_a_borrower_does_not_keep_a_file_that_was_removed_before_its_lock(tmp_path: Path) -> None:
+def test_a_run_file_from_the_agent_is_reopened_if_it_was_removed_before_locking(tmp_path: Path) -> None:
     path, lent = tmp_path / "lent", []
 
     def borrow(role: str) -> int:
@@ -138,7 +138,7 @@ def test_a_borrower_does_not_keep_a_file_that_was_removed_before_its_lock(tmp_pa
     assert b"job" in path.read_bytes()
 
 
-def test_a_borrower_passes_one_frozen_block_and_keeps_all_others_out(tmp_path: Path) -> None:
+def test_a_run_file_from_the_agent_bypasses_one_frozen_hold_and_excludes_all_others(tmp_path: Path) -> None:
     place = str(tmp_path / "own"), "polity", "n1", "job"
     agent = RunFileService(str(tmp_path), "polity", "n1")
 

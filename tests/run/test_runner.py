@@ -114,7 +114,7 @@ def test_the_command_has_the_limits_of_polity(tmp_path: Path) -> None:
     assert (tmp_path / "limits").read_text() == Path("/proc/self/limits").read_text()
 
 
-def test_without_an_agent_the_command_ends_when_its_grace_is_over(caplog, tmp_path: Path) -> None:
+def test_without_an_agent_the_command_is_stopped_after_its_grace_period(caplog, tmp_path: Path) -> None:
     began_s = boottime_s()
     text = "trap '' TERM; sleep 30; sleep 30"
     runner = make_runner(tmp_path, "/bin/sh", "-c", text, bounds=BRIEF)
@@ -234,7 +234,7 @@ def test_unrelated_orphans_are_reaped(tmp_path: Path) -> None:
         assert run(make_runner(tmp_path, "/usr/bin/timeout", "20", "sh", "-c", reaped)) == Ended(0)
 
 
-def test_a_server_that_went_into_the_background_is_named_with_what_to_do(caplog, tmp_path: Path) -> None:
+def test_a_server_that_daemonizes_is_reported_with_a_hint(caplog, tmp_path: Path) -> None:
     runner = make_runner(tmp_path, "/bin/sh", "-c", "setsid -f sleep 60")
     assert run(runner) == Ended(0)
     (line,) = caplog.messages
@@ -301,7 +301,7 @@ def test_the_lease_is_not_renewed_once_the_role_is_lost(tmp_path: Path) -> None:
     assert not runner._renewals.confirmer.goes_on()
 
 
-def test_a_watchdog_that_reads_no_orders_does_not_block_the_runner(tmp_path: Path) -> None:
+def test_a_watchdog_that_reads_no_requests_does_not_block_the_runner(tmp_path: Path) -> None:
     """After hours of confirmations the pipe is full. The runner still has to notice that the role is lost."""
     runner = make_runner(tmp_path, "/bin/true")
     may_block: list[bool] = []
@@ -314,7 +314,7 @@ def test_a_watchdog_that_reads_no_orders_does_not_block_the_runner(tmp_path: Pat
     assert may_block == [False]
 
 
-def test_the_command_is_ended_before_the_message(
+def test_the_stop_is_requested_before_the_message_is_written(
     caplog, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Writing the message may block until somebody reads it."""
@@ -325,7 +325,9 @@ def test_the_command_is_ended_before_the_message(
     assert (done, len(caplog.messages)) == ([("stop", 0)], 1)
 
 
-def test_the_grace_counts_from_the_question(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_grace_period_counts_from_when_the_request_was_sent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The answer may have taken long, and does not confirm the role as of its arrival."""
     orders: list[str] = []
     runner = make_runner(tmp_path, "/bin/true", ago_s=9.0)
@@ -372,7 +374,7 @@ def test_a_quorum_that_comes_and_goes_does_not_flood_the_log(caplog, tmp_path: P
 
 
 @pytest.mark.parametrize("cause", ["lost role", "TERM"])
-def test_the_stop_signal_replaces_term_even_if_polity_ignores_it(tmp_path: Path, cause: str) -> None:
+def test_the_stop_signal_replaces_sigterm_even_if_polity_ignores_it(tmp_path: Path, cause: str) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # as in a background job of a shell
     text = f"trap 'exit 42' INT; echo up >{tmp_path}/up; while :; do sleep 0.05; done"
     runner = make_runner(tmp_path, *shell(text), bounds=BRIEF, stop_signal=signal.SIGINT)

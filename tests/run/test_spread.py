@@ -1,4 +1,4 @@
-"""The rule by which standbys order themselves. `tests/simulation/runs/test_spread.py` has it at work."""
+"""How standbys order themselves. `tests/simulation/runs/test_spread.py` simulates whole clusters."""
 
 from collections import Counter
 from itertools import count
@@ -40,7 +40,7 @@ def test_nine_services_spread_evenly_under_any_names(standbys, loads):
         assert sorted(settle(queues, {}, rng).values()) == loads, seed
 
 
-def test_the_queues_come_to_rest_and_no_take_over_disturbs_them():
+def test_the_queues_converge_and_no_failover_disturbs_them():
     for seed in range(300):
         rng = Random(seed)
         nodes = [f"n{number}" for number in range(rng.randint(2, 6))]
@@ -55,7 +55,7 @@ def test_the_queues_come_to_rest_and_no_take_over_disturbs_them():
             assert balanced_successors(queues.values(), own_services) == firsts, seed
 
 
-def test_the_home_is_first_and_an_unfit_node_last_whatever_their_priorities():
+def test_the_preferred_node_is_first_and_an_ineligible_node_last_regardless_of_priority():
     order = [
         priority_of("home", MAX_PRIORITY, "HOME"),
         priority_of("other", 0, "home"),
@@ -65,5 +65,5 @@ def test_the_home_is_first_and_an_unfit_node_last_whatever_their_priorities():
     assert order == sorted(set(order))
 
 
-def test_without_a_home_the_priorities_are_those_of_earlier_versions():
+def test_without_a_preferred_node_the_priorities_are_those_of_earlier_versions():
     assert [priority_of("n1", 7, "", is_unfit=is_unfit) for is_unfit in (False, True)] == [7, 108]

@@ -90,7 +90,7 @@ def elections(cluster):
     return [done for done in cluster.done if done.order.purpose is Purpose.ELECT and done.order.node == "n1"]
 
 
-def test_a_service_is_taken_over_as_soon_as_its_lease_is_over(cluster):
+def test_a_service_is_taken_over_as_soon_as_its_lease_expires(cluster):
     n2_holds(cluster, lease_s=2, renews_until_s=20)
     held = acquire(cluster, SERVICE)
     assert 22.0 < held.confirmed_s < 22.4
@@ -111,7 +111,7 @@ def test_a_service_is_taken_over_as_soon_as_its_lease_is_over(cluster):
         pytest.param({"lease_s": 2, "slot": "7"}, NIGHTLY._replace(takes_over=False), id="--no-take-over"),
     ],
 )
-def test_a_role_is_left_alone(cluster, holder, job):
+def test_a_role_that_does_not_qualify_for_failover_stays_with_its_holder(cluster, holder, job):
     n2_holds(cluster, **holder)
     with pytest.raises(LostElection, match="n2 holds job"):
         acquire(cluster, job)
@@ -125,7 +125,7 @@ def test_the_next_slot_runs_after_a_node_died_in_the_last_one(cluster, leased):
     assert (held.tenure.slot, 9.0 < held.confirmed_s < 10.5) == ("8", True)
 
 
-def test_a_take_over_that_a_quicker_run_has_overtaken_ends_with_the_slot_taken(cluster, monkeypatch):
+def test_a_failover_that_loses_to_a_faster_run_reports_the_slot_as_taken(cluster, monkeypatch):
     n2_holds(cluster, slot="7", lease_s=2)
     n3, transfer = cluster.session("n3"), Session.transfer
 
@@ -146,7 +146,7 @@ def test_a_run_for_a_slot_gives_up_once_it_sees_a_renewal(cluster):
 
 
 @pytest.mark.parametrize("looks_while_joint", [True, False])
-def test_a_lease_that_a_change_hands_on_late_is_no_renewal(cluster, looks_while_joint):
+def test_a_lease_carried_over_late_by_a_voter_change_is_not_a_renewal(cluster, looks_while_joint):
     def die_at_the_leases(message):
         if isinstance(message, m.RenewMany):
             handed_on.append(message)
@@ -174,7 +174,7 @@ def test_a_lease_that_a_change_hands_on_late_is_no_renewal(cluster, looks_while_
 
 
 @pytest.mark.parametrize(("lease_s", "wait_limit_s"), [(2, 1.2), (10, 6.0), (51, 15.0)])
-def test_a_holder_without_a_lease_gets_time_for_its_first(cluster, lease_s, wait_limit_s):
+def test_a_holder_without_a_lease_gets_time_for_its_first_renewal(cluster, lease_s, wait_limit_s):
     n2_holds(cluster)
     job = NIGHTLY._replace(bounds=Bounds.of_lease(lease_s))
     assert wait_limit_s < acquire(cluster, job).confirmed_s < wait_limit_s + 3.5
@@ -188,13 +188,13 @@ def test_a_holder_that_uses_its_slot_at_the_last_moment_keeps_the_role(cluster):
     assert n2.who("job").tenure.holder == "n2"
 
 
-def test_a_renewal_that_races_with_the_take_over_is_waited_for(cluster):
+def test_a_renewal_that_races_with_the_failover_is_waited_for(cluster):
     n2 = n2_holds(cluster, lease_s=2)
     cluster.before("transfer", lambda: n2.renew("job", 1, 9, deadline=Deadline(5)))
     assert acquire(cluster, SERVICE).confirmed_s > 11.0
 
 
-def test_a_standby_outlasts_a_full_disk(cluster, monkeypatch):
+def test_a_standby_survives_a_full_disk(cluster, monkeypatch):
     n2_holds(cluster, lease_s=2, renews_until_s=5)
     write = RunLock.write
 
@@ -207,12 +207,12 @@ def test_a_standby_outlasts_a_full_disk(cluster, monkeypatch):
     assert acquire(cluster, SERVICE._replace(wait_for_s=inf)).confirmed_s >= 20
 
 
-def test_a_kept_role_has_no_mark(cluster):
+def test_a_role_acquired_with_keep_is_not_marked_as_leased(cluster):
     assert not acquire(cluster, WAITER._replace(keep=True)).tenure.is_leased
 
 
 @pytest.mark.parametrize("node", ["n1", "n4"], ids=["a voter", "no voter"])
-def test_the_first_waiter_stands_when_the_role_is_given_back(cluster, node):
+def test_the_first_waiter_requests_the_role_when_it_is_released(cluster, node):
     n2 = n2_holds(cluster)
     seen = []
     cluster.at(70.0, lambda: seen.extend(waiting(cluster)))
@@ -250,14 +250,14 @@ def test_a_lower_priority_goes_first_however_late_it_came(cluster):
     assert seen == ["n2", "n3", "n1"]
 
 
-def test_the_wait_has_its_limit_and_the_place_is_left(cluster):
+def test_a_waiter_that_times_out_leaves_the_queue(cluster):
     n2_holds(cluster)
     with pytest.raises(LostElection):
         acquire(cluster, WAITER._replace(wait_for_s=7))
     assert (7.0 <= cluster.now_s < 7.3, waiting(cluster)) == (True, [])
 
 
-def test_a_limit_that_ends_behind_other_waiters_says_so(cluster):
+def test_a_timeout_behind_other_waiters_is_reported_as_such(cluster):
     take_place(cluster, "n2")
     with pytest.raises(Busy, match="ahead in the queue for job"):
         acquire(cluster, WAITER._replace(wait_for_s=0.5))
@@ -282,7 +282,7 @@ def test_a_waiter_whose_voter_missed_the_recall_learns_of_it_from_a_quorum(clust
     assert acquire(cluster, WAITER).confirmed_s < 12.3
 
 
-def test_an_idle_waiter_asks_little(cluster):
+def test_an_idle_waiter_sends_few_queries(cluster):
     n2_holds(cluster)
     asked = []
     cluster.on_ask = lambda message: asked.append(type(message))
@@ -292,7 +292,7 @@ def test_an_idle_waiter_asks_little(cluster):
     assert len(asked) < 55, "a question every 2.5 s at most, and a renewal every 10 s"
 
 
-def test_a_node_that_is_not_fit_neither_runs_nor_queues(cluster, tmp_path):
+def test_an_ineligible_node_neither_runs_nor_queues(cluster, tmp_path):
     table = {"only_if": ("test", "-e", str(tmp_path / "fit"))}
     with pytest.raises(NotFit, match="n1 is not eligible to hold job: only_if exited with status 1"):
         acquire(cluster, NIGHTLY, **table)
@@ -312,7 +312,7 @@ def test_the_table_of_the_role_applies_to_each_seat(cluster, tmp_path):
     assert n2.who("job#2").tenure[:2] == (4, None)
 
 
-def test_a_waiter_that_is_no_longer_fit_leaves_the_queue(cluster, tmp_path):
+def test_a_waiter_that_becomes_ineligible_leaves_the_queue(cluster, tmp_path):
     (tmp_path / "fit").touch()
     n2 = n2_holds(cluster)
     seen = []
@@ -334,7 +334,7 @@ def unfit_for(cluster, seconds, tmp_path, node="n1"):
 
 
 @pytest.mark.parametrize(("node", "at_s"), [("n1", 2.0), ("n1", 13.0), ("n4", 13.0)])
-def test_an_unfit_standby_gives_back_a_role_that_is_transferred_to_it(cluster, tmp_path, node, at_s):
+def test_an_ineligible_standby_releases_a_role_that_is_transferred_to_it(cluster, tmp_path, node, at_s):
     n2, seen = n2_holds(cluster, lease_s=20), []
     cluster.at(at_s, n2.transfer, "job", node)
     cluster.at(at_s + 12, lambda: seen.append(n2.who("job").tenure))
@@ -342,7 +342,7 @@ def test_an_unfit_standby_gives_back_a_role_that_is_transferred_to_it(cluster, t
     assert [(it.term, it.holder, it.released) for it in seen] == [(4, None, False)]
 
 
-def test_all_nodes_know_why_a_standby_is_unfit_until_it_is_fit(cluster, tmp_path):
+def test_all_nodes_know_why_a_standby_is_ineligible_until_it_recovers(cluster, tmp_path):
     n2, seen = n2_holds(cluster, lease_s=40), []
     record_use(n2, "job", SERVICE._replace(wait_for_s=float("inf")), n2.who("job").tenure, 5)
 
@@ -358,7 +358,7 @@ def test_all_nodes_know_why_a_standby_is_unfit_until_it_is_fit(cluster, tmp_path
     assert seen == [([], {"n1": "only_if exited with status 1: disk full"})] * 2 + [(["n1"], {})] * 2
 
 
-def test_an_unfit_standby_writes_rarely_and_withdraws_its_note_at_its_end(cluster):
+def test_an_ineligible_standby_writes_rarely_and_withdraws_its_note_on_exit(cluster):
     asked, frontend = [], Frontend()
     cluster.on_ask = asked.append
     cluster.at(60.0, frontend.stop.set)
@@ -386,7 +386,7 @@ def test_a_job_that_an_elected_node_locks_out_is_recorded(cluster):
     assert uses_in(n2.holders())["job"].kind is Kind.JOB
 
 
-def test_waiters_of_one_node_have_places_of_their_own(cluster):
+def test_waiters_on_one_node_have_separate_queue_entries(cluster):
     n1, empty = cluster.session("n1"), cluster.ledger("n1").queue("job")
     with closing(queue.OwnPlace(n1, "job", 0, empty)), closing(queue.OwnPlace(n1, "job", 0, empty)) as second:
         assert second.place.number == 1
@@ -394,7 +394,7 @@ def test_waiters_of_one_node_have_places_of_their_own(cluster):
         assert third.place.number == 0
 
 
-def test_a_node_that_becomes_unfit_during_the_hand_over_gives_the_role_back(cluster, tmp_path):
+def test_a_node_that_becomes_ineligible_during_the_handover_releases_the_role(cluster, tmp_path):
     (tmp_path / "fit").touch()
     n2 = n2_holds(cluster, lease_s=12)
     n2.recall("job")
@@ -405,14 +405,14 @@ def test_a_node_that_becomes_unfit_during_the_hand_over_gives_the_role_back(clus
     assert (tenure.term, tenure.holder, tenure.slot) == (4, None, "")
 
 
-def test_the_limit_of_the_wait_also_limits_the_election(cluster):
+def test_the_wait_timeout_also_limits_the_election(cluster):
     cluster.down |= {"n2", "n3"}
     with pytest.raises((NoQuorum, OutcomeUnknown)):
         acquire(cluster, WAITER._replace(wait_for_s=4, timeout_s=40))
     assert cluster.now_s < 7.5
 
 
-def test_a_modest_waiter_takes_a_free_role_at_its_limit(cluster):
+def test_a_less_preferred_waiter_takes_a_vacant_role_at_its_timeout(cluster):
     assert acquire(cluster, WAITER._replace(wait_for_s=0.5), priority=1).confirmed_s < 1.0
 
 
@@ -443,7 +443,7 @@ def test_a_waiter_without_a_ledger_backs_off_too(cluster):
     assert len([at_s for at_s in attempts.values() if 200 < at_s < 500]) <= 10
 
 
-def test_a_waiter_looks_by_itself_while_a_stopped_waiter_on_its_node_would_get_the_news(cluster, monkeypatch):
+def test_a_waiter_polls_while_a_suspended_waiter_on_its_node_would_get_the_notification(cluster, monkeypatch):
     _, stopped = lock_number("polity", "n1", "job", agent=cluster.folder)
     monkeypatch.setattr(Follower, "is_served", True)
     cluster.at(22.0, n2_holds(cluster, leased=False).recall, "job", released=True)

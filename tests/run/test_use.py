@@ -50,12 +50,12 @@ def recorded(cluster, node="n2"):
         (NIGHTLY._replace(line=""), RoleUse(Kind.JOB)),
     ],
 )
-def test_a_run_records_what_its_role_is(cluster, job, use):
+def test_a_run_records_what_its_role_is_used_for(cluster, job, use):
     run(cluster, job)
     assert use_of(job) == recorded(cluster) == use
 
 
-def test_a_line_that_does_not_fit_is_left_out(cluster):
+def test_a_schedule_that_is_too_long_is_left_out_of_the_record(cluster):
     run(cluster, NIGHTLY._replace(line=",".join(map(str, range(59))) + " * * * *"))
     assert recorded(cluster) == RoleUse(Kind.JOB)
 
@@ -82,13 +82,13 @@ def test_forgetting_frees_the_name_for_another_use(cluster, node):
     assert recorded(cluster).kind == Kind.SERVICE
 
 
-def test_a_record_is_no_role_and_no_tombstone(cluster):
+def test_a_usage_record_is_neither_a_role_nor_a_tombstone(cluster):
     """A tombstone would make coordinators of 290e780 raise a horizon."""
     run(cluster, SERVICE)
     assert [role for role, it in cluster.session("n2").holders().items() if it.term] == ["web"]
 
 
-def test_a_record_outlasts_all_its_voters(simulated):
+def test_a_usage_record_survives_the_replacement_of_all_voters(simulated):
     cluster = simulated(1, 2)
     run(cluster, SERVICE)
     session = cluster.session("n1")
@@ -99,7 +99,7 @@ def test_a_record_outlasts_all_its_voters(simulated):
     assert recorded(cluster) == RoleUse(Kind.SERVICE)
 
 
-def test_a_run_without_a_quorum_for_its_record_goes_on(cluster):
+def test_a_run_continues_without_a_quorum_for_its_usage_record(cluster):
     session = cluster.session("n1")
     won = session.elect("web").tenure
     cluster.kill("n2", "n3")

@@ -15,7 +15,7 @@ DEAD = [f"{FIRST}, and is failed in Serf", "  recall it"]
 
 
 @pytest.mark.parametrize(("slot", "said"), [("", [FIRST, *DEAD]), ("7", DEAD)], ids=["no slot", "a slot"])
-def test_it_says_each_reason_once_and_for_a_slot_only_what_calls_for_a_person(capfd, slot, said):
+def test_each_wait_reason_is_printed_once_and_for_a_slot_only_if_it_needs_an_operator(capfd, slot, said):
     """Without a failover policy a person has to recall the role. cron mails every line."""
     job = Job("job", ("true",), slot=slot)
     frontend = TerminalFrontend(job, verbose=False)

@@ -1,4 +1,4 @@
-"""What the judge makes of work that may still be on a node without the role."""
+"""The status of a service that may still be running on a node without the role."""
 
 import pytest
 
@@ -17,7 +17,7 @@ NOTE = {"db1": "/srv is still mounted"}
         (service(held("db2"), unfit=NOTE)._replace(strays=["db1"]), "running", ["stray"]),
     ],
 )
-def test_it_is_an_error_that_names_the_node(facts, state, errors):
+def test_a_blocked_service_is_an_error_that_names_the_node(facts, state, errors):
     work = evaluate([facts], NOW)
     assert (work.services[0].state, [problem.kind for problem in work.problems]) == (state, errors)
     assert all(it.level == "error" and "db1" in it.text and "--yes" not in it.hint for it in work.problems)

@@ -140,7 +140,7 @@ def twenty_roles_that_n1_missed(cluster, **options):
             History(cluster, f"r{number}").fill("n2", -90, **options)
 
 
-def test_many_unknown_roles_are_asked_about_bit_by_bit(cluster, monkeypatch):
+def test_many_unknown_roles_are_queried_in_batches(cluster, monkeypatch):
     twenty_roles_that_n1_missed(cluster, reason="start")
     monkeypatch.setattr(changes, "_ASK_FOR_S", 3.5 * ROUND_TRIP_S)
     found = RecentChanges()
@@ -181,7 +181,7 @@ def fates(found):
     return [(run.slot, run.how_it_ended) for _, run in found.slots()]
 
 
-def test_a_command_whose_lease_is_over_is_cut_off_although_no_tenure_has_changed(cluster):
+def test_a_command_whose_lease_expired_counts_as_interrupted_without_a_new_tenure(cluster):
     History(cluster, "job").fill("n2", -90, slot="1")
     cluster.session("n2").renew("job", 1, 5, deadline=Deadline(5))
     update(cluster, found := RecentChanges())

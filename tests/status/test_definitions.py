@@ -1,4 +1,4 @@
-"""From the `add` lines of two nodes, through their units and reports, to the warning `differs`."""
+"""The `differs` warning, from the `add` commands of two nodes through their units and reports."""
 
 import shlex
 
@@ -68,7 +68,7 @@ def warnings(*works):
         (WEB, "--prefer db1", "--prefer db2", "--prefer db1 on db1, but db2 on db2"),
     ],
 )
-def test_a_difference_is_named(reported, line, one, other, text):
+def test_a_difference_is_reported(reported, line, one, other, text):
     works = [reported(f"{line} {one}"), reported(f"{line} {other}")]
     assert warnings(*works) == [f"{works[0].role} is configured differently on different nodes: {text}"]
     assert "secret" not in str(works)
@@ -91,7 +91,7 @@ def test_a_difference_is_named(reported, line, one, other, text):
         (BACKUP, "--no-cron-environment true", "true"),
     ],
 )
-def test_another_spelling_or_a_value_of_the_node_is_no_difference(reported, line, one, other):
+def test_another_spelling_or_a_node_specific_value_is_not_a_difference(reported, line, one, other):
     assert warnings(reported(f"{line} {one}"), reported(f"{line} {other}")) == []
 
 
@@ -99,7 +99,7 @@ def test_another_spelling_or_a_value_of_the_node_is_no_difference(reported, line
     ("command", "line", "end"),
     [(service_add, f"{WEB} --health-cmd true", ""), (job_add, f"{BACKUP} --retries 1", "true")],
 )
-def test_no_default_differs_from_an_option_that_is_left_out(reported, command, line, end):
+def test_an_explicit_default_does_not_differ_from_an_omitted_option(reported, command, line, end):
     plain = reported(f"{line} {end}")
     defaults = {param.opts[0]: param.default for param in command.params if param.opts[0] not in line}
     given = [f"{name}='{value}'" for name, value in defaults.items() if type(value) in (str, int, float)]
@@ -107,7 +107,7 @@ def test_no_default_differs_from_an_option_that_is_left_out(reported, command, l
     assert warnings(plain, reported(f"{line} {' '.join(given)} {end}")) == []
 
 
-def test_an_option_of_the_future_is_compared_and_stays_secret(reported):
+def test_an_option_of_a_later_version_is_compared_without_showing_its_value(reported):
     reported(f"{BACKUP} true")
     definition = JobUnits.of("backup").definition()
     jobs = [report_of(definition._replace(options={"pin": value})) for value in ("4711", "0815")]
@@ -118,7 +118,7 @@ def test_an_option_of_the_future_is_compared_and_stays_secret(reported):
         assert options_of(works[0])["--pin"].text == ""
 
 
-def test_a_node_that_reports_no_options_is_not_compared_in_them(reported):
+def test_options_are_not_compared_for_a_node_that_reports_none(reported):
     assert warnings(reported(f"{WEB} --health-cmd true"), MANAGED_SERVICE) == []
     new = [reported(f"{BACKUP} --retries {retries} true") for retries in (1, 2)]
     assert warnings(new[0], ADDED) == []
@@ -127,7 +127,7 @@ def test_a_node_that_reports_no_options_is_not_compared_in_them(reported):
     ]
 
 
-def test_schedule_and_options_make_one_problem(reported):
+def test_schedule_and_option_differences_are_reported_as_one_problem(reported):
     (text,) = warnings(reported(f"{BACKUP} true"), reported(f"{BACKUP} false")._replace(line="0 2 * * *"))
     assert "command variant 1" in text
     assert "different schedules for backup" in text

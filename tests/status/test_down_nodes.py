@@ -24,7 +24,7 @@ from tests.status.facts import NOW
         pytest.param({"n1": "failed"}, (), ("n1",), "", id="only the Serf agent stopped"),
     ],
 )
-def test_which_nodes_count_as_down(members, silent_voters, reporting, ending):
+def test_the_headline_lists_the_nodes_that_are_down(members, silent_voters, reporting, ending):
     view = View(members=members, reports=dict.fromkeys(reporting, NodeReport(clock_at=NOW)))
     work = evaluate([], view, NOW, VoterHealth(7, 1, "", silent=silent_voters))
     assert work.data()["headline"] == "No service or job is known" + ending

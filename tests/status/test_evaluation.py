@@ -1,4 +1,4 @@
-"""Each state and each warning of the judge."""
+"""Each state and each warning that the status can report."""
 
 import pytest
 
@@ -119,13 +119,13 @@ WARNINGS = {
 
 
 @pytest.mark.parametrize(("warnings", "facts"), WARNINGS.values(), ids=WARNINGS)
-def test_warnings(warnings, facts):
+def test_each_warning_is_reported_without_an_error(warnings, facts):
     work = evaluate([facts], NOW)
     assert (kinds(work, Level.ERROR), kinds(work, Level.WARNING)) == ([], warnings)
 
 
 @pytest.mark.parametrize(("voters", "spare"), [(1, 0), (3, 0), (3, 1)])
-def test_a_quorum_with_nothing_to_spare_is_a_warning(voters, spare):
+def test_a_quorum_that_tolerates_no_failure_is_a_warning(voters, spare):
     assert kinds(evaluate([], NOW, VoterHealth(voters, spare, "")), Level.WARNING) == ["no_spare"] * (
         not spare
     )
@@ -171,7 +171,7 @@ def test_a_service_works_while_one_of_its_seats_does():
         (job(code=7, role="a; reboot"), "a; reboot (slot", "`polity slots 'a; reboot'`"),
     ],
 )
-def test_an_error_names_its_cause_and_what_helps(facts, text, hint):
+def test_an_error_reports_its_cause_and_the_fix(facts, text, hint):
     (problem,) = evaluate([facts], NOW).problems
     assert problem.text.startswith(text)
     assert hint in problem.hint
@@ -188,14 +188,14 @@ def test_errors_come_first_and_make_the_headline():
 
 
 @pytest.mark.parametrize(("ago_s", "warnings"), [(9, []), (10, ["vacant_seat"])])
-def test_a_seat_that_stays_vacant_beside_a_standby_is_a_warning(ago_s, warnings):
+def test_a_seat_that_stays_vacant_despite_a_standby_is_a_warning(ago_s, warnings):
     seats = [*service(held("db1")).seats, *service(held("db2"), vacated(STOPPED, ago_s)).seats]
     facts = RoleFacts("web", RoleUse(Kind.SERVICE, 2), seats, ["db3"])
     assert kinds(evaluate([facts], NOW), Level.WARNING) == warnings
 
 
 @pytest.mark.parametrize(("idle", "recalls"), [(None, False), (IdleCause.LEASE_OVER, True)])
-def test_a_missed_slot_advises_no_recall_of_a_command_that_works(idle, recalls):
+def test_the_hint_for_a_missed_slot_does_not_recall_a_running_command(idle, recalls):
     facts = job(slot=YESTERDAY)
     tenure = facts.seats[0].tenure.filled_by("db1", leased_claim(bytes(8)))
     work = evaluate(

@@ -1,4 +1,4 @@
-"""What the judge makes of the nodes' reports."""
+"""How the status is derived from the nodes' reports."""
 
 import pytest
 
@@ -49,7 +49,7 @@ TYPED = ADDED._replace(origin="run", called_at=SLOT_AT + 1)
         (node(MANAGED_SERVICE._replace(role="shop")), ["two_roles"], "web on db1, but shop on db2"),
     ],
 )
-def test_what_speaks_against_a_standby(standby, expected, words):
+def test_problems_of_a_standby_are_reported(standby, expected, words):
     work = judged([service(held("db1"), waiting=["db2"])], node(UP), standby, node())
     assert kinds(work) == expected
     assert words in " ".join(f"{it.text} {it.hint}" for it in work.problems)
@@ -66,7 +66,7 @@ def test_what_speaks_against_a_standby(standby, expected, words):
         (node(UP._replace(phase="starting", phase_s=700)), ("starting", False, ["slow_start"])),
     ],
 )
-def test_a_service_starts_until_its_holder_has_seen_it_up(holder, verdict):
+def test_a_service_is_shown_as_starting_until_its_holder_has_seen_it_up(holder, verdict):
     work = judged([service(held("db1", 3))], holder)
     assert (work.services[0].state, work.services[0].is_up, kinds(work)) == verdict
     assert ("All work" in work.headline) == (verdict[0] == "running")
@@ -76,7 +76,7 @@ def test_a_holder_is_not_its_own_standby():
     assert kinds(judged([service(held("db1"), waiting=["db1"])], node(UP))) == ["no_standby"]
 
 
-def test_a_service_that_no_node_was_ever_fit_for_is_down():
+def test_a_service_that_never_had_an_eligible_node_is_down():
     unfit = MANAGED_SERVICE._replace(phase="unfit", why="no watchdog device", phase_s=60)
     assert kinds(judged([], node(unfit))) == ["down", "unfit"]
     assert kinds(judged([], node(MANAGED_SERVICE._replace(phase="ended"), TYPED))) == [], (
@@ -89,7 +89,7 @@ def test_a_service_that_no_node_was_ever_fit_for_is_down():
     [("121", 2, "crashing"), ("123", 2, "finished"), ("111", 60, "finished")],
     ids=["a unit restarts it", "one turn each", "cron"],
 )
-def test_a_service_that_ends_with_0(nodes, every_s, state):
+def test_the_state_of_a_service_that_exits_with_0_depends_on_its_history(nodes, every_s, state):
     turns = [
         (held(f"db{it}", every_s * (2 - at) + 2), ended(0, every_s * (2 - at) + 1))
         for at, it in enumerate(nodes)
@@ -128,7 +128,7 @@ def test_only_a_success_clears_the_failures_of_a_job():
         ("2027-11-24T03:00Z", [ADDED] * 2, ["future_slot"]),
     ],
 )
-def test_a_job_is_due_by_the_lines_that_nodes_have_now(slot, entries, expected):
+def test_a_job_is_due_according_to_the_nodes_current_schedules(slot, entries, expected):
     assert kinds(judged([job(slot=slot)] if slot else [], *map(node, entries))) == expected
 
 
@@ -136,7 +136,7 @@ def test_a_node_without_a_report_may_have_the_job_too():
     assert kinds(judged([job()], node(ADDED), silent=["db2"])) == []
 
 
-def test_voters_that_cannot_write_are_no_quorum():
+def test_voters_that_cannot_write_do_not_form_a_quorum():
     work = judged([service(held("db1"))], voters=VoterHealth(3, -1, "", ("db2", "db3")))
     assert (work.level, kinds(work)) == ("error", ["no_writes"])
 
@@ -146,7 +146,7 @@ def test_one_wrong_clock_changes_no_verdict(off_s):
     assert cluster_time({"a": node(clock_at=NOW + off_s), "b": node(), "c": node()}, "abc") == NOW
 
 
-def test_one_clock_against_another_accuses_neither_a_node_nor_a_job():
+def test_with_two_disagreeing_clocks_neither_a_node_nor_a_job_is_blamed():
     work = judged([job(slot="2026-11-25T03:00Z")], node(), node(clock_at=NOW + DAY))
     assert [(it.kind, it.node) for it in work.problems] == [("clock", None)]
 

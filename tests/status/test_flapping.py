@@ -27,7 +27,7 @@ def losses(nodes, reason="", ago_s=100, each_s=200):
         (losses("db1 db2 db1", ago_s=1700, each_s=1700), "the network"),
     ],
 )
-def test_three_losses_are_a_warning(steps, cause):
+def test_three_lease_losses_are_a_warning(steps, cause):
     (problem,) = evaluate([service(*steps)], NOW).problems
     assert (problem.level, problem.kind) == ("warning", "flapping")
     assert cause in problem.hint
@@ -44,11 +44,11 @@ def test_three_losses_are_a_warning(steps, cause):
         [*losses("db1 db2 db1"), held(PAUSED, 5)],
     ],
 )
-def test_rare_old_and_planned_stops_are_no_problem(steps):
+def test_rare_old_and_planned_stops_are_not_reported(steps):
     assert evaluate([service(*steps)], NOW).problems == []
 
 
 @pytest.mark.parametrize("cause", reasons.Cause)
-def test_each_cause_has_a_meaning(cause):
+def test_each_cause_has_an_explanation(cause):
     ending = reasons.Ending(cause)
     assert ending.is_failure or ending.calls_for_retry or ending.is_withdrawn

@@ -36,7 +36,7 @@ def after(cluster, seconds, node="n2", roles=None):
 
 @pytest.mark.parametrize("node", ["n2", "n4"], ids=["a voter", "no voter"])
 @pytest.mark.parametrize("how", [{}, {"leased": False, "slot": "7"}], ids=["marked", "an earlier version"])
-def test_a_run_is_idle_while_its_lease_is_over(cluster, node, how):
+def test_a_role_is_idle_while_its_lease_is_expired(cluster, node, how):
     run(cluster, **how)
     roles = IdleRoles(cluster.clock)
     assert [after(cluster, seconds, node, roles) for seconds in (1, 5)] == [None, IdleCause.LEASE_OVER]
@@ -85,7 +85,7 @@ def test_the_end_of_the_earlier_command_ends_the_hand_over(cluster):
     assert after(cluster, 15) == IdleCause.NO_RUN
 
 
-def test_a_take_over_that_is_just_happening_does_not_count(cluster, monkeypatch):
+def test_a_failover_in_progress_does_not_count_as_idle(cluster, monkeypatch):
     run(cluster)
     monkeypatch.setattr(idle, "sleep", lambda _: cluster.session("n3").transfer("web", "n3", leased=True))
     assert after(cluster, 6) is None
@@ -101,7 +101,7 @@ def test_a_service_is_idle_once_a_command_with_keep_has_ended(cluster):
     }
 
 
-def test_no_take_over_is_awaited_if_nobody_stands_by(cluster, monkeypatch):
+def test_no_failover_is_expected_without_a_standby(cluster, monkeypatch):
     run(cluster)
     cluster.sleep(6)
     monkeypatch.delattr(idle, "sleep")
@@ -121,7 +121,7 @@ def test_a_role_stays_idle_while_no_quorum_answers(cluster):
 
 
 @pytest.mark.parametrize("node", ["n2", "n4"], ids=["a voter", "no voter"])
-def test_doctor_names_the_cause_and_the_next_step(cluster, node):
+def test_doctor_reports_the_cause_and_the_next_step(cluster, node):
     run(cluster)
     assert list(check_holders(cluster.session(node), has_quorum=True)) == []
     cluster.sleep(6)

@@ -32,7 +32,7 @@ def said(work):
         ([node(WITH, LONG_UP)], f"it last ran for {YESTERDAY}"),
     ],
 )
-def test_a_miss_names_its_cause(nodes, cause):
+def test_a_missed_slot_is_reported_with_its_cause(nodes, cause):
     missed = judged([job(slot=YESTERDAY)], *nodes).problems[0]
     assert missed.kind == "missed"
     assert cause in missed.text
@@ -53,11 +53,11 @@ def test_a_service_that_stays_on_a_drained_node_explains_a_miss():
         ([node(WITH), node(WITH)], [("apart", None)]),
     ],
 )
-def test_a_job_must_be_wherever_its_service_can_be(nodes, expected):
+def test_a_job_must_be_added_on_every_node_that_can_run_its_service(nodes, expected):
     assert [(problem.kind, problem.node) for problem in judged([job()], *nodes).problems] == expected
 
 
-def test_a_silent_node_may_have_the_service():
+def test_an_unresponsive_node_may_have_the_service():
     assert kinds(judged([job()], node(WITH), node(WITH), silent=["db3"])) == []
 
 
@@ -70,7 +70,7 @@ def test_a_silent_node_may_have_the_service():
         (job(SlotOutcome.RUNNING), TODAY, []),
     ],
 )
-def test_ended_children_show_until_the_next_run_has_ended(facts, slot, expected):
+def test_killed_children_are_reported_until_the_next_run_has_ended(facts, slot, expected):
     assert kinds(judged([facts], node(ADDED), node(ADDED._replace(children_ended_in=slot)))) == expected
 
 
@@ -85,7 +85,9 @@ def test_ended_children_show_until_the_next_run_has_ended(facts, slot, expected)
         (TODAY, ("a", TODAY, TOMORROW), "unknown", ["unknown_schedule"]),
     ],
 )
-def test_a_job_in_an_unknown_zone_is_judged_by_the_times_of_its_nodes(last, slots, state, expected):
+def test_a_job_in_an_unknown_time_zone_is_checked_against_the_times_from_its_nodes(
+    last, slots, state, expected
+):
     entry = ADDED._replace(zone="Mars/Olympus", slots=slots)
     work = judged([job(slot=last)], node(entry), node(entry))
     assert (work.jobs[0].state, kinds(work)) == (state, expected)
@@ -98,7 +100,7 @@ def test_a_job_in_an_unknown_zone_is_judged_by_the_times_of_its_nodes(last, slot
         ({"line": "often"}, "cannot read"),
     ],
 )
-def test_a_recorded_schedule_that_this_node_cannot_follow_is_not_green(odd, cause):
+def test_a_recorded_schedule_that_this_node_cannot_evaluate_is_not_reported_as_healthy(odd, cause):
     facts = job(slot=YESTERDAY)
     work = evaluate([facts._replace(use=facts.use._replace(**odd))], NOW)
     assert (work.jobs[0].state, kinds(work)) == ("unknown", ["unknown_schedule"])

@@ -1,4 +1,4 @@
-"""Drains and pauses, as the judge and the list of slots see them."""
+"""Drains and pauses in the status and in the list of slots."""
 
 import pytest
 
@@ -41,7 +41,7 @@ def test_paused_seats_without_a_record_are_one_pause():
     assert ([it.name for it in work.paused], work.held, work.vacant) == (["pool", "other#2"], [], [])
 
 
-def test_a_drained_standby_is_no_standby():
+def test_a_drained_node_does_not_count_as_a_standby():
     work = evaluate([service(held("db2"), waiting=[])._replace(drained=["db1"])], NOW)
     assert problems(work) == [("warning", "no_standby", "web")]
     assert "db1" in work.problems[0].hint
@@ -64,14 +64,14 @@ def test_a_slot_in_a_pause_is_not_missed(begin_s, end_s, is_covered):
 
 
 @pytest.mark.parametrize("node", ["db1", "büro", "x" * 128, "a#2"])
-def test_each_node_has_a_mark_that_lists_leave_out(node):
+def test_each_node_has_a_drain_mark_that_role_lists_omit(node):
     mark, tenure = check_role(mark_of(node)), Tenure(1, node, b"claim")
     listed = {mark: tenure, "web": tenure, mark_of("db9"): Tenure(2, None, b"claim"), mark_of("db8"): tenure}
     assert (mark.isascii(), [*drained_in(listed)], [*roles_in(listed)]) == (True, [node], ["web"])
 
 
 @pytest.mark.parametrize(("fate", "kinds"), [(SlotOutcome.ENDED, ["failed"]), (SlotOutcome.CUT_OFF, [])])
-def test_a_pause_hides_no_failure_but_its_own(fate, kinds):
+def test_a_pause_hides_only_the_failure_that_it_caused(fate, kinds):
     facts = job(fate, 1, reason="migration")
     pause = seat(paused(5), name="backup")._replace(runs=facts.seats[0].runs)
     work = evaluate([facts._replace(seats=[pause])], NOW)

@@ -74,14 +74,14 @@ def test_a_second_standby_is_found_too_and_keeps_its_rank(cluster, monkeypatch):
     assert work_on(cluster, "n1").services[0].standbys == ["n2", "n3"]
 
 
-def test_a_run_that_no_voter_has_in_the_queue_is_no_standby(cluster, monkeypatch):
+def test_a_run_that_is_in_no_voters_queue_is_not_a_standby(cluster, monkeypatch):
     start_web(cluster)
     report(cluster, monkeypatch, standbys=["n2"])
     assert [problem.kind for problem in work_on(cluster, "n1").problems] == ["no_standby"]
 
 
 @pytest.mark.parametrize("standbys", [[], ["n2"]])
-def test_a_queue_that_agrees_with_the_reports_costs_no_question(cluster, monkeypatch, standbys):
+def test_a_queue_that_agrees_with_the_reports_needs_no_query(cluster, monkeypatch, standbys):
     start_web(cluster)
     for node in standbys:
         stand_by(cluster, node)

@@ -39,7 +39,7 @@ def test_rows_follow_tenures_and_serf(cluster):
 
 
 @pytest.mark.parametrize("node", ["n2", "n4"], ids=["a voter", "no voter"])
-def test_a_row_names_the_living_waiters_and_a_lease_that_is_over(cluster, node):
+def test_a_row_shows_live_waiters_and_an_expired_lease(cluster, node):
     session = cluster.session("n1")
     session.elect("web", leased=True)
     session.renew("web", 1, 20, deadline=Deadline(5))
@@ -55,7 +55,7 @@ def test_a_row_names_the_living_waiters_and_a_lease_that_is_over(cluster, node):
     assert row["recall"] == "polity recall --holder n1 --term 1 web"
 
 
-def test_two_polities_are_named_also_without_a_quorum(cluster):
+def test_two_clusters_are_reported_even_without_a_quorum(cluster):
     cluster.found_another("n4")
     cluster.kill("n2", "n3")
     cluster.before("holders", cluster.kill, "n4")

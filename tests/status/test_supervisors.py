@@ -38,7 +38,7 @@ UNMOUNTED = UP._replace(
         (service(held("db1")), node(UP._replace(can_reload=True, version="0.0.9")), ["old_supervisor"]),
     ],
 )
-def test_the_problems_of_a_service_in_care(facts, holder, expected):
+def test_problems_of_a_supervised_service_are_reported(facts, holder, expected):
     assert kinds(judged([facts], holder, node(MANAGED_SERVICE))) == expected
 
 

@@ -1,4 +1,4 @@
-"""The lines without a term in `polity log`: blocks, and losses of the quorum."""
+"""The lines without a term in `polity log`: blocked roles and quorum losses."""
 
 import pytest
 
@@ -61,7 +61,7 @@ CASES = {
 
 
 @pytest.mark.parametrize(("role_log", "lock_log", "blocks"), CASES.values(), ids=CASES)
-def test_a_block_is_a_work_lock_that_outstays_its_role(role_log, lock_log, blocks):
+def test_a_work_lock_held_after_its_role_is_logged_as_blocked(role_log, lock_log, blocks):
     assert list(blocks_in(role_log, lock_log, NOW)) == blocks
 
 
@@ -93,7 +93,7 @@ def test_a_lost_quorum_shows_within_the_term_of_the_node_that_reports_it(node, t
         ("", False),
     ],
 )
-def test_only_silence_counts_as_a_lost_quorum(lost, is_quorum):
+def test_only_missing_answers_count_as_a_lost_quorum(lost, is_quorum):
     assert Ended(122, lost).has_lost_quorum == is_quorum
 
 

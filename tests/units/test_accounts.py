@@ -41,7 +41,7 @@ def test_ids_are_compared_between_nodes_with_the_same_disk(ids, uuid, expected):
         ("a.service", "", "", []),
     ],
 )
-def test_the_accounts_of_a_unit(monkeypatch, unit, user, group, expected):
+def test_the_user_and_group_ids_of_a_unit_are_resolved(monkeypatch, unit, user, group, expected):
     users = {"postgres": SimpleNamespace(pw_uid=7, pw_gid=8)}
     monkeypatch.setattr(accounts, "pwd", SimpleNamespace(getpwnam=users.__getitem__))
     assert list(accounts._ids_of({"Id": unit, "User": user, "Group": group})) == expected

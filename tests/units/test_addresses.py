@@ -1,4 +1,4 @@
-"""Floating addresses on a real kernel. Each trial runs in a network namespace of its own."""
+"""Virtual IPs on a real kernel. Each scenario runs in its own network namespace."""
 
 import socket
 import subprocess
@@ -165,18 +165,18 @@ def an_address_in_use():
         an_address_in_use,
     ],
 )
-def test_on_a_real_kernel(trial):
+def test_virtual_ip_scenarios_pass_on_a_real_kernel(trial):
     demand(obstacle())
     code = f"import {__name__} as trials; trials.{trial.__name__}()"
     command = ["unshare", "--net", "--mount", "sh", "-ec", NETWORK, "-", sys.executable, "-c", code]
     subprocess.run(command, check=True, timeout=120, cwd=Path(__file__).parents[2])
 
 
-def test_a_lifetime_is_rounded_down_but_for_its_last_second():
+def test_an_address_lifetime_is_rounded_down_except_in_its_last_second():
     assert [lifetime_within(cover_s) for cover_s in (-1, 0.4, 0.6, 1.9, 7)] == [0, 0, 1, 1, 7]
 
 
 @pytest.mark.parametrize("network_interfaces", [["eth0", "b"], [""], ["eth0:1"], ["a b"]])
-def test_cards_that_do_not_fit_are_refused(network_interfaces):
+def test_unsuitable_network_interfaces_are_refused(network_interfaces):
     with pytest.raises(BadInput):
         addresses_of(["10.0.0.100"], network_interfaces)

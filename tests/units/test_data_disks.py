@@ -54,7 +54,7 @@ def test_a_standby_does_not_check_the_file_system_below_the_mount_point(disk):
         (0, 0, 0, 0, None),
     ],
 )
-def test_space_and_inodes(free_mib, size_mib, free_inodes, inodes, effect):
+def test_low_space_and_low_inodes_are_reported(free_mib, size_mib, free_inodes, inodes, effect):
     problem = evaluate_usage("/data", DiskUsage(1 << 20, free_mib, size_mib, free_inodes, inodes))
     assert (problem and problem.effect) == effect
 
@@ -63,7 +63,7 @@ def test_space_and_inodes(free_mib, size_mib, free_inodes, inodes, effect):
     ("error", "effect"),
     [("Input/output error", "unwritable"), ("Permission denied", None), ("not found", "doubtful")],
 )
-def test_a_failed_probe(disk, error, effect):
+def test_a_failed_probe_is_classified_by_its_error(disk, error, effect):
     problem = disk(probe=f"echo stat: {error} >&2; exit 1").check()
     assert (problem and problem.effect) == effect
 

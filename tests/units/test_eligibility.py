@@ -1,4 +1,4 @@
-"""The check of a standby."""
+"""The eligibility check of a standby."""
 
 import errno
 from unittest.mock import Mock
@@ -6,7 +6,7 @@ from unittest.mock import Mock
 from polity_cli.units.supervisor.eligibility import EligibilityChecker
 
 
-def test_an_error_of_netlink_makes_a_standby_unfit_only_while_it_lasts():
+def test_a_netlink_error_makes_a_standby_ineligible_only_while_it_lasts():
     node = Mock()
     node.fence.timeout_s.return_value = 0
     node.group.addresses.check_interfaces.side_effect = [OSError(errno.ENOBUFS, "No buffer space"), None]

@@ -20,18 +20,18 @@ SERVICE = ManagedService.of("web")
 ROLE = Bounds.of_lease(10)
 
 
-def test_each_name_has_a_fence_and_only_the_manual_one_waits_for_a_person():
+def test_each_name_has_a_fence_and_only_the_manual_one_waits_for_an_operator():
     fences = fences_of(SERVICE)
     assert [name for name in Fence if not fences[name].lapses] == [Fence.MANUAL]
 
 
-def test_an_unknown_fence_is_not_taken_for_none():
+def test_an_unknown_fence_is_not_treated_as_none():
     assert Definition("web", ()).fence_kind is Fence.NONE
     with pytest.raises(Unfit, match="does not support"):
         fence_of(SERVICE, Definition("web", (), fence="moat"))
 
 
-def test_a_claim_ends_so_early_that_the_reset_precedes_the_end_of_the_lock():
+def test_a_watchdog_claim_expires_early_enough_to_reset_before_the_lock_expires():
     watchdog = Mock(Watchdog, claim=None)
     fence = WatchdogFence(watchdog)
     assert fence.armed_timeout_s() == 0
@@ -49,7 +49,7 @@ def test_a_stop_without_a_claim_arms_nothing():
     assert (fence.lock_bounds(ROLE, 0), watchdog.mock_calls) == (ROLE, [])
 
 
-def test_the_last_tie_removes_the_unit_of_its_fence(tmp_path):
+def test_removing_the_last_service_removes_the_unit_of_its_fence(tmp_path):
     with paper_node(tmp_path) as node:
         for name in ("web", "db"):
             node.add("service", "add", name, "--fence=watchdog")

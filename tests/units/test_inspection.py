@@ -15,7 +15,7 @@ SERVICE = ManagedService.of("web")
 
 
 @pytest.mark.parametrize(("shown", "is_lifted"), [("", False), ("30s", True), ("infinity", True)])
-def test_the_longest_delay_of_a_restart_is_lifted_where_systemd_has_one(shown, is_lifted):
+def test_the_maximum_restart_delay_is_lifted_if_systemd_supports_one(shown, is_lifted):
     state = defaultdict(str, RestartMaxDelayUSec=shown)
     text = unit_texts.member(SERVICE, Definition("web", ("web.service",)), "web.service", state)
     assert ("RestartMaxDelaySec=infinity\nRestartSteps=0\n" in text) == is_lifted
@@ -31,7 +31,7 @@ def test_the_longest_delay_of_a_restart_is_lifted_where_systemd_has_one(shown, i
         ("/dev/sdb /srv/a ext4 defaults", False),
     ],
 )
-def test_what_mount_all_would_mount(fstab, expected):
+def test_fstab_entries_that_mount_all_would_mount_are_detected(fstab, expected):
     assert is_mounted_with_all("/srv/a b", fstab) == expected
 
 
@@ -45,7 +45,7 @@ def test_what_mount_all_would_mount(fstab, expected):
         ("ftp://anna:secret@filer/data", "ftp://filer/data"),
     ],
 )
-def test_a_source_has_one_spelling_and_no_password(source, name):
+def test_a_mount_source_is_normalized_and_has_no_password(source, name):
     assert disks.common_name(source) == name
 
 
@@ -64,7 +64,7 @@ def test_layers_are_found_down_to_a_replicated_device(tmp_path, monkeypatch):
     assert disks.layers_below("/dev/dm-2") == [(disks.LUKS, "vault"), (disks.LVM, "my-group")]
 
 
-def test_a_supervisor_overwrites_only_what_it_knows_better(tmp_path, monkeypatch):
+def test_a_supervisor_overwrites_files_only_if_its_own_version_is_current(tmp_path, monkeypatch):
     other = ManagedService.of("other")
     command = ["polity", "service", "supervise", "--lease=10", "--", "web.service"]
     (tmp_path / "edited").write_text("[Unit]")
@@ -89,10 +89,10 @@ def test_a_supervisor_overwrites_only_what_it_knows_better(tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize("device", ["/dev/md127", "/dev/md127p1"])
-def test_an_array_is_a_layer(device):
+def test_a_raid_array_is_a_storage_layer(device):
     assert disks.layers_below(device) == [(disks.MD, "md127")]
 
 
-def test_a_pool_is_a_layer(monkeypatch):
+def test_a_pool_is_a_storage_layer(monkeypatch):
     monkeypatch.setattr(disks.systemd, "settings", lambda *_: [("What", "tank/db"), ("Type", "zfs")])
     assert disks.pools_below("srv.mount") == [(disks.ZFS, "tank")]

@@ -1,4 +1,4 @@
-"""The kinds of members, and what binds a service to the mounts before it."""
+"""The kinds of resources, and what binds a service to the mounts listed before it."""
 
 import subprocess
 import sys
@@ -40,12 +40,12 @@ def test_a_service_needs_only_the_mounts_before_it():
         (r"srv-a\x20", "/srv/a /"),
     ],
 )
-def test_an_odd_mount_point_is_spelled_for_systemd(name, point):
+def test_an_unusual_mount_point_is_escaped_for_systemd(name, point):
     assert f"\nConditionPathIsMountPoint={point}\n" in drop_in(f"{name}.mount", WEB)
 
 
 @pytest.mark.parametrize("name", [r"a\x0ab", r"a\xff"])
-def test_a_mount_point_that_cannot_be_spelled_gets_no_condition(name):
+def test_a_mount_point_that_cannot_be_escaped_gets_no_condition(name):
     assert "IsMountPoint" not in drop_in(f"{name}.mount", WEB)
 
 
@@ -58,7 +58,7 @@ def test_a_service_can_be_dropped_although_it_is_part_of_the_mount(tmp_path):
         assert "cache.service belongs to srv.mount" in node.polity(*line, "web", "--dry-run")[2]
 
 
-def test_only_a_named_service_is_lost_without_a_process():
+def test_only_a_listed_service_counts_as_lost_without_a_process():
     members = Members(SERVICE, Definition("web", (WEB,)))
     state = defaultdict(str, ActiveState="active", SubState="exited", Type="forking")
     assert members.observe(WEB, state) == ResourceObservation(lost="web.service has no process left")
@@ -117,7 +117,7 @@ SANDBOX = """exec unshare -m sh -ec '{}; cd $0; exec "$@"' $0"""
         (MOUNT, SANDBOX.format(MOUNT), "", False),
     ],
 )
-def test_which_files_a_mount_hides(tmp_path, before, user, after, is_hidden):
+def test_files_hidden_by_a_mount_are_detected(tmp_path, before, user, after, is_hidden):
     unshare = ["unshare", "--map-root-user", "--mount"]
     if subprocess.run([*unshare, "true"], capture_output=True).returncode:
         pytest.skip("needs a mount namespace")

@@ -27,12 +27,12 @@ from polity_cli.units.members import cgroup
         ("web@", "is a template"),
     ],
 )
-def test_a_name_that_cannot_be_tied_is_refused(name: str, complaint: str) -> None:
+def test_a_unit_name_that_cannot_be_managed_is_refused(name: str, complaint: str) -> None:
     with pytest.raises(BadInput, match=complaint):
         ManagedService.of(name)
 
 
-def test_a_dot_in_a_name_is_no_type() -> None:
+def test_a_dot_in_a_name_is_not_mistaken_for_a_unit_type() -> None:
     assert (
         ManagedService.of("php8.2-fpm")
         == ManagedService.of("php8.2-fpm.service")
@@ -40,12 +40,12 @@ def test_a_dot_in_a_name_is_no_type() -> None:
     )
 
 
-def test_no_word_of_a_command_can_start_another_line_or_command() -> None:
+def test_no_argument_can_inject_another_line_or_command() -> None:
     words = ["run", ";", "", "a\nUser=%u", "$x\\", os.fsdecode(b"\xff")]
     assert command_line(words) == r'run ";" "" "a\x0aUser=%%u" "$$x\\" "\xff"'
 
 
-def test_it_needs_systemd_and_root(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_service_command_needs_systemd_and_root(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cgroup, "mount", lambda: "/sys/fs/cgroup")
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     monkeypatch.setattr(systemd, "is_running", lambda: False)

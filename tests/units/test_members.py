@@ -1,4 +1,4 @@
-"""The rules about members that need no systemd. tests/hosts/test_groups.py has the rest."""
+"""The rules for resources that need no systemd. tests/hosts/test_groups.py has the rest."""
 
 import os
 from collections import defaultdict
@@ -35,7 +35,7 @@ def test_on_the_worst_clocks_the_reset_comes_after_the_kill_and_within_the_lease
 
 
 @given(st.lists(st.binary().map(os.fsdecode) | st.text('\\"x41%$ ')))
-def test_the_options_of_a_tie_are_read_as_they_were_written(words):
+def test_the_options_of_a_service_are_read_as_they_were_written(words):
     assert args_of(command_line(words)) == words
 
 
@@ -56,7 +56,7 @@ def test_an_address_that_no_service_can_have_is_refused(text):
 @pytest.mark.parametrize(
     ("stop", "counts"), [("docker stop -t 5 web", False), ("docker stop web db", True), ("umount /srv", True)]
 )
-def test_the_word_of_the_engine_settles_only_the_stop_of_its_container(stop, counts):
+def test_the_container_engine_confirms_only_the_stop_of_its_container(stop, counts):
     commands = {"ExecStart": command("docker start web"), "ExecStop": command(stop, "exited ; status=1")}
     assert (
         bool(pending_commands_of(defaultdict(str, Type="oneshot", RemainAfterExit="yes", **commands)))
@@ -64,7 +64,7 @@ def test_the_word_of_the_engine_settles_only_the_stop_of_its_container(stop, cou
     )
 
 
-def test_the_mounts_of_the_system():
+def test_system_mount_points_are_recognised():
     assert all(map(is_of_the_system, ("/", "/var", "/usr", "/boot/efi", "/dev/shm")))
     assert not any(map(is_of_the_system, ("", "/srv", "/var/lib/postgresql", "/development")))
 
@@ -138,7 +138,7 @@ def test_a_crash_during_the_stop_excuses_only_what_needs_the_daemon(kind, key, c
         ("restarting", "0", True),
     ],
 )
-def test_a_container_that_is_stuck_in_its_end_counts_by_its_process(monkeypatch, status, pid, is_here):
+def test_a_container_stuck_while_stopping_is_checked_by_its_process(monkeypatch, status, pid, is_here):
     monkeypatch.setattr("polity_cli.system.systemd.run", lambda *words: pid if "Pid" in words[3] else status)
     assert bool(Container("podman", "web").presence()) == is_here
 
@@ -171,7 +171,7 @@ def test_a_container_that_the_unit_has_waited_for_may_end(monkeypatch, line, is_
     assert ContainerWatch().observe(state) is (ContainerState.ENDED if is_watched else ContainerState.NONE)
 
 
-def test_a_restart_counts_for_ten_minutes_and_for_its_own_member(monkeypatch, tmp_path):
+def test_a_restart_counts_for_ten_minutes_and_only_for_its_own_resource(monkeypatch, tmp_path):
     restarts = Restarts(str(tmp_path / "restarts"))
     for unit, now_s in (("db", 0), ("db", 2), ("web", 601)):
         monkeypatch.setattr("polity_cli.units.members.restarts.boottime_s", lambda now_s=now_s: now_s)

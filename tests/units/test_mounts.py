@@ -29,7 +29,9 @@ def entry(kind, source, point="/data"):
         ("", [], entry("nfs4", "/"), False),
     ],
 )
-def test_a_new_supervisor_knows_a_copy_by_its_source(monkeypatch, source, own, other, is_here):
+def test_a_new_supervisor_recognises_a_copy_of_a_mount_by_its_source(
+    monkeypatch, source, own, other, is_here
+):
     monkeypatch.setattr(mount_table, "own_entries", lambda: own)
     monkeypatch.setattr(mount_table, "namespaces", lambda: [Namespace([1], own), Namespace([7], [other])])
     expected = "/srv is still mounted in the namespace of process 7" if is_here else ""

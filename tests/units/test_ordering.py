@@ -1,4 +1,4 @@
-"""No line that `add` accepts or suggests has an ordering cycle, and the parts of a service get its guard."""
+"""`add` neither accepts nor suggests an ordering cycle, and the parts of a service get its guard."""
 
 import re
 import shlex
@@ -36,7 +36,7 @@ def add(node, line):
         ({"a.service": {"After": "multi-user.target"}}, "a srv.mount", "list a.service after the mounts"),
     ],
 )
-def test_a_line_against_systemds_order_is_refused(node, properties, line, complaint):
+def test_a_resource_order_that_contradicts_systemd_is_refused(node, properties, line, complaint):
     node.properties = properties
     code, said = add(node, line)
     assert (code, complaint in said) == (2, True), said
@@ -53,7 +53,7 @@ def test_a_line_against_systemds_order_is_refused(node, properties, line, compla
         ({"a.service": {"RequiredBy": "x.service"}, "b.service": {"After": "x.service"}}, ["a x b"]),
     ],
 )
-def test_a_suggested_line_is_accepted(node, properties, expected):
+def test_a_suggested_command_is_accepted(node, properties, expected):
     node.properties = properties
     lines = re.findall(r"`polity service add (.*?) --", add(node, "a b")[1])
     assert [line.replace(".service", "") for line in lines] == expected
@@ -93,7 +93,7 @@ def test_a_unit_that_only_groups_others_is_refused(node):
     assert "list mountd.service instead of nfs.service" in add(node, "nfs")[1]
 
 
-def test_a_failed_part_does_not_cost_a_running_service_its_life(node):
+def test_a_failed_part_does_not_stop_a_running_service(node):
     node.properties["nfs.service"] = {**NFS["nfs.service"], "ActiveState": "active"}
     node.properties["mountd.service"] = {"ActiveState": "failed"}
     code, said = add(node, "nfs")

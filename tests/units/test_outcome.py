@@ -43,7 +43,7 @@ def wait(monkeypatch):
         ([UP, Record(Mode.STOPPING), STANDBY], 600, "standing_by"),
     ],
 )
-def test_success(wait, records, timeout_s, expected):
+def test_add_reports_each_successful_outcome(wait, records, timeout_s, expected):
     assert wait(records, timeout_s).outcome == expected
 
 

@@ -1,4 +1,4 @@
-"""When a stop counts as under way. One that does not is soon reported as blocked, and loses its order."""
+"""When a stop counts as in progress. Any other is soon reported as blocked, and no longer ordered."""
 
 from unittest.mock import Mock
 
@@ -6,7 +6,7 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.members import removal
 
 
-def test_a_long_stop_is_under_way_between_two_members(monkeypatch):
+def test_a_long_stop_is_still_in_progress_between_two_resources(monkeypatch):
     clock = Mock(return_value=0.0)
     monkeypatch.setattr(removal, "monotonic", clock)
     monkeypatch.setattr(removal, "run_in_thread", Mock())

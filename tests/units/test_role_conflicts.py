@@ -52,7 +52,7 @@ NFS = Disk("srv.mount", "filer:/data")
         ("10.0.0.9/24", "10.0.0.90/24", "accepted", ""),
     ],
 )
-def test_a_member_of_two_roles(own, other, outcome, status):
+def test_add_and_status_detect_a_resource_shared_by_two_roles(own, other, outcome, status):
     assert added(service("pg", own), service("db", other)) == outcome
     assert shown(service("pg", own), service("db", other)) == status
     assert added(service("db", own), service("db", other)) == "accepted"
@@ -72,7 +72,7 @@ def test_only_two_roles_without_a_fence_may_share_a_file_system():
 
 
 @pytest.mark.parametrize(("own", "other"), [(SDB, SDB), (NFS, NFS), (NFS, "srv.mount")])
-def test_a_share_gets_no_hint_on_uuids(own, other):
+def test_a_network_share_gets_no_hint_about_uuids(own, other):
     with pytest.raises(BadInput) as refusal:
         list(
             role_conflicts.check_members(
@@ -86,13 +86,13 @@ def test_an_old_conflict_does_not_forbid_a_change_of_options():
     assert added(service("pg", SDB), service("db", SDB), known={"srv.mount"}) == "warned"
 
 
-def test_a_stopped_tie_keeps_its_disk_but_proves_no_error():
+def test_a_stopped_service_reserves_its_disk_but_causes_no_status_error():
     stopped = service("db", SDB)._replace(phase="ended")
     assert added(service("pg", SDB), stopped) == "refused"
     assert shown(service("pg", SDB), stopped) == ""
 
 
-def test_a_job_and_a_service_with_one_role():
+def test_a_job_and_a_service_with_the_same_role_conflict():
     job = WorkReport("shop", "job", "timer")
     assert shown(job, service("shop", "shop.service")) == "error:hidden_job"
     assert shown(job, service("web", "shop.service")) == ""
@@ -100,7 +100,7 @@ def test_a_job_and_a_service_with_one_role():
         role_conflicts.check_no_job("shop", {}, is_recorded_as_job=True)
 
 
-def test_each_flaw_shows_once_even_with_an_unknown_effect():
+def test_each_setup_problem_shows_once_even_with_an_unknown_effect():
     def flawed(effect):
         return Findings((ServiceProblem(effect, "a is masked", "unmask it"),)).added_to(service("db"))
 

@@ -1,4 +1,4 @@
-"""Stacks of Compose and their engine as members. tests/hosts/test_docker.py has a real Docker."""
+"""Compose stacks and their engine as resources. tests/hosts/test_docker.py uses a real Docker."""
 
 import json
 import os
@@ -111,7 +111,7 @@ def members():
         (unit("docker compose logs -f", ExecStartPre=unit()["ExecStart"]), ("docker", "", "/srv/shop")),
     ],
 )
-def test_the_unit_tells_which_stack_it_starts(state, found):
+def test_the_stack_is_identified_from_its_unit(state, found):
     read = ComposeCommand.of(state)
     assert (read.engine, read.project, read.project_folder) == found
 
@@ -127,7 +127,7 @@ def test_the_unit_tells_which_stack_it_starts(state, found):
         "podman-compose up",
     ],
 )
-def test_a_stack_that_cannot_be_found_is_named_by_add_and_by_the_status(line):
+def test_a_missing_stack_is_reported_by_add_and_by_the_status(line):
     kind = kind_of(SHOP, unit(line))
     (problem,) = kind.blind_spots(ALONE, unit(line))
     assert next(kind.caveats(ALONE, unit(line))).startswith(problem.text)
@@ -189,7 +189,7 @@ def test_compose_is_told_the_named_services_because_they_activate_their_profiles
         kind_of(SHOP, state).check_in_definition(ALONE, state)
 
 
-def test_the_engine_of_root_is_not_asked_for_the_stack_of_another(tmp_path):
+def test_roots_engine_is_not_asked_about_the_stack_of_another_engine(tmp_path):
     (tmp_path / "env").write_text("DOCKER_HOST=unix:///run/other.sock")
     (tmp_path / "config.json").write_text('{"currentContext": "rootless"}')
     assert not ComposeCommand.of(unit(EnvironmentFiles=f"{tmp_path}/env (ignore_errors=no)"))
@@ -197,7 +197,7 @@ def test_the_engine_of_root_is_not_asked_for_the_stack_of_another(tmp_path):
     assert not ComposeCommand.of(unit(User="nobody"))
 
 
-def test_the_containers_of_others_are_no_strays(docker, members):
+def test_unrelated_containers_do_not_count_as_part_of_the_stack(docker, members):
     docker.put("blog", labels={f"{LABEL}project": "blog", f"{LABEL}project.working_dir": "/srv/blog"})
     docker.put("exporter", labels={f"{LABEL}project.config_files": "monitoring.yaml"})
     assert not members.presence(SHOP, STOPPED)
@@ -218,7 +218,7 @@ def test_the_containers_of_others_are_no_strays(docker, members):
         ({"code": 1, "year": 2001}, False),
     ],
 )
-def test_a_job_may_end_and_a_server_may_not(docker, members, ending, is_crash):
+def test_a_one_off_container_may_exit_but_a_server_may_not(docker, members, ending, is_crash):
     docker.put("web")
     docker.put("other", "exited", **ending)
     assert bool(members.observe(SHOP, unit()).lost) is is_crash
@@ -269,7 +269,7 @@ def test_add_finds_a_restart_policy_before_any_container_has_it(docker):
 
 
 @pytest.mark.parametrize(("stop", "counts"), [("down -t 5", False), ("-p blog down", True)])
-def test_the_engine_settles_only_the_stop_of_this_stack(stop, counts):
+def test_the_engine_confirms_only_the_stop_of_this_stack(stop, counts):
     assert bool(pending_commands_of(unit(ExecStop=command(f"docker compose {stop}", 1)))) is counts
 
 
@@ -289,7 +289,7 @@ def test_a_stop_never_relies_on_an_earlier_answer(docker, members):
 
 
 @pytest.mark.parametrize("line", ["docker compose up", "docker run --name web image"])
-def test_an_engine_that_is_a_member_answers_by_its_processes(docker, monkeypatch, tmp_path, line):
+def test_a_managed_engine_is_checked_by_its_processes(docker, monkeypatch, tmp_path, line):
     docker.is_down = True
     members = Members(ManagedService.of("shop"), WITH_ENGINE)
     assert not members.presence(SHOP, STOPPED | {"ExecStart": command(line)})
@@ -311,7 +311,7 @@ def test_the_restart_of_a_crashed_engine_does_not_wait_for_its_clients(members):
     assert members.start_args(SHOP, ("restart",)) == ("restart",)
 
 
-def test_a_supervisor_does_not_wait_for_its_own_member():
+def test_a_supervisor_does_not_wait_for_its_own_resource():
     assert f"After={DOCKER}" in unit_texts._supervisor_order(ManagedService.of("shop"), ALONE, [unit()])
     assert f"After={DOCKER}" not in unit_texts._supervisor_order(
         ManagedService.of("shop"), WITH_ENGINE, [unit()]

@@ -1,4 +1,4 @@
-"""What `polity service add` says of the time for a stop."""
+"""What `polity service add` reports about stop timeouts."""
 
 import pytest
 

@@ -75,14 +75,14 @@ def test_the_disks_are_found_below_active_and_inactive_layers():
 @pytest.mark.parametrize(
     "line", [["/dev/sdx", "volume-group@shared"], ["/dev/partial/data"], ["/dev/sda", "luks-volume@lost"]]
 )
-def test_a_missing_disk_is_not_passed_over(line):
+def test_a_missing_disk_is_not_ignored(line):
     with pytest.raises(Unfit, match="cannot find"):
         _below(*line)
 
 
 @pytest.mark.usefixtures("block_devices")
 @pytest.mark.parametrize("name", ["nvme0n1", "vdb", "md0", "loop0"])
-def test_other_devices_are_refused_with_the_fences_that_remain(name):
+def test_unsupported_devices_are_refused_with_a_list_of_usable_fences(name):
     with pytest.raises(Unfit, match="not a SCSI disk") as refusal:
         scsi.disk_named(name)
     assert "--fence manual" in refusal.value.hint
@@ -102,7 +102,7 @@ def test_a_disk_with_the_system_or_another_role_is_refused(monkeypatch):
         SharedDisks(DB).admit("a")
 
 
-def test_a_missing_tool_is_named_with_its_package(tmp_path, monkeypatch):
+def test_a_missing_tool_is_reported_with_its_package(tmp_path, monkeypatch):
     monkeypatch.setattr(disks, "SYSTEM_PATH", str(tmp_path))
     with pytest.raises(Unfit, match="sg_persist") as refusal:
         scsi.run("sg_persist")
@@ -130,7 +130,7 @@ class _Site:
         return [node for node in "ab" if self.target.writing_paths(node)]
 
 
-def test_a_disk_that_can_abort_and_persist_is_asked_to(monkeypatch):
+def test_abort_and_persistence_are_requested_if_the_disk_supports_them(monkeypatch):
     site = _Site(monkeypatch, is_complete=True)
     assert site.on("b").admit("b") == []
     site.take("b", 3)
@@ -139,7 +139,7 @@ def test_a_disk_that_can_abort_and_persist_is_asked_to(monkeypatch):
     assert (site.writers, site.target.aborted) == (["b"], {site.target.sessions["a", "sda"]})
 
 
-def test_a_disk_that_forgets_gets_a_warning_and_without_a_quorum_an_error(monkeypatch):
+def test_a_disk_that_loses_its_reservation_is_a_warning_and_without_a_quorum_an_error(monkeypatch):
     site = _Site(monkeypatch)
     assert "loses its reservation" in site.on("b").admit("b")[0]
     site.target.restart()
@@ -148,7 +148,7 @@ def test_a_disk_that_forgets_gets_a_warning_and_without_a_quorum_an_error(monkey
 
 
 @pytest.mark.parametrize("node", "ab")
-def test_an_unconfirmed_attempt_changes_no_right_to_write(node, monkeypatch):
+def test_an_unconfirmed_attempt_does_not_change_write_access(node, monkeypatch):
     site = _Site(monkeypatch)
     with pytest.raises(NoQuorum):
         site.take(node, 3, NO_QUORUM)
@@ -164,7 +164,7 @@ def test_the_reservation_of_another_role_is_neither_taken_nor_cleared(monkeypatc
     assert site.writers == ["a"]
 
 
-def test_the_trial_passes_only_if_each_path_is_refused(monkeypatch):
+def test_the_fence_test_passes_only_if_each_path_is_refused(monkeypatch):
     site = _Site(monkeypatch, paths=("sda", "sdb"))
     assert site.on("b").prove_refusal("b") == ["/dev/dm-0 refuses writes from b, over /dev/sda, /dev/sdb"]
     with pytest.raises(StillWorking):

@@ -1,4 +1,4 @@
-"""What a supervisor hears of its run, and `polity service add` of that."""
+"""The progress messages that a supervisor passes on to `polity service add`."""
 
 from contextlib import closing
 from logging import INFO
@@ -10,7 +10,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.units.supervisor.supervisor_run import ServiceRun
 
 
-def test_a_node_that_wins_a_seat_at_once_has_no_news_of_a_wait(simulated, caplog):
+def test_a_node_that_wins_a_seat_immediately_reports_no_wait(simulated, caplog):
     caplog.set_level(INFO, "polity")
     job = Job("web", ("true",), seats=2, wait=True)
     client = simulated(3).client("n1")

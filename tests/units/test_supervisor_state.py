@@ -1,4 +1,4 @@
-"""What commands learn of a supervisor: from its record, or from the words of an earlier release."""
+"""How commands read a supervisor's state: from its record, or from an earlier release's status text."""
 
 import shutil
 from contextlib import nullcontext
@@ -44,7 +44,7 @@ def listener(name):
     return control._listen(SERVICE, name, 0o600)
 
 
-def test_any_user_gets_the_record_while_an_order_is_pending(unit):
+def test_any_user_can_read_the_record_while_a_request_is_pending(unit):
     unit["StatusText"] = RUNS
     end = supervisor()
     end.start(print)
@@ -82,7 +82,7 @@ def test_a_frozen_supervisor_is_an_error(unit, monkeypatch):
         state_of(SERVICE, 0.01)
 
 
-def test_left_over_sockets_count_for_nothing_after_a_downgrade(unit):
+def test_leftover_sockets_are_ignored_after_a_downgrade(unit):
     unit["StatusText"] = RUNS
     listener("control").close()
     assert not state_of(SERVICE).takes_orders
@@ -91,7 +91,7 @@ def test_left_over_sockets_count_for_nothing_after_a_downgrade(unit):
         assert state_of(SERVICE) == SupervisorState(True, Record(Mode.RUNNING, RUNS), LINE, takes_orders=True)
 
 
-def test_a_block_outlasts_its_supervisor_until_the_next_one_starts(unit):
+def test_the_blocked_state_outlives_its_supervisor_until_the_next_one_starts(unit):
     end = supervisor()
     end.publish(BLOCKED)
     end.publish(Record(Mode.ENDED))
@@ -119,7 +119,7 @@ def test_a_block_outlasts_its_supervisor_until_the_next_one_starts(unit):
         Record(None, "waits for the voters: no quorum"),
     ],
 )
-def test_the_words_of_an_earlier_release_become_a_record(unit, record):
+def test_the_status_text_of_an_earlier_release_is_converted_to_a_record(unit, record):
     unit["StatusText"] = record.text
     assert state_of(SERVICE).record == record
 
@@ -135,7 +135,9 @@ def test_the_words_of_an_earlier_release_become_a_record(unit, record):
         (SerfError("Serf is down"), Mode.RUNNING, False),
     ],
 )
-def test_the_record_tells_of_a_pin_only_if_the_voters_cannot(monkeypatch, voters, mode, is_refused):
+def test_a_pin_is_read_from_the_record_only_if_the_voters_are_unavailable(
+    monkeypatch, voters, mode, is_refused
+):
     monkeypatch.setattr(supervisor_state, "_pin_to_this_node", Mock(side_effect=[voters]))
     with pytest.raises(Pinned) if is_refused else nullcontext():
         SupervisorState(mode is not Mode.ENDED, Record(mode), LINE).check_unpinned()

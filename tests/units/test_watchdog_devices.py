@@ -38,7 +38,7 @@ def chosen():
     return chooser.open().candidate.identity
 
 
-def test_the_chipset_of_a_virtual_machine_comes_last_unless_a_person_chooses_it(machine, monkeypatch):
+def test_the_chipset_watchdog_of_a_vm_comes_last_unless_chosen_explicitly(machine, monkeypatch):
     monkeypatch.setattr(watchdog, "_ask", lambda: watchdog._OwnerAnswer(True, 3, ""))
     machine("class/watchdog/watchdog0", identity="iTCO_wdt", nowayout=0)
     assert chosen() == "iTCO_wdt", "an existing tie keeps running"
@@ -59,7 +59,7 @@ def test_the_chipset_of_a_virtual_machine_comes_last_unless_a_person_chooses_it(
         chosen()
 
 
-def test_ipmi_is_found_without_an_entry_in_the_class(machine):
+def test_ipmi_is_found_without_a_sysfs_class_entry(machine):
     machine("module/ipmi_watchdog/parameters", nowayout="N", action="reset")
     assert chosen() == "IPMI"
     machine("module/ipmi_watchdog/parameters", action="none")
@@ -67,7 +67,7 @@ def test_ipmi_is_found_without_an_entry_in_the_class(machine):
         chosen()
 
 
-def test_a_trial_that_resets_nothing_leaves_the_device_disarmed():
+def test_a_test_that_causes_no_reset_leaves_the_device_disarmed():
     calls = []
     device = SimpleNamespace(
         timeout_s=0.01, feed=lambda: calls.append("fed"), disarm=lambda: calls.append("off")

@@ -54,7 +54,7 @@ def test_a_standby_that_has_left_is_not_revived(cluster, reader, node):
     assert READERS[reader](cluster.session(node)) == []
 
 
-def test_a_standby_that_has_stepped_back_keeps_only_its_new_place(cluster):
+def test_a_standby_that_moved_back_in_the_queue_keeps_only_its_new_entry(cluster):
     renew(cluster, Place("n2", 0, 2, 0))
     renew(cluster, Place("n4", 0, 4, 0))
     with cluster.without("n3"):

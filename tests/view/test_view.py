@@ -115,7 +115,7 @@ OBJECTIONS = [
 
 
 @pytest.mark.parametrize(("given", "concern"), OBJECTIONS)
-def test_the_objections_to_a_move(given, concern):
+def test_each_obstacle_to_a_move_raises_the_expected_objection(given, concern):
     assert [found.concern for found in objections(given, "db", "n2")] == ([concern] if concern else [])
 
 

@@ -1,4 +1,4 @@
-"""The processes of a command: the watchdog finds, signals and ends all of them, wherever they have gone."""
+"""The watchdog finds, signals and stops all processes of a command, even detached ones."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _PR_SET_DUMPABLE = 4
 
 
 @pytest.mark.parametrize("order", ["stop", f"signal {signal.SIGTERM.value}"])
-def test_the_whole_group_has_the_grace(start: Start, tmp_path: Path, order: str) -> None:
+def test_the_whole_process_group_gets_the_grace_period(start: Start, tmp_path: Path, order: str) -> None:
     """The shell dies of TERM at once. Its child cleans up for a second, and must not get a second TERM."""
     program = (
         "import signal, sys; term = [signal.SIGTERM]; signal.pthread_sigmask(signal.SIG_BLOCK, term); "
@@ -36,7 +36,7 @@ def test_the_whole_group_has_the_grace(start: Start, tmp_path: Path, order: str)
     assert written(tidy) == "one"
 
 
-def test_a_process_that_ignores_int_gets_term(start: Start, tmp_path: Path) -> None:
+def test_a_process_that_ignores_sigint_gets_sigterm(start: Start, tmp_path: Path) -> None:
     """A shell has its background processes ignore Ctrl-C."""
     told = tmp_path / "told"
     worker = f"trap 'echo yes >{told}; exit' TERM; echo up >{tmp_path}/up; while :; do sleep 0.05; done"
@@ -48,7 +48,7 @@ def test_a_process_that_ignores_int_gets_term(start: Start, tmp_path: Path) -> N
     assert written(told) == "yes"
 
 
-def test_a_child_in_its_own_session_is_ended_although_its_parent_ends_first(
+def test_a_child_in_its_own_session_is_terminated_even_if_its_parent_exits_first(
     start: Start, tmp_path: Path
 ) -> None:
     deaf = f"trap '' TERM; echo $$ >{tmp_path}/child; while :; do sleep 0.05; done"
@@ -61,7 +61,9 @@ def test_a_child_in_its_own_session_is_ended_although_its_parent_ends_first(
 
 
 @pytest.mark.parametrize("ending", ["", "; sleep 60"], ids=["ends", "is ended"])
-def test_a_child_in_its_own_process_group_is_ended_as_well(start: Start, tmp_path: Path, ending: str) -> None:
+def test_a_child_in_its_own_process_group_is_also_terminated(
+    start: Start, tmp_path: Path, ending: str
+) -> None:
     """timeout(1) makes such a group, and so does bash for its jobs."""
     text = f"timeout 60 sh -c 'trap \"\" TERM; echo $$ >{tmp_path}/child; while :; do sleep 0.05; done'"
     runner = start(*shell(f"{text} & until [ -s {tmp_path}/child ]; do :; done{ending}"), kill_grace_s=0.5)
@@ -90,7 +92,7 @@ def test_a_daemon_belongs_to_the_command(start: Start, tmp_path: Path, ending: s
     assert state_of(int(written(tmp_path / "parent"))) != "Z"
 
 
-def test_a_signal_that_the_command_may_not_get_is_reported(start: Start, sudo: str) -> None:
+def test_a_signal_that_is_refused_for_lack_of_permission_is_reported(start: Start, sudo: str) -> None:
     runner = start(*sudo.split(), "sleep", "60", user=AS_NOBODY)
     pid = runner.go()
     wait_for(lambda: Path(f"/proc/{pid}/comm").read_text() == "sleep\n", TIMEOUT_S, "it to be root's")
@@ -100,7 +102,7 @@ def test_a_signal_that_the_command_may_not_get_is_reported(start: Start, sudo: s
     assert runner.ended() == -signal.SIGKILL
 
 
-def test_a_child_in_its_own_session_is_ended_although_its_parent_is_an_orphan(
+def test_a_child_in_its_own_session_is_terminated_even_if_its_parent_is_an_orphan(
     start: Start, tmp_path: Path
 ) -> None:
     worker = f"sh -c 'echo $$ >{tmp_path}/worker; exec sleep 60'"
@@ -113,7 +115,7 @@ def test_a_child_in_its_own_session_is_ended_although_its_parent_is_an_orphan(
 
 
 @pytest.mark.parametrize("namespaces", [("--mount",), ("--mount", "--pid", "--fork")])
-def test_processes_that_proc_hides_are_ended_as_well(
+def test_processes_hidden_in_proc_are_also_terminated(
     start: Start, tmp_path: Path, namespaces: tuple[str, ...]
 ) -> None:
     """With `hidepid`, /proc hides other users' processes, and a user's own ones if they are not dumpable.
@@ -143,14 +145,14 @@ def test_processes_that_proc_hides_are_ended_as_well(
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_stopped_command_handles_a_signal_to_end(start: Start, number: signal.Signals) -> None:
+def test_a_suspended_command_can_handle_a_termination_signal(start: Start, number: signal.Signals) -> None:
     runner = start("/bin/sleep", "60")
     os.kill(runner.go(), signal.SIGSTOP)
     runner.order(f"signal {number.value}")
     assert runner.ended() == -number
 
 
-def test_a_stopped_command_is_ended_by_term(start: Start) -> None:
+def test_a_suspended_command_is_terminated_by_sigterm(start: Start) -> None:
     runner = start("/bin/sleep", "60", kill_grace_s=30.0)
     os.kill(runner.go(), signal.SIGSTOP)
     runner.order("stop")

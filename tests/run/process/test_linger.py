@@ -28,7 +28,7 @@ def test_a_child_finishes_before_the_run_ends(start: Start, tmp_path: Path) -> N
     assert (tmp_path / "sent").exists()
 
 
-def test_a_child_that_takes_too_long_is_named_and_ended(start: Start, tmp_path: Path) -> None:
+def test_a_child_that_takes_too_long_is_reported_and_terminated(start: Start, tmp_path: Path) -> None:
     runner, child = with_child(start, tmp_path, linger_s=0.1)
     assert f"(process {child})" in runner.next("left")
     assert runner.ended() == 0
@@ -36,7 +36,7 @@ def test_a_child_that_takes_too_long_is_named_and_ended(start: Start, tmp_path: 
 
 
 @pytest.mark.parametrize("order", ["stop", "end", f"signal {signal.SIGTERM:d}"])
-def test_an_order_ends_the_wait_for_a_child(start: Start, tmp_path: Path, order: str) -> None:
+def test_a_stop_request_ends_the_wait_for_a_child(start: Start, tmp_path: Path, order: str) -> None:
     runner, child = with_child(start, tmp_path, linger_s=600)
     runner.order(f"until {boottime_s() + 600}")
     wait_until_lingering(runner)
@@ -55,7 +55,7 @@ def unread_bytes(pipe: int) -> int:
     return int.from_bytes(fcntl.ioctl(pipe, termios.FIONREAD, bytes(4)), sys.byteorder)
 
 
-def test_a_child_ends_at_the_deadline_of_the_role(start: Start, tmp_path: Path) -> None:
+def test_a_child_is_terminated_at_the_deadline_of_the_role(start: Start, tmp_path: Path) -> None:
     runner, child = with_child(start, tmp_path, linger_s=600)
     runner.order(f"until {boottime_s()}")
     runner.next("stopping")
@@ -63,7 +63,7 @@ def test_a_child_ends_at_the_deadline_of_the_role(start: Start, tmp_path: Path) 
     assert not is_running(child)
 
 
-def test_a_child_ends_with_the_runner(start: Start, tmp_path: Path) -> None:
+def test_a_child_is_terminated_with_the_runner(start: Start, tmp_path: Path) -> None:
     runner, child = with_child(start, tmp_path, linger_s=600)
     runner.vanish()
     wait_until_gone(child)

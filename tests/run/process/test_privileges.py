@@ -1,4 +1,4 @@
-"""`--no-new-privileges`: a command cannot become a process that polity may not end."""
+"""`--no-new-privileges`: a command cannot become a process that polity may not kill."""
 
 from __future__ import annotations
 

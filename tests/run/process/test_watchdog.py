@@ -1,4 +1,4 @@
-"""The watchdog: it ends the command in time, even if processes are killed, stopped or asleep."""
+"""The watchdog terminates the command in time, even if processes are killed, stopped or asleep."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_the_exit_status_is_reported(start: Start, text: str, code: int) -> None
     assert not runner.was_released.exists(), "before `done` the runner has given it back"
 
 
-def test_nothing_starts_without_an_order(start: Start, tmp_path: Path) -> None:
+def test_nothing_starts_without_a_start_request(start: Start, tmp_path: Path) -> None:
     runner = start(*shell(f"touch {tmp_path}/started"))
     runner.order(f"until {boottime_s() + 60}")
     runner.order("done")
@@ -58,7 +58,7 @@ def test_a_signal_before_the_start_cancels_it(
     assert not (tmp_path / "started").exists()
 
 
-def test_the_command_is_ended_at_the_latest_deadline(start: Start) -> None:
+def test_the_command_is_terminated_at_the_most_recent_deadline(start: Start) -> None:
     runner = start("/bin/sleep", "60")
     pid = runner.go()
     until_s = boottime_s() + 1.0
@@ -69,7 +69,7 @@ def test_the_command_is_ended_at_the_latest_deadline(start: Start) -> None:
     assert not is_running(pid)
 
 
-def test_a_command_that_ignores_term_is_killed_with_all_it_started(start: Start, tmp_path: Path) -> None:
+def test_a_command_that_ignores_sigterm_is_killed_with_its_descendants(start: Start, tmp_path: Path) -> None:
     text = f"trap '' TERM; (trap '' TERM; sleep 60) & echo $! >{tmp_path}/child; wait; sleep 60"
     runner = start(*shell(text), kill_grace_s=0.5)
     runner.go()
@@ -169,7 +169,7 @@ def test_an_ignored_sigchld_does_not_hide_the_exit_status(tmp_path: Path) -> Non
     runner.close()
 
 
-def test_what_ends_soon_after_the_command_may_finish(start: Start, tmp_path: Path) -> None:
+def test_a_child_that_exits_soon_after_the_command_may_finish(start: Start, tmp_path: Path) -> None:
     runner = start(*shell(f"(sleep 0.1; echo all >{tmp_path}/written) &"))
     runner.go()
     assert runner.ended() == 0
@@ -221,7 +221,7 @@ def test_high_descriptors_work() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
-def test_a_process_of_another_user_is_named_and_the_role_is_not_given_back(
+def test_a_process_of_another_user_is_reported_and_the_role_is_not_released(
     start: Start, tmp_path: Path, sudo: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     left = tmp_path / "left"
@@ -242,7 +242,7 @@ def test_a_process_of_another_user_is_named_and_the_role_is_not_given_back(
 
 
 @pytest.mark.parametrize("closed", ["", "2>&-", ">&- 2>&-"])
-def test_when_the_runner_is_dead_the_command_is_ended_and_the_role_given_back(
+def test_when_the_runner_dies_the_command_is_terminated_and_the_role_released(
     start: Start, closed: str
 ) -> None:
     runner = start("/bin/sleep", "60", user=("sh", "-c", f'exec "$@" {closed}', "-"))
@@ -253,7 +253,7 @@ def test_when_the_runner_is_dead_the_command_is_ended_and_the_role_given_back(
     assert runner.was_released.exists()
 
 
-def test_when_the_runner_dies_after_the_command_the_role_is_given_back_too(start: Start) -> None:
+def test_when_the_runner_dies_after_the_command_the_role_is_also_released(start: Start) -> None:
     runner = start("/bin/true")
     runner.go()
     assert runner.ended() == 0
@@ -262,7 +262,7 @@ def test_when_the_runner_dies_after_the_command_the_role_is_given_back_too(start
     assert runner.was_released.exists()
 
 
-def test_signals_do_not_end_the_watchdog(start: Start) -> None:
+def test_signals_do_not_terminate_the_watchdog(start: Start) -> None:
     runner = start("/bin/sleep", "60")
     pid = runner.go()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
@@ -271,7 +271,7 @@ def test_signals_do_not_end_the_watchdog(start: Start) -> None:
     assert runner.ended() == -signal.SIGTERM, pid
 
 
-def test_a_short_kill_grace_leaves_time_to_ask_processes_that_were_left_behind(start: Start) -> None:
+def test_a_short_kill_grace_leaves_time_to_signal_leftover_processes(start: Start) -> None:
     runner = start(*shell("sleep 60 &"), kill_grace_s=0.3)
     runner.go()
     runner.next("left")

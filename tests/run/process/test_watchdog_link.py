@@ -60,7 +60,7 @@ def test_a_watchdog_for_another_form_of_the_name_is_replaced(tmp_path):
     assert output_of(held._replace(job=held.job._replace(role="other")), link, tmp_path)[1] == "other"
 
 
-def test_a_dismissed_watchdog_has_given_up_the_lock(tmp_path):
+def test_a_dismissed_watchdog_has_released_the_lock(tmp_path):
     held, link = prepared(tmp_path, "true")
     held.lock.close()
     assert lock_run(str(tmp_path), "polity", "n1", "job", agent=str(tmp_path)) is None
@@ -70,7 +70,7 @@ def test_a_dismissed_watchdog_has_given_up_the_lock(tmp_path):
     lock.close()
 
 
-def test_a_watchdog_gives_nothing_back_if_its_runner_dies_before_the_start(tmp_path, monkeypatch):
+def test_a_watchdog_releases_nothing_if_its_runner_dies_before_the_start(tmp_path, monkeypatch):
     """The command of an earlier term may still run then, so the role must not count as released."""
     resign = [sys.executable, "-c", f"open({str(tmp_path / 'resigned')!r}, 'w')"]
     shipped = watchdog_link.assignment_of

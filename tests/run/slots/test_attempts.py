@@ -15,7 +15,7 @@ from tests.run.slots.logs import log
     ("slot", "following"),
     [("2026-11-24T03:00Z", "2026-11-24T03:01Z"), ("5", "5.1"), ("v2.0.0-rc1", "v2.0.0"), ("a-9", "a-10")],
 )
-def test_attempts_lie_in_order_between_their_slot_and_the_next(slot: str, following: str) -> None:
+def test_attempts_sort_between_their_slot_and_the_next(slot: str, following: str) -> None:
     names = [check_slot(attempt_slot(slot, attempt)) for attempt in range(1, 13)]
     assert names[:2] == [slot, f"{slot}+try2"]
     assert all(is_after(later, earlier) for earlier, later in pairwise([*names, following]))
@@ -23,7 +23,7 @@ def test_attempts_lie_in_order_between_their_slot_and_the_next(slot: str, follow
 
 
 @pytest.mark.parametrize("slot", ["", "7+try1", "7+try02", "7+try", "+try2"])
-def test_other_slots_stay_whole(slot: str) -> None:
+def test_a_slot_without_an_attempt_suffix_is_the_first_attempt(slot: str) -> None:
     assert split_attempt(slot) == (slot, 1)
 
 

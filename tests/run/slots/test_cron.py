@@ -43,17 +43,17 @@ def at(text: str, zone: tzinfo = UTC) -> datetime:
         ("@hourly", "2026-11-24 12:10:00", "2026-11-24T12:00Z"),
     ],
 )
-def test_the_slot_is_the_latest_time_that_has_come(line: str, now: str, slot: str) -> None:
+def test_the_slot_is_the_most_recent_scheduled_time(line: str, now: str, slot: str) -> None:
     assert slot_of(line, at(now)) == slot
     assert check_slot(slot) == slot
 
 
-def test_a_line_is_in_local_time_and_the_slot_in_utc() -> None:
+def test_a_schedule_is_in_local_time_and_the_slot_in_utc() -> None:
     assert slot_of("0 3 * * *", at("2026-07-01 05:00", BERLIN)) == "2026-07-01T01:00Z"
     assert slot_of("0 3 * * *", at("2026-12-01 05:00", BERLIN)) == "2026-12-01T02:00Z"
 
 
-def test_in_a_repeated_hour_a_daily_line_has_one_slot_and_a_frequent_line_has_all() -> None:
+def test_in_a_repeated_hour_a_daily_schedule_has_one_slot_and_a_frequent_one_has_all() -> None:
     first, second = at("2026-10-25 00:31", BERLIN), at("2026-10-25 01:31", BERLIN)
     assert (first.hour, second.hour) == (2, 2)
     assert slot_of("30 2 * * *", first) == slot_of("30 2 * * *", second) == "2026-10-25T00:30Z"
@@ -116,7 +116,9 @@ def test_later_times_have_later_slots() -> None:
         ("@nightly", "'@nightly' is not a cron schedule", "@daily"),
     ],
 )
-def test_a_line_that_has_no_slots_is_refused_by_name(line: str, message: str, hint: str) -> None:
+def test_a_schedule_without_slots_is_rejected_with_the_reason_and_a_hint(
+    line: str, message: str, hint: str
+) -> None:
     with pytest.raises(BadInput, match=re.escape(message)) as caught:
         slot_of(line, at("2026-11-24 12:00"))
     assert hint in caught.value.hint
@@ -149,7 +151,7 @@ def test_the_time_zone_is_that_of_the_machine_or_utc_whatever_tz_a_job_has(
     ("days", "fixed"),
     [("sat-sun", "sat-7"), ("1,5-0", "1,5-7"), ("6-7", ""), ("sun-tue", ""), ("sat,sun", "")],
 )
-def test_a_range_up_to_sunday_gets_a_warning_unless_cronie_is_here(monkeypatch, tmp_path, days, fixed):
+def test_a_range_up_to_sunday_gets_a_warning_unless_cronie_is_installed(monkeypatch, tmp_path, days, fixed):
     monkeypatch.delenv("CRON_TZ", raising=False)
     monkeypatch.setattr(cron, "_CRONIE", str(cronie := tmp_path / "crond"))
     advice = [text.rpartition(": ")[2] for text in warnings_about(f"0 3 * * {days}")]

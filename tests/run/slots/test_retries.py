@@ -32,7 +32,7 @@ from tests.run.slots.logs import log
         ("", False),
     ],
 )
-def test_only_a_reason_of_failure_is_proof(reason: str, is_proof: bool) -> None:
+def test_only_a_failure_reason_proves_that_an_attempt_failed(reason: str, is_proof: bool) -> None:
     (run,) = slot_runs(log(("7", reason)))
     assert has_failed(run) == is_proof
 

@@ -1,4 +1,4 @@
-"""What the log of a role tells about its slots."""
+"""What the log of a role shows about its slots."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_the_reason_of_the_next_tenure_tells_how_a_command_ended(reason: str, ho
     assert (run.how_it_ended, run.is_good) == (how, reason == ended_with(0))
 
 
-def test_what_never_began_is_no_run_and_the_newest_may_go_on() -> None:
+def test_a_command_that_never_started_is_not_a_run_and_the_newest_may_be_running() -> None:
     assert slot_runs(log(("7", NOT_STARTED))) == []
     (run,) = slot_runs(log(("7", ""), is_held=True))
     assert (run.how_it_ended, run.is_good) == ("is running", True)
@@ -71,7 +71,7 @@ def test_the_newest_slot_comes_first_although_digits_count_as_numbers() -> None:
     ],
     ids=["it ended", "it was interrupted", "it was passed over", "it is running", "it is forgotten"],
 )
-def test_why_a_slot_is_lost(slot: str, why: str) -> None:
+def test_the_reason_for_a_lost_slot_is_reported(slot: str, why: str) -> None:
     runs = slot_runs(log(("5", ended_with(1)), ("6", KILLED), ("8", ""), is_held=True))
     assert why_lost(runs, slot) == why
 
@@ -94,7 +94,7 @@ def _slots_before(line: str, now: datetime, count: int) -> list[str]:
     return [cron.slot_of(line, now - timedelta(days=day)) for day in range(count)]
 
 
-def test_a_slot_that_the_log_lacks_is_not_missed_and_a_gap_tells_no_end() -> None:
+def test_a_gap_in_the_log_implies_neither_a_missed_slot_nor_a_result() -> None:
     slot = "2026-11-24T03:00Z"
     (run,) = with_missed(slot_runs([], VACANT._replace(slot=slot)), [slot, "2026-11-23T03:00Z"])
     assert (run.fate.value, run.is_good, run.data()["begun"]) == ("unknown", True, "2026-11-24T03:00:00Z")
@@ -133,7 +133,7 @@ def test_a_slot_is_found_behind_any_number_of_plain_runs(cluster) -> None:
 
 
 @pytest.mark.parametrize("has_lease", [True, False], ids=["a run", "elected by the library"])
-def test_a_command_runs_as_long_as_its_lease(cluster, has_lease: bool) -> None:
+def test_a_command_counts_as_running_while_its_lease_is_valid(cluster, has_lease: bool) -> None:
     cluster.session("n1").elect("repo", slot="1")
     if has_lease:
         with cluster.without("n3"):
@@ -144,7 +144,7 @@ def test_a_command_runs_as_long_as_its_lease(cluster, has_lease: bool) -> None:
     assert fates(cluster) == ["was interrupted: the lease of n1 is over" if has_lease else "is running"]
 
 
-def test_a_run_is_cut_off_although_no_voter_has_its_lease_any_more(cluster) -> None:
+def test_a_run_counts_as_interrupted_even_if_no_voter_still_has_its_lease(cluster) -> None:
     """So it is after a change of the electorate."""
     cluster.session("n1").elect("repo", slot="1", leased=True)
     assert fates(cluster) == ["was interrupted: the lease of n1 is over"]
@@ -161,21 +161,21 @@ def test_a_run_is_cut_off_although_no_voter_has_its_lease_any_more(cluster) -> N
         ("n1", "0 */6 * * *", "backup", False),
     ],
 )
-def test_it_is_news_if_another_job_has_used_the_slot(cluster, node, line, command, is_news) -> None:
+def test_a_slot_used_by_another_job_is_reported(cluster, node, line, command, is_news) -> None:
     ran(cluster, BACKUP)
     news = slots.not_run(cluster.session(node), BACKUP._replace(line=line, argv=(command,)))
     assert (news is not None and news.is_news) == is_news
     assert not news or str(news).endswith("used on n1 for another command, by the cron line '0 0 * * *'")
 
 
-def test_a_run_of_an_earlier_version_is_taken_for_the_same_job(cluster) -> None:
+def test_a_run_of_an_earlier_version_is_assumed_to_be_the_same_job(cluster) -> None:
     ran(cluster, BACKUP, is_noted=False)
     assert slots.not_run(cluster.session("n1"), BACKUP) is None
     runs = read_runs(cluster.session("n2"), "repo", 1, deadline=Deadline(5))
     assert with_missed(runs, [BACKUP.slot], BACKUP.line) == runs
 
 
-def test_the_slots_of_a_line_are_not_those_of_another_line(cluster) -> None:
+def test_a_slot_used_by_another_schedule_counts_as_missed(cluster) -> None:
     ran(cluster, BACKUP._replace(slot="1"), ended_with(1))
     ran(cluster, BACKUP._replace(slot="2", line="5 0 * * 0"))
     runs = read_runs(cluster.session("n2"), "repo", 7, deadline=Deadline(5))
@@ -197,7 +197,7 @@ def test_the_note_fits_into_any_reason(line: str, reason: str) -> None:
     assert (user.has_times_of(line), user.has_times_of("1 1 * * *")) == (True, False)
 
 
-def test_a_slot_that_was_cut_off_is_news_and_one_that_failed_is_not(cluster) -> None:
+def test_an_interrupted_slot_is_reported_and_a_failed_one_is_not(cluster) -> None:
     ran(cluster, lost := BACKUP._replace(slot=hours_ago(1)), KILLED)
     ran(cluster, BACKUP, ended_with(1))
     assert slots.not_run(cluster.session("n2"), BACKUP) is None
@@ -207,7 +207,7 @@ def test_a_slot_that_was_cut_off_is_news_and_one_that_failed_is_not(cluster) -> 
     )
 
 
-def test_a_time_of_cron_that_lies_hours_back_is_news_only_on_the_node_that_ran_it(cluster) -> None:
+def test_a_slot_that_is_hours_old_is_reported_only_on_the_node_that_ran_it(cluster) -> None:
     """Other nodes may start late on purpose. But this node's cron fires at times that the line lacks."""
     ran(cluster, job := BACKUP._replace(slot=hours_ago(21)))
     assert slots.not_run(cluster.session("n2"), job) is None

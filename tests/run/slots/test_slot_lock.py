@@ -1,4 +1,4 @@
-"""Which of several runs goes on waiting for a time of a cron line."""
+"""Which of several runs keeps waiting for a scheduled time."""
 
 from polity_cli.run.slots.slot_lock import SlotLock
 
@@ -18,14 +18,14 @@ def test_of_two_runs_for_the_same_time_the_first_one_waits(tmp_path):
     assert (first.other(), second.other(), first.other()) == ("", AT_3, "")
 
 
-def test_a_run_that_has_ended_is_in_nobody_s_way(tmp_path):
+def test_a_finished_run_does_not_block_others(tmp_path):
     ended, first = (SlotLock(f"{tmp_path}/turn", slot) for slot in (AT_4, AT_3))
     assert (ended.other(), first.other()) == ("", AT_4)
     ended.close()
     assert (first.other(), SlotLock(f"{tmp_path}/turn", AT_4).other()) == ("", "")
 
 
-def test_the_last_run_removes_the_file_and_a_run_that_had_opened_it_goes_on_in_the_next(tmp_path):
+def test_the_last_run_removes_the_lock_file_and_a_run_that_had_it_open_uses_a_new_one(tmp_path):
     first, second, late = (SlotLock(f"{tmp_path}/turn", slot) for slot in (AT_3, AT_4, AT_5))
     assert (first.other(), second.other()) == ("", "")
     first.close()

@@ -1,4 +1,4 @@
-"""Slots around the clock changes of every time zone, beside a cron that looks at its clock each minute."""
+"""Slots around the clock changes of every time zone, compared with a cron that polls each minute."""
 
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
@@ -64,6 +64,6 @@ def test_slots_are_the_times_at_which_cron_fires(year):
                 assert found == wanted, (zone, line, now)
 
 
-def test_the_search_ends_for_a_line_whose_times_are_all_skipped():
+def test_the_search_ends_for_a_schedule_whose_times_are_all_skipped():
     with pytest.raises(BadInput, match="never runs"):
         next_slot("* 2 25-31 3 */7", datetime(2027, 1, 1, tzinfo=ZoneInfo("Europe/Berlin")))
