@@ -1,4 +1,4 @@
-"""`polity agent` waits for Serf, survives its restarts, notifies systemd, and logs other polities."""
+"""`polity agent` waits for Serf, survives its restarts, notifies systemd, and logs foreign clusters."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.voter.old_leases import store_lease_that_is_over, stored_seconds
 
 
 @pytest.mark.slow
-def test_agents_log_that_voters_of_another_polity_are_in_the_cluster(cluster: ClusterFactory) -> None:
+def test_agents_log_voters_of_a_foreign_cluster(cluster: ClusterFactory) -> None:
     env = {"POLITY_TEND": "0.5"}
     left, right = (cluster(1, voters="agent", name_prefix=name, env=env).nodes[0] for name in ("l", "r"))
     for node in (left, right):
@@ -56,7 +56,7 @@ def test_an_agent_survives_restarts_of_serf(cluster: ClusterFactory) -> None:
 
 
 @pytest.mark.slow
-def test_an_idle_agent_records_that_a_lease_is_over(cluster: ClusterFactory) -> None:
+def test_an_idle_agent_records_that_a_lease_has_expired(cluster: ClusterFactory) -> None:
     node = cluster(1, voters="agent")["n1"]
     wait_for(lambda: "voting as n1" in node.voter_log.read_text(), 60, "the agent to vote")
     path = ledger_path(str(node.state_dir), "polity", "n1")
@@ -98,7 +98,7 @@ def test_the_agent_notifies_systemd(cluster: ClusterFactory, tmp_path: Path, kin
                 received = systemd.recv(1000)
 
 
-def test_an_agent_ends_if_it_cannot_write_its_ledger(tmp_path):
+def test_an_agent_exits_if_it_cannot_write_its_ledger(tmp_path):
     """For example if root owns the ledger and the agent runs as another user, who can only read it."""
     with closing(Ledger.open(str(tmp_path / "ledger"), "n1")) as ledger:
         agent._check(ledger)

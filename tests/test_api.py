@@ -55,7 +55,7 @@ def test_cancelling_an_election_only_aborts_it() -> None:
     assert [election.aborted] == [True]
 
 
-def test_the_voter_uses_a_replaced_logger_and_thins_out_repeats(tmp_path, caplog):
+def test_the_voter_uses_a_custom_logger_and_rate_limits_repeats(tmp_path, caplog):
     events = queue.SimpleQueue()
     client = SerfClient()  # not connected
     client.stats = lambda: {"agent": {"name": "n1"}}
@@ -120,7 +120,7 @@ def voters(cluster: DevCluster) -> Iterator[list[Polity]]:
 
 
 @serf
-def test_a_query_without_a_polity_is_an_error(cluster: DevCluster) -> None:
+def test_a_query_before_the_bootstrap_is_an_error(cluster: DevCluster) -> None:
     with connect(cluster["n1"]) as polity, pytest.raises((NotFounded, NoQuorum)) as caught:
         polity.query_role("anything", timeout_s=3.0)
     assert caught.value.hint
@@ -272,7 +272,7 @@ def test_closing_aborts_running_operations(voters: list[Polity]) -> None:
 
 
 @serf
-def test_an_election_can_be_aborted_before_it_knows_the_electorate(
+def test_an_election_can_be_aborted_before_it_knows_the_voter_set(
     cluster: DevCluster,
 ) -> None:
     """There are no voters, and n1 has no ledger here, so the election must learn the electorate first."""

@@ -184,7 +184,7 @@ def test_a_ledger_of_an_older_schema_is_migrated(path, tmp_path, version, regist
     assert schema(path) == schema(new)
 
 
-def test_a_ledger_of_schema_1_has_its_electorate(path):
+def test_a_ledger_of_schema_1_has_its_voter_set(path):
     restore(path, 1)
     ledger = open_ledger(path)
     assert ledger.roles() == ["Büro", "leader"]
@@ -284,7 +284,7 @@ def test_locks_have_their_former_names(tmp_path):
 # What a supervisor hands over to the program that replaces it
 
 
-def test_the_inheritance_of_a_holder_is_read_as_before():
+def test_the_reload_state_of_a_holder_is_read_as_before():
     package = replacement.decode(load("inheritance-1.json")["holder"])
     holding = package.inheritance.holding
     assert (package.addresses, package.caller, package.report) == (["10.0.0.9/24"], 1003, 1004)
@@ -296,7 +296,7 @@ def test_the_inheritance_of_a_holder_is_read_as_before():
 
 
 @pytest.mark.parametrize("node", ["standby", "stopped"])
-def test_the_inheritance_of_a_node_without_work_is_read_as_before(node):
+def test_the_reload_state_of_a_node_without_the_service_is_read_as_before(node):
     inheritance = replacement.decode(load("inheritance-1.json")[node]).inheritance
     assert (inheritance.holding, inheritance.was_stopped) == (None, node == "stopped")
 
@@ -491,7 +491,7 @@ MESSAGES = [
 ]
 
 
-def test_a_place_in_the_queue_has_its_former_name():
+def test_a_queue_entry_has_its_former_name():
     assert Place("n3", 1, 8, 0).name("backup") == "\x0154d00d867758cef88721d664ef60096a 1 0"
 
 
@@ -508,7 +508,7 @@ def test_a_message_is_read_and_written_as_before(message, data):
     assert codec.encode(message).hex() == data
 
 
-def test_the_record_of_an_electorate_is_read_and_written_as_before():
+def test_a_voter_record_is_read_and_written_as_before():
     """Its digest is its name in ledgers and messages."""
     one, two = Enrolled(b"voter--1", "n1"), Enrolled(b"voter--2", "n2")
     voter_sets = VoterSet((one, two), QuorumRule(500_000, 1)), VoterSet((one,), QuorumRule(750_000, 1))

@@ -53,6 +53,6 @@ def test_an_error_can_be_sent_to_another_process(error):
 @pytest.mark.parametrize(
     "kind", [errors.LostElection, errors.Busy, errors.SlotTaken, errors.Paused, errors.Drained]
 )
-def test_one_base_class_covers_somebody_else_has_it(kind):
+def test_all_errors_for_a_taken_role_share_a_base_class_and_exit_code(kind):
     assert issubclass(kind, errors.RoleTaken)
     assert kind.exit_code == 3

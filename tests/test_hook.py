@@ -66,7 +66,7 @@ def test_the_answer_is_the_only_output_and_is_in_the_ledger(founded: HookNode) -
 
 
 @pytest.mark.parametrize("event", ["query", "member-join"])
-def test_any_event_makes_the_hook_record_that_a_lease_is_over(founded: HookNode, event: str) -> None:
+def test_any_event_makes_the_hook_record_that_a_lease_has_expired(founded: HookNode, event: str) -> None:
     store_lease_that_is_over(founded.ledger_file)
     payload = codec.encode(prepare(1)) if event == "query" else b"n1\t127.0.0.1\t\tpolity=voter"
     assert founded.run(payload, SERF_EVENT=event).code == 0
@@ -136,7 +136,7 @@ def test_with_a_damaged_ledger_the_hook_does_not_vote(founded: HookNode) -> None
     assert founded.ledger_file.read_bytes() == b"no ledger at all" * 1000
 
 
-def test_without_the_tag_a_hook_that_is_not_enrolled_answers_no_roll_call(node: HookNode) -> None:
+def test_an_untagged_hook_outside_the_voter_set_answers_no_roll_call(node: HookNode) -> None:
     roll_call = codec.encode(m.Fetch(b"attempt1", b"", 0))
     assert node.run(roll_call, SERF_TAG_POLITY=None) == Result(0, b"", b"")
     names = {"POLITY_NAMESPACE": "my-db", "SERF_QUERY_NAME": "my-db"}
@@ -184,7 +184,7 @@ def test_other_events_are_ignored(founded: HookNode, changes: dict[str, str | No
 
 
 @pytest.mark.parametrize("place", ["a file", "syslog", "nowhere"])
-def test_a_command_that_the_hook_starts_writes_to_the_hook_s_log(
+def test_a_command_that_the_hook_starts_writes_to_the_hooks_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str
 ) -> None:
     log = tmp_path / "log"
@@ -308,7 +308,7 @@ def test_a_failed_import_is_logged_and_not_answered(founded, tmp_path):
 # The processes that the hook starts.
 
 
-def test_a_run_file_that_is_removed_meanwhile_is_no_error(tmp_path):
+def test_a_run_file_that_is_removed_concurrently_is_not_an_error(tmp_path):
     (tmp_path / "gone.run").symlink_to("nothing")  # listed, but not found
     assert not hook_event._has_run_records(str(tmp_path))
 
@@ -391,7 +391,7 @@ def test_an_announced_vacancy_starts_the_failover_process_on_candidates(
 
 
 @pytest.mark.usefixtures("restored_logger")
-def test_a_command_starts_a_check_of_the_electorate_once_a_minute(
+def test_a_command_starts_a_check_of_the_voter_set_once_a_minute(
     founded: HookNode, monkeypatch: pytest.MonkeyPatch, spawned: list[tuple[str, ...]]
 ) -> None:
     def ask(query: m.Query, save_due: str | None = None, serial_entries: tuple[bytes, ...] = ()) -> int:

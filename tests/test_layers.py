@@ -106,7 +106,7 @@ def room_of(module):
     return ROOMS.index("fences" if name == "watchdog_owner" else name)
 
 
-def test_a_room_of_units_imports_only_from_rooms_below_it():
+def test_a_subpackage_of_units_imports_only_from_lower_subpackages():
     for path in (PACKAGE / "units").rglob("*.py"):
         module = ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts)
         for other in imports(ast.parse(path.read_text())):
@@ -140,7 +140,7 @@ def test_the_functions_over_a_view_have_no_clock_and_no_input_or_output(name):
     assert not modules & {"polity_cli.view.reader", "polity_cli.view.queues"}
 
 
-def test_modules_import_each_other_in_no_circle():
+def test_there_are_no_circular_imports():
     graph = TopologicalSorter()
     for path in PACKAGE.rglob("*.py"):
         module = ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts)

@@ -80,7 +80,7 @@ def test_help_shows_the_fields_of_a_record(record, fields):
         assert f"|  {field}\n" in page
 
 
-def test_every_error_can_be_imported_from_the_top():
+def test_every_error_can_be_imported_from_the_top_level_package():
     kinds = {name: kind for name, kind in vars(errors).items() if isinstance(kind, type)}
     assert {name: getattr(polity_cli, name) for name in kinds} == kinds
 

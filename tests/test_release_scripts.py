@@ -38,7 +38,7 @@ def run(tmp_path):
     return run_script
 
 
-def test_a_release_runs_three_existing_events_and_builds_last(run):
+def test_a_release_runs_three_existing_vm_scenarios_and_builds_last(run):
     code, commands, _ = run("release")
     assert (code, commands[-1]) == (0, f"scripts/package dist/{__version__}")
     events = {command.split()[-1] for command in commands if "tests.machines" in command}

@@ -15,7 +15,7 @@ from tests.support.commands import environment
 
 
 @pytest.mark.parametrize(("text", "passes"), [("", True), ("colour = 'red'", False)])
-def test_the_old_process_s_check_passes_unless_this_version_refuses_the_configuration(tmp_path, text, passes):
+def test_the_old_processs_check_passes_unless_this_version_refuses_the_configuration(tmp_path, text, passes):
     """After a failed check the old process keeps running, instead of starting a successor that would exit."""
     config = tmp_path / "polity.toml"
     config.write_text(text)
@@ -28,7 +28,7 @@ def test_the_old_process_s_check_passes_unless_this_version_refuses_the_configur
     assert passes or ("BadConfiguration" in done.stderr and "colour" in done.stderr)
 
 
-def test_it_manages_roles_as_the_new_module_does(tmp_path):
+def test_the_old_module_manages_roles_like_the_new_one(tmp_path):
     config, log = tmp_path / "polity.toml", tmp_path / "log"
 
     def run(text):

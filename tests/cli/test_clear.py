@@ -1,4 +1,4 @@
-"""`polity clear` succeeds only if each agent has heard it."""
+"""`polity clear` succeeds only if every agent has acknowledged it."""
 
 import json
 

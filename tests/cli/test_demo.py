@@ -1,4 +1,4 @@
-"""The guided tour: a job, a take-over, no quorum; the page is served until Ctrl-C, and nothing is left."""
+"""The demo shows a job, a failover and a lost quorum, serves the status page, and cleans up on Ctrl-C."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.support.commands import polity
 
 @pytest.mark.serf
 @pytest.mark.slow
-def test_the_tour_shows_a_take_over_and_leaves_a_cluster_to_play_with():
+def test_the_demo_shows_a_failover_and_leaves_the_cluster_running():
     command = [sys.executable, "-m", "polity_cli", "demo", "-n", "3", "--keep"]
     mark = secrets.token_hex(8)
     with subprocess.Popen(

@@ -1,4 +1,4 @@
-"""`polity dissolve` on real agents: two polities that were founded apart become one."""
+"""`polity dissolve` on real agents: merging two clusters that were bootstrapped separately."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def meet(left: DevCluster, right: DevCluster) -> None:
 
 
 @pytest.mark.slow
-def test_dissolving_a_polity_lists_its_roles_and_frees_its_voters(cluster: ClusterFactory) -> None:
+def test_dissolving_a_cluster_lists_its_roles_and_frees_its_voters(cluster: ClusterFactory) -> None:
     left = founded(cluster(3, voters="agent", name_prefix="left"))
     right = founded(cluster(3, voters="agent", name_prefix="right"))
     assert ask(left["left1"], "elect", "leader").code == OK
@@ -110,7 +110,7 @@ def test_dissolving_a_polity_lists_its_roles_and_frees_its_voters(cluster: Clust
 
 
 @pytest.mark.slow
-def test_a_polity_without_a_quorum_can_be_dissolved(cluster: ClusterFactory) -> None:
+def test_a_cluster_without_a_quorum_can_be_dissolved(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent"))
     n1, n2, n3 = nodes.nodes
     assert ask(n1, "elect", "leader").code == OK

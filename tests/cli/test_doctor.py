@@ -40,7 +40,7 @@ def test_doctor_passes_a_healthy_node(nodes: DevCluster) -> None:
         assert levels[check] == "ok", answer
 
 
-def test_hints_name_the_namespace(nodes: DevCluster) -> None:
+def test_hints_include_the_namespace(nodes: DevCluster) -> None:
     answer = ask(nodes["n1"], "doctor", "--namespace", "db", code=8)
     hints = {finding["check"]: finding["advice"] for finding in answer["findings"]}
     assert "`polity agent --vote --namespace db`" in hints["tag"]

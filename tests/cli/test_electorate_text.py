@@ -1,4 +1,4 @@
-"""The text that describes an electorate, and the table of `polity voters`."""
+"""The text that describes the voter set, and the table of `polity voters`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def table(voter_sets, *rows):
     ).splitlines()
 
 
-def test_a_founding_names_its_voters_and_how_many_may_fail():
+def test_bootstrap_lists_the_voters_and_how_many_may_fail():
     alone, three = (
         Electorate(b"\x01", 1, (voter_set,)) for voter_set in (voter_set_of("a"), voter_set_of("a", "b", "c"))
     )
@@ -40,7 +40,7 @@ def test_a_founding_names_its_voters_and_how_many_may_fail():
     ("answering", "line"),
     [("ab", "2 answer; none of them may fail"), ("a", "NO QUORUM: 1 answer, 2 are needed")],
 )
-def test_the_last_line_warns_if_no_voter_can_be_spared(answering, line):
+def test_the_last_line_warns_if_no_voter_failure_can_be_tolerated(answering, line):
     rows = [status(name, answers=name in answering) for name in "abc"]
     assert table((voter_set_of(*"abc"),), *rows)[-1] == line
 

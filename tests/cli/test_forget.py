@@ -14,7 +14,9 @@ from tests.support.clusters import ClusterFactory
 
 
 @pytest.mark.slow
-def test_a_forgotten_role_is_in_no_list_or_change_and_its_terms_continue(cluster: ClusterFactory) -> None:
+def test_a_forgotten_role_is_left_out_of_lists_and_voter_changes_but_keeps_its_term(
+    cluster: ClusterFactory,
+) -> None:
     nodes = cluster(3, voters="agent")
     n1, n2, _ = nodes.nodes
     ok(ask(n1, "found", "--min-votes", "2"))

@@ -1,4 +1,4 @@
-"""The options of `polity found`. `tests/cluster/test_bootstrap.py` has foundings that fail or race."""
+"""The options of `polity found`. `tests/cluster/test_bootstrap.py` covers failures and races."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def test_an_unsafe_quorum_is_refused_with_the_reason() -> None:
     assert "elect different nodes" in answer_of(done)["error"]
 
 
-def test_founding_again_succeeds_unless_the_rule_differs(nodes: DevCluster) -> None:
+def test_bootstrapping_again_succeeds_unless_the_quorum_rule_differs(nodes: DevCluster) -> None:
     for words in ([], ["--min-votes", "2"], ["--expect", "2"]):
         answer = ask(nodes["n3"], "found", *words, code=0)
         assert (answer["outcome"], answer["quorum"], answer["may_fail"]) == ("already_founded", 2, 1)

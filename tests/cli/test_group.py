@@ -18,7 +18,7 @@ def test_the_list_of_commands_fits_into_80_columns() -> None:
     assert not [line for line in rows if line.endswith("...")]
 
 
-def test_the_first_page_leads_with_an_election() -> None:
+def test_the_main_help_page_starts_with_an_election() -> None:
     examples = re.findall(r"^    (polity .*)", polity("--help").stdout, re.MULTILINE)
     assert [example.split()[1] for example in examples] == ["agent", "elect", "job", "service", "status"]
     for example in examples:
@@ -31,7 +31,7 @@ def test_a_misspelt_command_gets_a_suggestion() -> None:
 
 
 @pytest.mark.parametrize("words", [(), ("./run-backup",)])
-def test_a_line_without_a_command_never_says_yes(words: tuple[str, ...]) -> None:
+def test_a_missing_subcommand_is_a_usage_error(words: tuple[str, ...]) -> None:
     done = polity(*words)
     assert (done.returncode, done.stdout) == (2, "")
 

@@ -1,4 +1,4 @@
-"""Command lines that people guess, and the commands and pages that hints name."""
+"""Command lines that users are likely to guess, and the commands and pages that hints refer to."""
 
 import ast
 import re
@@ -33,7 +33,7 @@ from tests.support.imports import PACKAGE
         ("--timeout=3 elect help", "elect --timeout=3 help"),
     ],
 )
-def test_a_harmless_guess_works(typed, meant):
+def test_a_harmless_guessed_command_works(typed, meant):
     assert interpret(click.Context(cli), typed.split()) == meant.split()
 
 
@@ -49,7 +49,7 @@ def test_a_harmless_guess_works(typed, meant):
         ("elect report -- send -x $a", "`polity run report -- send -x '$a'`"),
     ],
 )
-def test_another_guess_points_to_the_right_command(typed, suggested):
+def test_an_unsupported_guessed_command_points_to_the_right_one(typed, suggested):
     with pytest.raises(BadInput) as caught:
         cli.main(typed.split(), standalone_mode=False)
     assert suggested in caught.value.hint
@@ -80,7 +80,7 @@ def source_texts():
 
 
 @pytest.mark.slow
-def test_messages_name_only_options_and_pages_that_exist():
+def test_messages_mention_only_options_and_pages_that_exist():
     options = {
         words: {"--help", *(name for param in command.params for name in param.opts + param.secondary_opts)}
         for words, command in cli_reference.commands()

@@ -20,6 +20,6 @@ from polity_cli.cli.runs.options import health_of
         ("pgrep -f 'un(closed", False),
     ],
 )
-def test_a_check_that_finds_itself_is_named(check, warns, capsys):
+def test_a_health_check_that_matches_its_own_command_line_is_reported(check, warns, capsys):
     assert health_of(check, 1, 1, 1, 0).command == check
     assert ("pgrep -x" in capsys.readouterr().err) == warns

@@ -20,13 +20,13 @@ def _fail_while_waiting(error):
         raise error
 
 
-def test_the_command_ends_as_interrupted():
+def test_a_lock_error_caused_by_a_signal_is_reported_as_an_interruption():
     with pytest.raises(click.exceptions.Exit) as end:
         _fail_while_waiting(Interrupted)
     assert end.value.exit_code == 130
 
 
-def test_another_cause_is_still_a_bug():
+def test_an_error_with_another_cause_is_still_reported_as_a_bug():
     with pytest.raises(RuntimeError, match="un-acquired lock"):
         _fail_while_waiting(KeyError)
 
@@ -49,6 +49,6 @@ main.main()
 """
 
 
-def test_ctrl_c_within_a_destructor_ends_the_command():
+def test_ctrl_c_within_a_destructor_stops_the_command():
     done = subprocess.run([sys.executable, "-c", _CTRL_C_IN_A_DESTRUCTOR], capture_output=True, text=True)
     assert (done.returncode, done.stderr) == (130, "polity: interrupted\n")

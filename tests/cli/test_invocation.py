@@ -44,7 +44,7 @@ def test_an_error_is_one_line_with_an_indented_hint() -> None:
 @pytest.mark.parametrize(
     "greeting", [b"SSH-2.0-OpenSSH_9.2\r\n", b"HTTP/1.1 400 Bad Request\r\n\r\n", b"\xc1", b""]
 )
-def test_a_server_that_is_not_serf_is_no_agent(greeting: bytes) -> None:
+def test_a_server_that_is_not_serf_is_reported_as_a_missing_agent(greeting: bytes) -> None:
     with listener() as (server, address):
 
         def serve() -> None:
@@ -78,7 +78,7 @@ def test_serf_requires_the_right_token(cluster: ClusterFactory, tmp_path: Path) 
 
 
 @pytest.mark.release
-def test_without_a_quorum_commands_name_the_silent_voters_soon(cluster: ClusterFactory) -> None:
+def test_without_a_quorum_commands_quickly_list_the_unresponsive_voters(cluster: ClusterFactory) -> None:
     nodes = found_with_one_to_spare(cluster(3, voters="agent"))
     ask(nodes["n1"], "elect", "before", code=0)
     nodes["n2"].kill()

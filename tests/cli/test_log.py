@@ -19,7 +19,7 @@ def shown(*tenures: Tenure) -> list[str]:
     return [line.split()[0] for line in _lines([entry_of(t, 0, is_chosen=True) for t in tenures])]
 
 
-def test_missing_terms_have_a_line_but_not_the_one_that_a_transfer_skips() -> None:
+def test_missing_terms_are_shown_except_the_one_that_a_transfer_skips() -> None:
     assert shown(FIVE, THREE) == ["3", "5"]
     assert shown(FIVE, ONE) == ["1", "...", "5"]
     assert shown(THREE, ONE) == ["1", "...", "3"]
@@ -63,7 +63,7 @@ def test_a_job_shows_no_stored_digests(slot: str, reason: str, details: str) -> 
         ("n1", False, "nightly", "nightly"),
     ],
 )
-def test_only_a_transfer_that_was_asked_for_is_called_one(
+def test_only_a_requested_transfer_is_labelled_as_a_transfer(
     node: str, is_run: bool, reason: str, details: str
 ) -> None:
     tenure = ONE.transferred(node, leased_claim(b"claim--3") if is_run else b"claim--3")

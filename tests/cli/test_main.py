@@ -25,7 +25,7 @@ ROOT = Path(__file__).parents[2]
         ("--nonsense", "polity"),
     ],
 )
-def test_usage_errors_name_the_help_page_of_the_command(words: str, page: str) -> None:
+def test_usage_errors_point_to_the_help_page_of_the_command(words: str, page: str) -> None:
     done = polity(*words.split())
     assert done.returncode == 2
     assert f"\n  see `{page} --help`\n" in done.stderr
@@ -84,7 +84,7 @@ def test_invalid_input_is_refused_before_a_request_is_sent(words: tuple[str | by
 
 @pytest.mark.slow
 @pytest.mark.parametrize("text", ["rpc_addr = ", "colour = 'red'", "state_dir = 3"])
-def test_an_invalid_configuration_file_is_named(tmp_path: Path, text: str) -> None:
+def test_an_invalid_configuration_file_is_reported_with_its_path(tmp_path: Path, text: str) -> None:
     path = tmp_path / "polity.toml"
     path.write_text(text)
     done = polity("who", "a", "--config", str(path), "--json")
@@ -127,7 +127,7 @@ def test_a_broken_pipe_inside_a_command_does_not_exit_with_0(tmp_path):
 
 
 @pytest.mark.parametrize("given", [{}, {"LC_CTYPE": "C.UTF-8"}, {"LC_ALL": "C"}])
-def test_a_command_gets_the_locale_that_polity_got(tmp_path, given):
+def test_a_child_command_inherits_the_original_locale(tmp_path, given):
     guard = [
         sys.executable,
         "-m",

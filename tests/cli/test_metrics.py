@@ -27,7 +27,7 @@ def test_without_an_agent_the_file_is_replaced_and_says_that_there_is_no_quorum(
     assert "polity_has_quorum 0.0" in output.read_text().splitlines()
 
 
-def test_a_missing_directory_is_wrong_usage(tmp_path):
+def test_a_missing_directory_is_a_usage_error(tmp_path):
     output = tmp_path / "none" / "polity.prom"
     done = polity("metrics", "--output", str(output), POLITY_STATE_DIR=str(tmp_path))
     assert done.returncode == 2

@@ -46,7 +46,7 @@ def test_nan_is_not_a_number_of_seconds() -> None:
     [Location(), Location("127.0.0.2:1", "/a token", "/state", "db", "/polity.toml")],
     ids=["none", "all"],
 )
-def test_another_process_gets_the_same_location_from_its_words(location):
+def test_location_options_round_trip_through_command_line_arguments(location):
     got = []
     command = click.command()(with_location(lambda location: got.append(location)))
     command.main(location.args(), standalone_mode=False)

@@ -14,7 +14,7 @@ from tests.support.sessions import session_on
 pytestmark = pytest.mark.slow
 
 
-def test_each_command_names_the_pin_and_changes_nothing(cluster, tmp_path):
+def test_each_command_reports_the_pin_and_changes_nothing(cluster, tmp_path):
     n1, _, _ = configured(cluster, tmp_path).nodes
     assert [told(n1, "elect", seat)[0] for seat in ("db", "db#2")] == [0, 0]
     name = lock_of("db#2")

@@ -56,7 +56,7 @@ def test_an_answer_is_shown_with_its_vote_and_why_it_does_not_count(
     assert line.count("\n") == 1
 
 
-def test_a_wait_names_the_missing_nodes_with_their_status_in_serf(
+def test_a_wait_lists_the_missing_nodes_with_their_serf_status(
     progress: ProgressLine, capsys: pytest.CaptureFixture[str]
 ) -> None:
     capsys.readouterr()
@@ -73,7 +73,7 @@ def test_unreadable_answers_are_counted(
     assert expected in capsys.readouterr().err
 
 
-def test_rolled_back_voters_are_named_with_the_remedy(
+def test_rolled_back_voters_are_reported_with_the_fix(
     progress: ProgressLine, capsys: pytest.CaptureFixture[str]
 ) -> None:
     progress.end(0, ("n2", "n3"))

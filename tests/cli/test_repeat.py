@@ -19,7 +19,7 @@ from tests.support.clusters import ClusterFactory
 
 
 @pytest.mark.slow
-def test_voters_watch_prints_each_electorate_once(cluster: ClusterFactory) -> None:
+def test_voters_watch_prints_each_voter_set_once(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent"))
     n1 = nodes.nodes[0]
     command = [sys.executable, "-m", "polity_cli", "voters", "--watch", "--json"]

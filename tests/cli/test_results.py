@@ -1,4 +1,4 @@
-"""Tenures as text."""
+"""How a role's holder and term are printed."""
 
 import pytest
 
@@ -15,6 +15,6 @@ from polity_cli.consensus.tenure import Tenure
         ("a\nb", r"$'a\U0000000ab'"),
     ],
 )
-def test_a_name_that_people_cannot_see_is_shown_as_a_shell_takes_it(role, shown):
+def test_a_name_with_invisible_characters_is_shown_with_shell_escapes(role, shown):
     assert sentence(role, Tenure(3, "n1", b"")) == f"n1 holds {shown} (term 3)"
     assert sentence(role, Tenure(4, None, b"")) == f"{shown} is vacant (term 4)"

@@ -24,7 +24,7 @@ def test_one_node_wins_and_others_lose(nodes: DevCluster) -> None:
     assert err.startswith("polity: n1 holds a b")
 
 
-def test_an_election_imports_nothing_of_founding_changes_of_voters_or_services(nodes):
+def test_an_election_does_not_import_bootstrap_voter_change_or_service_code(nodes):
     program = (
         "import sys\n"
         "from polity_cli.cli.group import cli\n"
@@ -78,7 +78,7 @@ def test_a_holder_in_another_term_keeps_the_role_and_the_error_says_why(nodes: D
     )
 
 
-def test_for_the_watchdog_nothing_is_written_to_the_stdout_of_its_command(nodes: DevCluster) -> None:
+def test_resign_called_by_the_watchdog_writes_nothing_to_stdout(nodes: DevCluster) -> None:
     ask(nodes["n2"], "elect", "released", code=0)
     output = run(nodes["n2"], "resign", "released", "--released", code=0)
     assert output == ("", "released is vacant (term 2); n2 has resigned\n")

@@ -1,4 +1,4 @@
-"""When `polity run` gives its role back after the command."""
+"""When `polity run` releases its role after the command."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ LOST = "no quorum has confirmed it for 30 s"
         *("processes are left", "it was cancelled"),
     ],
 )
-def test_a_role_is_given_back_unless_the_user_keeps_it(
+def test_a_role_is_released_unless_the_user_keeps_it(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     ended: Ended,
@@ -105,7 +105,7 @@ def test_new_privileges_are_denied_only_on_request(monkeypatch, words, denied):
         ("-- r prog -- file", "", "prog -- file"),
     ],
 )
-def test_the_words_of_the_command_stay_as_they_are(words, options, command):
+def test_command_arguments_are_passed_unchanged(words, options, command):
     with click.Context(run_command) as context:
         run_command.parse_args(context, words.split())
     given = [option for option in ("--keep", "--check", "--reason", "-v") if option in options.split()]

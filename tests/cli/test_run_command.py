@@ -1,4 +1,4 @@
-"""What `polity run` checks before it stands for the role, and how it exits."""
+"""What `polity run` checks before it requests the role, and how it exits."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def test_nothing_starts_if_the_agent_hangs(tmp_path: Path) -> None:
     assert f"the Serf agent at {address} did not answer within 5 s" in done.stderr
 
 
-def test_a_table_for_the_same_name_in_another_case_is_told(
+def test_a_role_table_whose_name_differs_only_in_case_is_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     config = tmp_path / "polity.toml"

@@ -1,4 +1,4 @@
-"""What the options of `polity run` make of a job."""
+"""How the options of `polity run` are converted to job settings."""
 
 import signal
 from math import inf
@@ -30,11 +30,11 @@ def job_of(monkeypatch):
         ("--slot-id 7 --no-take-over", False),
     ],
 )
-def test_take_over_is_the_default_with_a_lease_or_a_slot(job_of, words, takes_over):
+def test_failover_is_the_default_with_a_lease_or_a_slot(job_of, words, takes_over):
     assert job_of(words).takes_over is takes_over
 
 
-def test_limits_and_signals_are_read_as_people_write_them(job_of):
+def test_limits_and_signals_are_accepted_in_common_notations(job_of):
     job = job_of("--lease 1m --wait-for 10m --stop-signal sigint")
     assert (job.bounds, job.wait, job.wait_for_s, job.stop_signal) == (
         (6, 36, 6, 60, 0),

@@ -22,7 +22,7 @@ def succeeds_at(attempt: int) -> tuple[str, ...]:
     return "--", "sh", "-c", f"[ $POLITY_ATTEMPT -ge {attempt} ] || exit 7"
 
 
-def test_another_node_repeats_a_failure_and_each_run_writes_one_report(
+def test_another_node_retries_a_failed_job_and_each_process_writes_one_report(
     nodes: DevCluster, tmp_path: Path
 ) -> None:
     n1, n2, n3 = nodes.nodes
@@ -51,7 +51,7 @@ def test_another_node_repeats_a_failure_and_each_run_writes_one_report(
     assert re.fullmatch(r"5  \S+ \S+  n2  attempt 2 exited with status 0 after \d+ s", done)
 
 
-def test_a_rerun_makes_up_for_a_failure_but_repeats_no_success(nodes: DevCluster) -> None:
+def test_a_rerun_repeats_a_failed_slot_but_not_a_successful_one(nodes: DevCluster) -> None:
     n1, n2, n3 = nodes.nodes
     line = ("run", "rerun", *minutes_ago(10), *RETRY, *QUIET, "--start-within", "1m", "--rerun")
     run(n1, *line, *succeeds_at(3), code=7)
@@ -73,7 +73,7 @@ def test_a_rerun_leaves_a_running_attempt_and_a_later_slot_alone(nodes: DevClust
 
 
 @pytest.mark.slow
-def test_a_second_attempt_of_one_process_gets_the_signals_of_the_first(nodes: DevCluster) -> None:
+def test_a_retry_gets_the_same_signal_masks_as_the_first_attempt(nodes: DevCluster) -> None:
     """The first attempt reaches its time limit, which is a failure."""
     work = "grep -E '^Sig(Ign|Blk)' /proc/self/status; [ $POLITY_ATTEMPT = 2 ] || exec sleep 100"
     line = ("run", "alone", "--slot-id", "1", *RETRY, "--max-runtime", "2")
@@ -83,7 +83,7 @@ def test_a_second_attempt_of_one_process_gets_the_signals_of_the_first(nodes: De
 
 
 @pytest.mark.parametrize("is_running", [True, False], ids=["in the command", "between attempts"])
-def test_term_ends_a_line_with_attempts_left(nodes: DevCluster, is_running: bool) -> None:
+def test_sigterm_stops_a_job_that_has_retries_left(nodes: DevCluster, is_running: bool) -> None:
     role, work = f"stopped {is_running}", "echo; exec sleep 100" if is_running else "echo; exit 7"
     with running(nodes["n1"], role, "--slot-id", "1", "--retries", "2", "-v", "--", "sh", "-c", work) as line:
         line.stdout.readline()
@@ -94,7 +94,7 @@ def test_term_ends_a_line_with_attempts_left(nodes: DevCluster, is_running: bool
 
 
 @pytest.mark.slow
-def test_a_job_that_hangs_does_not_silence_the_next_night(nodes: DevCluster) -> None:
+def test_a_hung_job_does_not_suppress_the_error_for_the_next_slot(nodes: DevCluster) -> None:
     n1, n2, _ = nodes.nodes
     work = ("--check", "0.5", "--", "sh", "-c", "echo started; exec sleep 100")
     with running(n1, "hung", *minutes_ago(180), *work) as hung:
@@ -104,7 +104,9 @@ def test_a_job_that_hangs_does_not_silence_the_next_night(nodes: DevCluster) -> 
     assert re.match(r"polity: nothing was started for the slot \S+ of hung: n1 holds hung", said)
 
 
-def test_an_unfit_node_reports_a_slot_only_if_nobody_starts_it(nodes: DevCluster, tmp_path: Path) -> None:
+def test_an_ineligible_node_reports_a_slot_only_if_no_node_starts_it(
+    nodes: DevCluster, tmp_path: Path
+) -> None:
     n1, n2, _ = nodes.nodes
     config = tmp_path / "polity.toml"
     config.write_text(f'[roles.picky]\ncandidate = false\nonly_if = "touch {tmp_path}/asked; false"\n')

@@ -11,7 +11,7 @@ from tests.cli.on_nodes import ask, run
 from tests.support.forked_commands import run_on
 
 
-def test_nodes_take_show_and_give_back_seats(nodes):
+def test_nodes_acquire_show_and_release_seats(nodes):
     n1, n2, n3 = nodes.nodes
     two = ("pool", "--max", "2")
     assert "all 2 seats of pool are vacant" in run(n1, "who", *two, code=4)[1]
@@ -51,7 +51,7 @@ def test_a_command_learns_its_seat(nodes, tmp_path):
         (("who", "a", "--max", "65"), "64"),
     ],
 )
-def test_wrong_usage(nodes, words, said):
+def test_invalid_seat_options_are_usage_errors(nodes, words, said):
     done = run_on(nodes["n1"], *words)
     assert done.returncode == 2
     assert said in done.stderr
@@ -69,7 +69,7 @@ def test_only_the_suffixes_of_seats_are_split_off():
 
 
 @pytest.mark.parametrize("role", ["m", "m n", "mm"])
-def test_all_seats_are_read_by_a_list_among_many_roles(simulated, role):
+def test_all_seats_are_found_in_a_listing_of_many_roles(simulated, role):
     cluster = simulated(3)
     session = cluster.session("n1")
     for name in (role, *(f"{role}{sign}{n}" for sign in "!#z" for n in range(2, 30)), "a"):

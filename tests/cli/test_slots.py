@@ -23,7 +23,7 @@ def test_the_exit_code_follows_the_latest_slot_which_is_listed_last(nodes: DevCl
     assert [row["slot"] for row in ask(n3, "slots", "nightly", "-n", "1", code=0)["slots"]] == ["10"]
 
 
-def test_with_a_cron_line_a_job_that_never_ran_has_missed_its_slots(nodes: DevCluster) -> None:
+def test_with_a_cron_schedule_a_job_that_never_ran_has_missed_its_slots(nodes: DevCluster) -> None:
     answer = ask(nodes["n1"], "slots", "never run", "--slot", "0 3 * * *", "-n", "2", code=3)
     assert [row["fate"] for row in answer["slots"]] == ["missed", "missed"]
 

@@ -1,4 +1,4 @@
-"""Runs that stand by, in `polity who` and `polity transfer`."""
+"""How `polity who` and `polity transfer` handle standbys."""
 
 import os
 import subprocess
@@ -22,7 +22,7 @@ def hold(nodes, role, *waiters):
             session.renew_place(role, Place(node, 0, 2 * number, 0), 600, deadline=Deadline(15))
 
 
-def test_who_names_the_waiters_but_not_in_a_pipe(nodes):
+def test_who_lists_the_standbys_except_in_a_pipe(nodes):
     hold(nodes, "queued", "n3", "n2")
     n1 = nodes["n1"]
     for flags in ((), ("--cached",)):
@@ -61,26 +61,26 @@ main()
     return subprocess.run(argv, env=node.env, capture_output=True, text=True)
 
 
-def test_who_names_a_holder_that_it_has_learnt_at_the_last_moment(nodes):
+def test_who_reports_a_holder_found_just_before_the_timeout(nodes):
     hold(nodes, "just in time")
     done = late(nodes["n2"], "who", "decide", "just in time")
     assert (done.returncode, done.stdout) == (0, "n1 holds just in time (term 1)\n"), done.stderr
 
 
-def test_a_transfer_without_time_left_does_not_blame_its_input(nodes):
+def test_a_transfer_that_runs_out_of_time_is_not_reported_as_bad_input(nodes):
     hold(nodes, "too late", "n3")
     done = late(nodes["n2"], "transfer", "connect", "too late", "--to", "n3")
     assert done.returncode == NoQuorum.exit_code, done.stderr
 
 
-def test_without_a_ledger_who_asks_for_waiters_only_beside_a_run_of_this_version(nodes, tmp_path):
+def test_without_a_ledger_who_queries_standbys_only_if_the_holder_runs_this_version(nodes, tmp_path):
     ask(nodes["n1"], "elect", "no run", code=0)
     answer = ask(nodes["n1"], "who", "no run", "--state-dir", str(tmp_path), code=0)
     assert (answer["holder"], answer["waiting"]) == ("n1", None)
 
 
 @pytest.mark.slow
-def test_a_role_is_taken_from_a_run_only_for_a_waiter_or_by_force(nodes):
+def test_a_transfer_from_polity_run_requires_a_standby_or_force(nodes):
     hold(nodes, "served", "n2")
     n1 = nodes["n1"]
     refused = ask(n1, "transfer", "served", "--to", "n3", code=2)
@@ -96,7 +96,7 @@ def test_a_role_is_taken_from_a_run_only_for_a_waiter_or_by_force(nodes):
 
 
 @pytest.mark.slow
-def test_a_transfer_only_warns_if_a_run_of_an_earlier_version_may_stand_by(nodes):
+def test_a_transfer_only_warns_if_the_target_may_have_an_older_standby(nodes):
     with session_on(nodes["n1"]) as session:
         session.elect("upgraded")
         session.recall("upgraded")

@@ -121,7 +121,7 @@ def test_exit_codes_without_and_with_strict(status, roles, codes):
     assert [status([view_of(roles)], *words) for words in ([], ["--strict"])] == codes
 
 
-def test_a_role_that_is_not_well_is_never_cut_off_and_all_lists_the_rest(status, said):
+def test_a_role_with_a_problem_is_always_shown_and_all_lists_the_rest(status, said):
     roles = [*(job(role=f"job-{number}") for number in range(50)), job(code=7, role="last")]
     status([view_of(roles)])
     short = said.pop()
@@ -141,7 +141,7 @@ def test_json_has_the_problems(status, said):
     ]
 
 
-def test_watch_shows_each_change_once_and_outlasts_a_lost_quorum(status, said):
+def test_watch_shows_each_change_once_and_survives_a_lost_quorum(status, said):
     lost = StatusView(STATUS | {"work": None, "outcome": "no_quorum"}, b"", None, NoQuorum("nobody answers"))
     status([view_of(WELL), view_of(WELL), lost, view_of(DOWN)], "--watch")
     assert [text.partition(":")[0] for text in said] == [
@@ -162,6 +162,6 @@ def said(monkeypatch):
     return said
 
 
-def test_without_serf_nothing_is_green(tmp_path):
+def test_without_serf_nothing_is_reported_as_healthy(tmp_path):
     done = polity("status", "--json", POLITY_STATE_DIR=str(tmp_path))
     assert (done.returncode, answer_of(done)["outcome"]) == (7, "error")

@@ -89,7 +89,7 @@ def test_the_status_line_is_shown_and_removed() -> None:
     assert error.startswith("polity: ")
 
 
-def test_a_file_whose_disk_hangs_holds_up_no_caller(monkeypatch) -> None:
+def test_output_to_a_hung_disk_does_not_block_the_caller(monkeypatch) -> None:
     is_back, written = threading.Event(), []
 
     def write(_, text):

@@ -1,4 +1,4 @@
-"""`polity voters`: the table of the voters, and wrong usage of the subcommands."""
+"""`polity voters`: the table of voters, and usage errors of the subcommands."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def test_wrong_usage_of_the_subcommands_is_refused(words: tuple[str, ...], compl
     assert complaint in done.stderr
 
 
-def test_voters_shows_the_electorate_and_how_many_may_fail(nodes: DevCluster) -> None:
+def test_voters_shows_the_voter_set_and_how_many_may_fail(nodes: DevCluster) -> None:
     answer = ask(nodes["n2"], "voters", code=0)
     assert (answer["quorum"], answer["population"], answer["may_fail"]) == (2, 3, 1)
     rows = [(row["node"], row["status"], row["enrolled"], row["answers"]) for row in answer["voters"]]

@@ -1,4 +1,4 @@
-"""`polity voters add`, `remove`, `replace`, `rule` and `sync` change the electorate."""
+"""`polity voters add`, `remove`, `replace`, `rule` and `sync` change the voter set."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def test_after_growing_from_three_to_five_voters_two_may_fail(cluster: ClusterFa
 
 
 @pytest.mark.slow
-def test_concurrent_changes_enrol_both_nodes(cluster: ClusterFactory) -> None:
+def test_concurrent_changes_add_both_nodes(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent"))
     add_nodes(nodes, 2)
     answers = [*ask_all(nodes.nodes[:1], "voters", "add", "n4", "--timeout", "30")]

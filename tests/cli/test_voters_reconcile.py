@@ -9,7 +9,9 @@ from tests.support.clusters import ClusterFactory
 from tests.support.commands import polity
 
 
-def test_it_enrols_a_new_voter_and_says_whether_it_changed_anything(cluster: ClusterFactory) -> None:
+def test_reconciliation_adds_a_new_voter_and_reports_whether_anything_changed(
+    cluster: ClusterFactory,
+) -> None:
     nodes = cluster(1, voters="agent")
     first = nodes["n1"]
 

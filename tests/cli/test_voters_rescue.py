@@ -1,4 +1,4 @@
-"""`polity voters rescue`, after most voters were lost for good."""
+"""`polity voters rescue`, after most voters were lost permanently."""
 
 from __future__ import annotations
 
@@ -192,7 +192,7 @@ def test_show_lists_all_roles_and_changes_nothing(five: Five, rescue_command) ->
     assert rows(five.path) == before
 
 
-def test_the_command_works_once(five: Five, rescue_command) -> None:
+def test_a_rescue_cannot_be_repeated(five: Five, rescue_command) -> None:
     shown = answer(rescue_command(SURE, "--json", "--jump", "9"))
     assert (shown["outcome"], shown["population"], shown["quorum"]) == ("rescued", 1, 1)
     assert shown["old_polity"] == POLITY.hex()

@@ -1,4 +1,4 @@
-"""What all operations share: watchers, other polities, rollbacks, time limits and an agent that fails."""
+"""What all operations share: observers, foreign clusters, rollbacks, timeouts and agent failures."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def meeting() -> tuple[Cluster, Electorate]:
     return cluster, cluster.found(3)
 
 
-def test_an_error_names_both_polities_of_a_cluster() -> None:
+def test_an_error_lists_both_polity_clusters_in_one_serf_cluster() -> None:
     cluster, record = meeting()
     cluster.down.add("n1")
     with pytest.raises(TwoPolities) as caught:
@@ -82,7 +82,7 @@ def test_an_error_names_both_polities_of_a_cluster() -> None:
     assert "may still take effect" not in caught.value.hint
 
 
-def test_an_error_names_three_polities_with_their_nodes() -> None:
+def test_an_error_lists_three_clusters_with_their_nodes() -> None:
     error = two_polities(b"polity-1", {"n1": b"polity-1", "m1": b"polity-2", "k1": b"polity-3", "new": b""})
     told = [f"{node} in {polity.hex()}" for node, polity in (("n1", b"polity-1"), ("m1", b"polity-2"))]
     assert str(error).startswith("3 separate polity clusters")
@@ -90,7 +90,7 @@ def test_an_error_names_three_polities_with_their_nodes() -> None:
     assert "new" not in str(error)
 
 
-def test_other_polities_can_be_ignored() -> None:
+def test_foreign_clusters_can_be_ignored() -> None:
     cluster, record = meeting()
     it = cluster.broadcaster()
     it.ignores_other_polities = True
@@ -103,7 +103,7 @@ def test_other_polities_can_be_ignored() -> None:
     assert {node for node, polity in it.polities.items() if polity == b"polity-2"} == {"m1", "m2", "m3"}
 
 
-def test_an_election_that_another_polity_interrupts_may_take_effect() -> None:
+def test_an_election_interrupted_by_a_foreign_cluster_may_take_effect() -> None:
     cluster, record = meeting()
     foreign_nodes = {"m1", "m2", "m3"}
     cluster.down.update(foreign_nodes)
@@ -119,7 +119,7 @@ def test_an_election_that_another_polity_interrupts_may_take_effect() -> None:
 
 
 @pytest.mark.parametrize("purpose", Purpose)
-def test_another_polity_is_reported_if_it_has_answered_when_the_outcome_is_known(purpose: Purpose) -> None:
+def test_a_foreign_cluster_that_answers_before_the_outcome_is_reported(purpose: Purpose) -> None:
     cluster, record = meeting()
     last = {Purpose.QUERY: m.Read, Purpose.FORGET: m.Read, Purpose.ELECT: m.Stand}.get(purpose, m.Accept)
 
@@ -137,13 +137,13 @@ def test_another_polity_is_reported_if_it_has_answered_when_the_outcome_is_known
     assert (cluster.ledger("n2").register(ROLE).confirmed.holder == "n1") == (purpose is Purpose.ELECT)
 
 
-def test_a_list_of_roles_reports_another_polity_that_has_answered() -> None:
+def test_a_role_listing_reports_a_foreign_cluster_that_answered() -> None:
     cluster, record = meeting()
     with pytest.raises(TwoPolities):
         queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S, cluster.clock))
 
 
-def test_nobody_waits_for_voters_that_are_not_enrolled() -> None:
+def test_an_operation_does_not_wait_for_nodes_outside_the_voter_set() -> None:
     cluster, record = meeting()
     cluster.faults = [Slow(node, 0.2) for node in ("m1", "m2", "m3")]
     assert elect(cluster, record).verdict is Verdict.WON
@@ -193,7 +193,7 @@ def test_a_rolled_back_voter_cannot_help_to_elect_a_second_holder(
     assert outcome.silent == ("n1", "n2")
 
 
-def test_a_rollback_during_an_operation_is_noticed_with_the_next_question() -> None:
+def test_a_rollback_during_an_operation_is_detected_on_the_next_request() -> None:
     cluster, record = founded(3)
     snapshot = deepcopy(cluster.ledger("n2"))
     runner = cluster.broadcaster()
@@ -227,7 +227,7 @@ def test_nobody_waits_for_a_rolled_back_voter() -> None:
     assert cluster.now_s < TIMEOUT_S / 2
 
 
-def test_a_rolled_back_voter_counts_in_no_list_of_roles_and_no_roll_call() -> None:
+def test_a_rolled_back_voter_does_not_count_in_role_listings_or_roll_calls() -> None:
     cluster, record = founded(3)
     voter = cluster.ledger("n3").me().voter
     remembered = {("n3", voter): 1_000}
@@ -249,7 +249,7 @@ def test_a_rolled_back_voter_counts_in_no_list_of_roles_and_no_roll_call() -> No
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_no_sound_voter_is_refused_on_an_unreliable_network(seed: int) -> None:
+def test_no_healthy_voter_is_rejected_on_an_unreliable_network(seed: int) -> None:
     cluster, record = founded(3, seed=seed)
     cluster.faults = unreliable(0.1, 0.4, 0.5)
     remembered: LatestTenure = {}
@@ -288,7 +288,7 @@ def test_the_time_limit_holds_if_no_voter_answers(purpose: Purpose, timeout_s: f
     assert cluster.now_s <= timeout_s + SLACK_S
 
 
-def test_an_operation_ends_early_if_too_few_voters_are_alive_unless_patient() -> None:
+def test_without_retry_an_operation_fails_early_if_too_few_voters_are_alive() -> None:
     cluster, record = founded(5)
     cluster.kill("n3", "n4", "n5")
     elect(cluster, record)
@@ -298,7 +298,7 @@ def test_an_operation_ends_early_if_too_few_voters_are_alive_unless_patient() ->
     assert cluster.now_s - began_s == pytest.approx(8.0, abs=SLACK_S)
 
 
-def test_a_patient_operation_succeeds_when_voters_return() -> None:
+def test_a_retrying_operation_succeeds_when_voters_return() -> None:
     cluster, record = founded(5)
     cluster.kill("n3", "n4", "n5")
 
@@ -322,7 +322,9 @@ def go_silent_at(cluster: Cluster, kind: type[m.Query]) -> None:
 
 @pytest.mark.parametrize("kind", [m.Stand, m.Accept])
 @pytest.mark.parametrize("stopped", [False, True])
-def test_an_election_stopped_after_its_proposal_is_unknown(kind: type[m.Query], stopped: bool) -> None:
+def test_an_election_stopped_after_its_proposal_has_an_unknown_outcome(
+    kind: type[m.Query], stopped: bool
+) -> None:
     cluster, record = founded(5)
     if kind is m.Accept:
         cluster.kill("n5")
@@ -338,7 +340,7 @@ def test_an_election_stopped_after_its_proposal_is_unknown(kind: type[m.Query], 
     assert holds(who(cluster, record, "n2")) == ("n1", 1)
 
 
-def test_an_operation_stopped_before_its_proposal_is_no_quorum() -> None:
+def test_an_operation_stopped_before_its_proposal_reports_no_quorum() -> None:
     cluster, record = founded(5)
     cluster.down.update({"n2", "n3", "n4", "n5"})
     outcome = elect(cluster, record, by=operations(cluster, stop_at_s=0.6))

@@ -1,4 +1,4 @@
-"""A client lends sessions on connections that last, and keeps what the sessions learn."""
+"""A client provides sessions on persistent connections, and caches what the sessions learn."""
 
 import os
 import socket
@@ -107,7 +107,9 @@ def use(client, **options):
 
 
 @pytest.mark.parametrize(("limit_s", "connect_s", "call_s"), [(2.0, 2.0, 2.0), (60.0, 5.0, 10.0)])
-def test_a_silent_serf_gets_the_time_limit_but_some_seconds_at_most(monkeypatch, limit_s, connect_s, call_s):
+def test_the_timeout_for_an_unresponsive_serf_is_capped_at_a_few_seconds(
+    monkeypatch, limit_s, connect_s, call_s
+):
     monkeypatch.setattr(SerfClient, "connect", connect := Mock())
     connect_to_serf(Settings("mock.invalid:1", "a token", "", "polity", None), limit_s)
     connect.assert_called_once_with(
@@ -115,7 +117,7 @@ def test_a_silent_serf_gets_the_time_limit_but_some_seconds_at_most(monkeypatch,
     )
 
 
-def test_a_connection_lasts_until_serf_restarts_and_then_has_its_new_name(client, node):
+def test_a_connection_is_reused_until_serf_restarts_and_then_gets_the_new_node_name(client, node):
     first = use(client)
     node.now_s += 1000
     assert use(client, limit_s=2).serf is first.serf
@@ -136,7 +138,7 @@ def test_new_settings_get_a_new_connection(client, node):
 @pytest.mark.parametrize(
     ("error", "kept"), [(BadInput("a name"), 1), (SerfTimeout("it hangs"), 0), (KeyboardInterrupt(), 0)]
 )
-def test_an_error_ends_a_connection_only_if_that_may_be_damaged(client, node, error, kept):
+def test_an_error_closes_a_connection_only_if_it_may_be_damaged(client, node, error, kept):
     with pytest.raises(type(error)), client.session():
         raise error
     assert node.open == kept
@@ -170,7 +172,7 @@ def test_the_callers_connection_is_not_closed_limited_or_used_by_a_holder(node, 
     assert (given.closed, given.limit_s, node.open) == (False, 77, 1)
 
 
-def test_the_connection_for_the_callers_calls_is_replaced_once_serf_is_back(client, node):
+def test_the_callers_connection_is_replaced_when_serf_returns(client, node):
     first = client.serf()
     node.end_serf(SerfUnreachable("down"))
     assert client.serf() is first
@@ -178,13 +180,13 @@ def test_the_connection_for_the_callers_calls_is_replaced_once_serf_is_back(clie
     assert (client.serf() is first, node.open) == (False, 1)
 
 
-def test_a_holder_waits_less_for_serf_once_its_agent_is_there(client, node, holding):
+def test_a_holder_uses_a_shorter_serf_timeout_once_its_polity_agent_is_running(client, node, holding):
     assert use(client, limit_s=0.8, holding=holding).serf.limit_s == 0.8
     node.start_agent()
     assert use(client, limit_s=0.8, holding=holding).serf.limit_s == 0.3
 
 
-def test_beside_its_agent_a_holder_tries_a_failed_serf_briefly_and_rarely(client, node, holding):
+def test_with_a_polity_agent_a_holder_retries_a_failed_serf_briefly_and_rarely(client, node, holding):
     node.start_agent()
     use(client)
     node.end_serf(SerfTimeout("it hangs"))
@@ -195,7 +197,7 @@ def test_beside_its_agent_a_holder_tries_a_failed_serf_briefly_and_rarely(client
     assert use(client, holding=holding).serf is node.serfs[-1]
 
 
-def test_a_holder_whose_agent_has_ended_tries_serf_at_once(client, node, holding):
+def test_a_holder_whose_polity_agent_has_exited_tries_serf_immediately(client, node, holding):
     agent = node.start_agent()
     node.error = SerfUnreachable("down")
     use(client, holding=holding)
@@ -205,9 +207,7 @@ def test_a_holder_whose_agent_has_ended_tries_serf_at_once(client, node, holding
     assert (session.has_agent, session.serf) == (False, node.serfs[-1])
 
 
-def test_a_holder_never_waits_for_room_in_the_socket_of_an_agent_that_hangs(
-    client, node, holding, monkeypatch
-):
+def test_a_holder_never_blocks_on_the_full_socket_of_a_hung_agent(client, node, holding, monkeypatch):
     monkeypatch.setattr(socket.socket, "sendall", lambda *_: pytest.fail("the socket is full"))
     node.start_agent()
     for _ in range(1000):
@@ -254,7 +254,7 @@ def saved(cluster):
     return sum(cluster.ledger("n1").known_serials().values())
 
 
-def test_a_command_saves_serial_numbers_at_its_end(simulated):
+def test_a_command_saves_serial_numbers_on_exit(simulated):
     cluster = simulated(3)
     with cluster.client("n1") as client:
         elect(client, "job")
@@ -262,7 +262,7 @@ def test_a_command_saves_serial_numbers_at_its_end(simulated):
     assert saved(cluster)
 
 
-def test_a_service_saves_serial_numbers_now_and_then_also_if_no_newer_ones_follow(simulated):
+def test_a_service_saves_serial_numbers_periodically_even_without_further_updates(simulated):
     cluster = simulated(3)
     client = Client(cluster.settings("n1"), is_service=True)
     elect(client, "first")
@@ -291,7 +291,7 @@ def _with_first_serial(data):
     return codec.encode(codec.decode_reply(data)._replace(serial=1))
 
 
-def test_a_client_without_a_ledger_keeps_the_electorate_and_finds_a_polity_that_is_founded_anew(simulated):
+def test_a_client_without_a_ledger_caches_the_voter_set_and_detects_a_new_bootstrap(simulated):
     cluster = simulated(3, 6)
     client = Client(cluster.settings("n6"), uses_ledger=False)
     with cluster.without("n4", "n5", "n6"), client.session() as session:

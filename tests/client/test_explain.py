@@ -56,7 +56,7 @@ def error(
         (Verdict.ANSWER, EMPTY),
     ],
 )
-def test_success_is_no_error(verdict: Verdict, tenure: Tenure) -> None:
+def test_success_raises_no_error(verdict: Verdict, tenure: Tenure) -> None:
     assert error_of((Purpose.ELECT, "backup"), outcome(verdict, tenure), five_voters()) is None
 
 
@@ -98,14 +98,14 @@ def test_an_error_says_if_the_holder_is_not_alive(status: str | None, word: str)
     assert ("if n2 is permanently down, " in lost.hint) == bool(word)
 
 
-def test_a_role_that_was_never_held_may_be_mistyped() -> None:
+def test_the_error_for_a_role_that_was_never_held_suggests_a_typo() -> None:
     never = error(Verdict.VACANT, VACANT, purpose=Purpose.RECALL)
     assert str(never) == "nobody ever held backup"
     assert "`polity roles` lists the existing roles" in never.hint
     assert "polity elect" not in error(Verdict.VACANT, VACANT, purpose=Purpose.FORGET).hint
 
 
-def test_a_guard_that_failed_says_who_holds_the_role_instead() -> None:
+def test_a_failed_precondition_reports_the_actual_holder() -> None:
     guard = error(Verdict.GUARD, HELD, purpose=Purpose.RECALL)
     assert isinstance(guard, GuardFailed)
     assert (str(guard), guard.exit_code) == ("backup is held by n2 in term 7, so nothing was recalled", 3)
@@ -123,7 +123,7 @@ def test_no_hint_for_a_vacant_role_advises_an_election() -> None:
             assert "elect" not in error(Verdict.VACANT, tenure, purpose=purpose).hint
 
 
-def test_no_quorum_names_the_silent_voters() -> None:
+def test_a_no_quorum_error_lists_the_unresponsive_voters() -> None:
     nobody = error(Verdict.NO_QUORUM, silent=("n4", "n5"))
     assert isinstance(nobody, NoQuorum)
     assert str(nobody) == "no quorum for backup: 3 of 5 voters are needed; no answer from n4, n5"
@@ -174,7 +174,7 @@ def test_a_role_that_looks_like_an_option_follows_a_double_dash(role: str) -> No
     assert words == ["polity", "log", "--", role]
 
 
-def test_a_hint_names_an_invisible_character_so_that_a_shell_understands_it():
+def test_a_hint_escapes_an_invisible_character_for_the_shell():
     for name in ("web\u200b", "my\u00a0cafe", "it's \\ \u2028", "-\u200b"):
         done = subprocess.run(
             ["bash", "-c", f"printf %s {shell_word(name).removeprefix('-- ')}"],

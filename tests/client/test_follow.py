@@ -1,4 +1,4 @@
-"""A follower learns of changes from the agent's news, or else from the ledger."""
+"""A follower learns of changes from the agent's notifications, or else from the ledger."""
 
 from contextlib import closing
 
@@ -67,14 +67,14 @@ def test_without_an_agent_the_ledger_shows_each_change_once(cluster):
     assert timed(cluster, follower, is_urgent=True) == ({"job": 2}, 0.05)
 
 
-def test_a_follower_of_all_roles_finds_new_ones_although_the_agent_has_no_news(cluster, news):
+def test_a_follower_of_all_roles_finds_new_ones_without_a_notification(cluster, news):
     follower = follow(cluster, None)
     follower.wait(1)
     cluster.session("n2").elect("job")
     assert timed(cluster, follower, is_urgent=True) == ({"job": 1}, 0.5)
 
 
-def test_only_a_waiter_hears_of_the_queue(cluster):
+def test_only_a_waiter_is_notified_of_queue_changes(cluster):
     holder, waiter = follow(cluster, ["job"]), follow(cluster, ["job"], with_queue=True)
     assert holder.wait(1) == waiter.wait(1) == {"job": 0}
     deadline = Deadline(10, cluster.clock)
@@ -82,7 +82,7 @@ def test_only_a_waiter_hears_of_the_queue(cluster):
     assert (holder.wait(1), waiter.wait(1)) == ({}, {"job": 0})
 
 
-def test_with_an_agent_a_follower_sleeps_until_news_show_a_change(cluster, news):
+def test_with_an_agent_a_follower_sleeps_until_notified_of_a_change(cluster, news):
     with closing(follow(cluster, ["job"])) as follower:
         assert timed(cluster, follower) == ({"job": 0}, 0)
         news.pending, news.waits = {"job"}, 0
@@ -93,11 +93,11 @@ def test_with_an_agent_a_follower_sleeps_until_news_show_a_change(cluster, news)
     assert not news.subscribed
 
 
-def test_without_a_ledger_all_news_count(cluster, news):
+def test_without_a_ledger_every_notification_counts_as_a_change(cluster, news):
     assert follow(cluster, ["job"], node="n9").wait(1) == {"job": MAX_TERM}
 
 
-def test_roles_beyond_the_subscriptions_are_read_from_the_ledger(cluster, news):
+def test_roles_beyond_the_subscription_limit_are_read_from_the_ledger(cluster, news):
     roles = [f"job{number}" for number in range(1025)]
     follower = follow(cluster, roles)
     follower.wait(1)

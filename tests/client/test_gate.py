@@ -1,4 +1,4 @@
-"""The gate at which the commands of a node wait for each other."""
+"""The gate, a local lock that makes the commands of one node take turns."""
 
 import errno
 import os
@@ -92,7 +92,7 @@ def test_commands_enter_one_by_one_in_the_order_of_their_ranks(tmp_path):
     late.close()
 
 
-def test_a_stopped_command_is_replaced_by_one_other(tmp_path, monkeypatch):
+def test_a_stalled_command_at_the_gate_is_replaced_by_exactly_one_waiter(tmp_path, monkeypatch):
     now_s = 0.0
     monkeypatch.setattr(gate, "monotonic", lambda: now_s)
     stopped, *waiters = gates = [_Gate(str(tmp_path / "gate")) for _ in range(3)]
@@ -107,7 +107,7 @@ def test_a_stopped_command_is_replaced_by_one_other(tmp_path, monkeypatch):
         each.close()
 
 
-def test_a_command_waits_as_long_as_the_one_inside_shows_life(node):
+def test_a_command_waits_while_the_one_holding_the_gate_is_active(node):
     node.keep_busy("gate", 1000, until_s=100)
     assert node.wait_of(Caller.HOLDER) == node.wait_of(Caller.HURRIED) == 0
     assert node.wait_of(Caller.CANDIDATE) == 100
@@ -120,12 +120,12 @@ def test_a_stop_request_and_a_time_limit_end_the_wait(node):
 
 
 @pytest.mark.parametrize(("stay_s", "wait_s"), [(1, 5), (4, 60)])
-def test_a_candidate_yields_to_busy_holders_only_while_they_are_behind(node, stay_s, wait_s):
+def test_a_candidate_yields_to_busy_holders_only_while_their_renewals_are_late(node, stay_s, wait_s):
     node.keep_busy("holders", stay_s)
     assert node.wait_of(Caller.CANDIDATE) == wait_s
 
 
-def test_a_candidate_goes_in_when_quick_holders_are_done_but_not_between_slow_ones(node):
+def test_a_candidate_enters_after_fast_holders_but_not_between_slow_ones(node):
     node.keep_busy("holders", 1, until_s=2)
     assert node.wait_of(Caller.CANDIDATE) == 2
     node.keep_busy("holders", 100, until_s=12)
@@ -139,7 +139,7 @@ def test_a_candidate_does_not_wait_long_for_a_stopped_holder(node):
     assert node.wait_of(Caller.CANDIDATE) == 5
 
 
-def test_holders_that_are_behind_get_one_new_job_a_minute(node):
+def test_while_renewals_are_late_one_new_job_is_admitted_per_minute(node):
     node.keep_busy("holders", 4)
     node.keep_busy("gate", 1000, until_s=10, is_candidate=True)
     assert node.wait_of(Caller.CANDIDATE) == 70
@@ -151,7 +151,7 @@ def test_other_commands_pass_a_yielding_candidate_and_do_not_prolong_its_wait(no
     assert node.wait_of(Caller.CANDIDATE) == 60
 
 
-def test_a_candidate_leaves_the_line_when_holders_come(node):
+def test_a_candidate_leaves_the_queue_when_holders_arrive(node):
     inside = node.inside("gate")
     has_waiter = {}
 
@@ -166,14 +166,14 @@ def test_a_candidate_leaves_the_line_when_holders_come(node):
     assert (has_waiter[0], has_waiter[9]) == (True, False)
 
 
-def test_a_holder_that_could_wait_no_longer_shows_that_it_is_behind(node):
+def test_a_holder_whose_wait_timed_out_signals_that_it_is_late(node):
     inside = node.inside("holders")
     with node.admitted(Caller.HOLDER, wait_s=3):
         assert inside.sign().stay_s == pytest.approx(3)
 
 
 @pytest.mark.parametrize(("call", "wait_s"), [("open", 0), ("pwrite", 5)])
-def test_a_full_disk_keeps_no_command_out(node, monkeypatch, call, wait_s):
+def test_a_full_disk_does_not_block_commands(node, monkeypatch, call, wait_s):
     def fail(*_):
         raise OSError(errno.ENOSPC, "full")
 
@@ -202,7 +202,7 @@ def test_the_owner_of_the_directory_replaces_a_gate_that_root_has_made(node, mon
             assert node.gate("gate").has_others() == owns_folder
 
 
-def test_a_forked_child_does_not_keep_the_gate_shut(node):
+def test_a_forked_child_does_not_keep_the_gate_locked(node):
     inside = node.inside("gate")
     of_child = os.dup(inside._file())
     inside.close()
@@ -214,7 +214,7 @@ def test_a_forked_child_does_not_keep_the_gate_shut(node):
     ("runnable", "caller", "wait_s"),
     [(3, Caller.CANDIDATE, 0), (100_000, Caller.CANDIDATE, 9), (100_000, Caller.HOLDER, 0)],
 )
-def test_with_an_agent_only_candidates_on_a_starved_machine_wait(
+def test_with_an_agent_only_candidates_on_an_overloaded_machine_wait(
     node, tmp_path, monkeypatch, runnable, caller, wait_s
 ):
     (tmp_path / "loadavg").write_text(f"0.1 0.1 0.1 {runnable}/200000 4711")

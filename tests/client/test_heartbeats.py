@@ -1,4 +1,4 @@
-"""Which answers to a beat count."""
+"""Which answers to a heartbeat count towards a quorum."""
 
 import pytest
 
@@ -86,7 +86,7 @@ def test_each_lease_needs_a_quorum_of_its_own(holder):
     ],
     ids=str,
 )
-def test_an_answer_that_does_not_fit_does_not_count(holder, changes):
+def test_an_answer_that_does_not_match_the_heartbeat_does_not_count(holder, changes):
     holder.answer("n1")
     holder.answer("n2", **changes)
     assert (holder.heartbeat.kept(), holder.heartbeat.silent) == ([], {"n3"})
@@ -98,13 +98,13 @@ def test_a_node_that_cannot_answer_is_not_awaited(holder, data):
     assert (holder.heartbeat.has_quorum, holder.heartbeat.silent) == (False, {"n1", "n3"})
 
 
-def test_the_answer_to_an_earlier_beat_is_ignored(holder):
+def test_the_answer_to_an_earlier_heartbeat_is_ignored(holder):
     holder.send()
     holder.hear("n2", None, ago=1)
     assert holder.heartbeat.silent == set(VOTERS)
 
 
-def test_a_voter_whose_serial_fell_counts_no_more(holder):
+def test_a_voter_whose_serial_number_decreased_no_longer_counts(holder):
     for serial, kept in (5, [A, B]), (4, []), (6, []):
         holder.answer("n1")
         holder.answer("n2", serial=serial)

@@ -13,7 +13,7 @@ from tests.simulator.faults import Drop, Only, Way
 
 
 @pytest.mark.parametrize(("name", "error"), [("", SerfProtocolError), ("n" * 200, Unfit)])
-def test_a_node_needs_a_name_that_a_ledger_can_have(name, error):
+def test_a_node_name_must_be_valid_for_a_ledger(name, error):
     with pytest.raises(error):
         node_name(SimpleNamespace(stats=lambda: {"agent": {"name": name}}))
 
@@ -24,7 +24,7 @@ def test_no_ledger_is_made_for_a_node_without_one(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_fast_vote_names_no_holder_until_it_is_announced():
+def test_a_fast_vote_is_not_reported_as_the_holder_until_it_is_announced():
     cluster, record = founded(3)
     cluster.faults = [Only(Way.NEWS, Drop(1.0))]
     elect(cluster, record, "n1", hint=True)
@@ -34,6 +34,6 @@ def test_a_fast_vote_names_no_holder_until_it_is_announced():
     assert known_tenure(ledger, ROLE).holder == known_history(ledger, ROLE, limit=9)[0].holder == "n1"
 
 
-def test_the_enrolled_nodes_are_known_only_to_a_node_that_has_entered_a_record(simulated):
+def test_a_node_knows_the_voters_only_after_it_has_stored_a_voter_record(simulated):
     simulated(3, 4)
     assert [voter_nodes("", node) for node in ("n1", "n4")] == [{"n1", "n2", "n3"}, None]

@@ -30,7 +30,7 @@ def test_the_early_terms_show_although_the_new_voters_answer_first(cluster, late
     assert not lacks_start(log, 50)
 
 
-def test_without_their_voters_the_early_terms_are_known_to_be_missing(cluster):
+def test_early_terms_are_reported_as_missing_if_their_voters_are_gone(cluster):
     cluster.kill("n1", "n2")
     n3 = cluster.session("n3")
     n3.elect("web")

@@ -37,7 +37,7 @@ def test_a_won_election_is_announced() -> None:
     assert [event.message for event in told if isinstance(event, Sent)][-1] is news
 
 
-def test_standing_again_is_success_in_the_same_term() -> None:
+def test_reelecting_the_holder_succeeds_in_the_same_term() -> None:
     cluster, record = founded(5)
     elect(cluster, record, "n2")
     again = elect(cluster, record, "n2")
@@ -159,7 +159,7 @@ def test_a_final_recall_ends_elections_with_an_unknown_outcome(final: bool) -> N
 
 
 @pytest.mark.parametrize("size", [5, 60])
-def test_a_voter_that_missed_the_founding_gets_the_record_and_the_question_again(size: int) -> None:
+def test_a_voter_that_missed_the_bootstrap_gets_the_record_and_the_request_again(size: int) -> None:
     cluster = Cluster(size)
     record = cluster.record_of()
     cluster.enter(record, "n1", "n2")
@@ -179,7 +179,7 @@ def test_a_voter_that_is_an_epoch_behind_gets_the_newer_record() -> None:
     assert {ledger.me().epoch for ledger in cluster.ledgers()} == {3}
 
 
-def test_the_record_is_offered_at_most_once_per_question() -> None:
+def test_the_record_is_offered_at_most_once_per_request() -> None:
     cluster = Cluster(5)
     record = cluster.record_of()
     cluster.enter(record, "n1", "n2", "n3", "n4")
@@ -198,7 +198,7 @@ def test_the_record_is_offered_at_most_once_per_question() -> None:
         assert 1 <= offers + (purpose is Purpose.QUERY) <= len(cluster.sent) - offers
 
 
-def test_a_voter_without_a_polity_that_is_not_enrolled_gets_no_record() -> None:
+def test_a_new_node_outside_the_voter_set_gets_no_record() -> None:
     cluster = Cluster(["stranger", *node_names(5)])
     record = cluster.record_of(node_names(5))
     cluster.enter(record, *node_names(5))
@@ -232,7 +232,7 @@ def test_an_operation_in_an_old_epoch_learns_the_new_record_and_continues(purpos
     assert all(news.epoch == 3 for news in cluster.news)
 
 
-def test_one_voter_in_a_newer_epoch_brings_the_others_there() -> None:
+def test_one_voter_in_a_newer_epoch_brings_the_others_up_to_date() -> None:
     cluster, record = founded(5)
     cluster.enter(record._replace(epoch=3), "n4")
     assert recall(cluster, record, "n2", at_least=5).verdict is Verdict.VACANT
@@ -335,7 +335,7 @@ def test_a_copied_ledger_on_another_node_does_not_count() -> None:
     assert got == {("n1", True), ("n2", True), ("copy-1", False), ("copy-2", False)}
 
 
-def test_the_state_of_a_voter_that_is_not_enrolled_does_not_count() -> None:
+def test_the_state_of_a_node_outside_the_voter_set_does_not_count() -> None:
     cluster, record = founded(5)
     cluster.kill("n3", "n4", "n5")
 

@@ -1,4 +1,4 @@
-"""Questions that decide nothing: the electorate, lists of roles and holders, roll calls and logs."""
+"""Read-only queries: the voter set, lists of roles and holders, roll calls and logs."""
 
 from collections.abc import Iterable
 from copy import deepcopy
@@ -30,7 +30,7 @@ ROLES = [f"role {number:02}" for number in range(30)]
 
 
 @pytest.mark.parametrize("size", [3, 100])
-def test_the_electorate_is_learned_in_pages(size: int) -> None:
+def test_the_voter_set_is_fetched_in_pages(size: int) -> None:
     cluster, record = founded(size)
     assert (
         queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) == record
@@ -41,7 +41,7 @@ def test_the_electorate_is_learned_in_pages(size: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_the_electorate_is_learned_although_messages_are_lost(seed: int) -> None:
+def test_the_voter_set_is_fetched_despite_lost_messages(seed: int) -> None:
     cluster, record = founded(40, seed=seed)
     cluster.faults = unreliable(0.3, 0.3)
     assert (
@@ -49,7 +49,7 @@ def test_the_electorate_is_learned_although_messages_are_lost(seed: int) -> None
     )
 
 
-def test_there_is_no_polity_if_no_voter_has_entered_one() -> None:
+def test_there_is_no_cluster_if_no_voter_has_joined_one() -> None:
     cluster = Cluster(5)
     assert (
         queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) is None
@@ -57,7 +57,7 @@ def test_there_is_no_polity_if_no_voter_has_entered_one() -> None:
     assert cluster.now_s < 1.0, "all voters have answered"
 
 
-def test_one_voter_is_enough_to_learn_the_electorate() -> None:
+def test_one_voter_is_enough_to_fetch_the_voter_set() -> None:
     cluster = Cluster(5)
     record = cluster.record_of()
     cluster.enter(record, "n5")
@@ -66,7 +66,7 @@ def test_one_voter_is_enough_to_learn_the_electorate() -> None:
     )
 
 
-def test_slow_voters_get_time_before_the_answer_is_that_there_is_no_polity() -> None:
+def test_slow_voters_are_awaited_before_reporting_that_there_is_no_cluster() -> None:
     cluster = Cluster(5)
     cluster.enter(cluster.record_of(), "n5")
     cluster.down.add("n5")
@@ -76,7 +76,7 @@ def test_slow_voters_get_time_before_the_answer_is_that_there_is_no_polity() -> 
     assert sum(isinstance(message, m.Fetch) for message in cluster.sent) == 3
 
 
-def test_no_answer_at_all_is_no_quorum() -> None:
+def test_no_answer_at_all_is_reported_as_no_quorum() -> None:
     cluster, _ = founded(5)
     cluster.kill(*node_names(5))
     with pytest.raises(NoQuorum, match="no voter of this cluster answered") as caught:
@@ -132,7 +132,7 @@ def test_one_garbled_page_does_not_prevent_learning_the_record(size: int, garble
     )
 
 
-def test_answers_to_another_question_are_ignored() -> None:
+def test_answers_to_another_request_are_ignored() -> None:
     cluster, record = founded(3)
     cluster.down.update(node_names(3))
     page = electorate_codec.encode_record(record)
@@ -207,7 +207,7 @@ def test_a_list_of_roles_needs_a_quorum() -> None:
     assert cluster.now_s < 2.0
 
 
-def test_silent_voters_are_asked_less_and_less_often() -> None:
+def test_requests_to_unresponsive_voters_back_off() -> None:
     def asked_s(answer_s: float) -> list[float]:
         cluster, record = founded(5)
         cluster.answer_s = answer_s
@@ -222,7 +222,7 @@ def test_silent_voters_are_asked_less_and_less_often() -> None:
     assert asked_s(0.6) == pytest.approx([0, 0.9, 1.8, 2.7, 3.6, 5.4, 9.0], abs=0.03)
 
 
-def test_a_list_of_roles_offers_the_record_to_a_voter_that_missed_the_founding() -> None:
+def test_a_role_listing_offers_the_record_to_a_voter_that_missed_the_bootstrap() -> None:
     cluster = Cluster(3)
     record = cluster.record_of()
     cluster.enter(record, "n1", "n2")
@@ -285,7 +285,7 @@ def test_a_late_answer_counts_only_from_its_own_node(senders):
 
 
 @pytest.mark.parametrize("forgotten", [ROLES[:1], ROLES[:4]], ids=["one", "several"])
-def test_a_voter_that_was_away_brings_back_no_holder_of_a_forgotten_role(forgotten):
+def test_a_returning_voter_does_not_restore_the_holder_of_a_forgotten_role(forgotten):
     cluster, record = founded(5)
     rng, runner = cluster.rng, cluster.broadcaster()
     rng.round_floor = count(1, 10).__next__
@@ -362,7 +362,7 @@ def test_a_roll_call_waits_longer_for_awaited_nodes() -> None:
     assert present("n9") == {"n1", "n2", "n3"}
 
 
-def test_voters_log_the_vacancy_of_a_stand_that_they_missed() -> None:
+def test_voters_log_a_missed_vacancy_from_a_stand_message() -> None:
     cluster, record = founded(5)
     assert elect(cluster, record).verdict is Verdict.WON
     cluster.on_ask = lambda message: setattr(

@@ -1,4 +1,4 @@
-"""How a node finds and follows the electorate, and nodes whose ledger cannot be used."""
+"""How a node finds and follows the voter set, and nodes whose ledger cannot be used."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ def own_session(folder):
     return Client(Settings("mock.invalid:1", None, str(folder), "polity", None), serf=SERF).session()
 
 
-def test_a_new_node_enters_the_polity_that_it_has_asked(simulated):
+def test_a_new_node_joins_the_cluster_that_it_has_queried(simulated):
     """Otherwise new nodes could found a second polity once Serf has forgotten the voters of the first."""
     cluster = simulated(3, 4)
     cluster.session("n4").who("job")
     assert cluster.ledger("n4").me().polity == cluster.record.polity
 
 
-def test_a_session_that_is_bound_to_a_polity_leaves_the_own_voter_alone(simulated):
+def test_a_session_bound_to_a_cluster_does_not_change_the_local_voter(simulated):
     """The node may have left that polity on purpose."""
     cluster = simulated(3, 4)
     newer = cluster.enter(cluster.record._replace(epoch=3), "n1", "n2", "n3")
@@ -45,14 +45,14 @@ def test_a_session_that_is_bound_to_a_polity_leaves_the_own_voter_alone(simulate
     assert (session.electorate(), cluster.ledger("n4").me().epoch) == (newer, 0)
 
 
-def test_a_new_node_joins_neither_of_two_polities(simulated):
+def test_a_new_node_joins_neither_of_two_clusters(simulated):
     cluster = simulated(3, 5)
     cluster.found_another("n4")
     with pytest.raises(TwoPolities):
         cluster.session("n5").electorate()
 
 
-def test_a_node_without_a_record_does_not_speak_for_silent_voters(simulated):
+def test_a_node_without_a_record_draws_no_conclusion_from_unresponsive_voters(simulated):
     """Its voter answers the same after the loss of its ledger."""
     cluster = simulated(0, 3)
     with pytest.raises(NotFounded, match="no polity cluster has been bootstrapped"):
@@ -70,7 +70,7 @@ def test_a_node_that_sees_only_itself_says_so(simulated):
         simulated(0, 1).session("n1").who("job")
 
 
-def test_a_polity_of_two_voters_must_be_asked_for(simulated):
+def test_a_cluster_of_two_voters_must_be_requested_explicitly(simulated):
     session = simulated(0, 2).session("n1")
     with pytest.raises(FoundingRefused, match="at least 3 voters, but Serf shows 2: n1, n2"):
         found(session, deadline=Deadline(15), rule=MAJORITY)

@@ -1,4 +1,4 @@
-"""The rule that finds the role which a name means."""
+"""How a typed name is resolved to a role."""
 
 from unicodedata import normalize
 
@@ -52,13 +52,13 @@ def test_all_forms_of_a_name_mean_the_same_role(name, own, others, holder):
         ("new\u200b", "new\u200b", ["*", "new\u200b"]),
     ],
 )
-def test_the_source_is_asked_only_where_there_is_a_choice(typed, name, questions):
+def test_existing_roles_are_looked_up_only_for_ambiguous_names(typed, name, questions):
     asked = []
     resolver = resolver_of(dict.fromkeys(["db", "db\u200b", "caf\u00e9", "web\u200b"], HELD), asked)
     assert (resolver.meant(resolver.name_of(typed))[0], asked) == (name, questions)
 
 
-def test_only_a_single_look_alike_in_use_is_meant():
+def test_a_name_resolves_to_a_lookalike_only_if_exactly_one_is_in_use():
     stored = {"a\u00a0b": VACANT, "a\u2009b": HELD}
     assert resolver_of(stored, []).meant("a b") == ("a\u2009b", HELD)
     with pytest.raises(BadInput, match="2 roles look like a b"):

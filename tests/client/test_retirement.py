@@ -1,4 +1,4 @@
-"""A role is retired only when no node can have its work. n4 does not vote."""
+"""A role is retired only when its service cannot be running on any node. n4 does not vote."""
 
 import pytest
 
@@ -29,7 +29,9 @@ def having(origin, phase=""):
         (EMPTY, lock_of("web"), False),
     ],
 )
-def test_retirement(simulated, monkeypatch, of_n4, held, is_retired):
+def test_a_role_is_retired_only_if_no_node_can_be_running_its_service(
+    simulated, monkeypatch, of_n4, held, is_retired
+):
     session = simulated(3, 4).session("n1")
     session.elect("web")
     session.recall("web")

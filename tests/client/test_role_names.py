@@ -46,7 +46,7 @@ def session(node):
 
 
 @pytest.mark.slow
-def test_every_role_of_an_earlier_version_is_found_by_what_people_type(node, session, tmp_path):
+def test_every_role_of_an_earlier_version_is_found_by_its_typed_name(node, session, tmp_path):
     with closing(open_ledger(str(tmp_path / "n1" / "state"), "polity", "n1")) as ledger:
         for role in ("backup", *BOTH, *ONE_VACANT, *FROM_A_MAC, *PASTED):
             assert session.who(role).tenure.holder == "n1", ascii(role)
@@ -79,12 +79,14 @@ def test_every_role_of_an_earlier_version_is_found_by_what_people_type(node, ses
     assert session.recall("backup", holder="N1", reason="so many\nwords " * 50).verdict is Verdict.RECALLED
 
 
-def test_a_user_who_cannot_read_the_ledger_finds_a_role_by_what_people_see(node, tmp_path):
+def test_a_user_who_cannot_read_the_ledger_finds_a_role_by_its_visible_name(node, tmp_path):
     with open_session(settings_of(node, tmp_path / "none")) as session:
         assert [session.who_is_meant(seen)[0] for seen in (*SEEN, "we")] == [*PASTED, "we"]
 
 
-def test_a_role_with_an_invisible_character_is_found_by_what_people_see(node, session, tmp_path, monkeypatch):
+def test_a_role_with_an_invisible_character_is_found_by_its_visible_name(
+    node, session, tmp_path, monkeypatch
+):
     for seen in SEEN:
         told = node.polity("who", seen, "--json")
         assert (told.returncode, json.loads(told.stdout)["holder"]) == (0, "n1")
@@ -121,7 +123,7 @@ def test_a_role_with_an_invisible_character_is_found_by_what_people_see(node, se
     assert session.who_is_meant(SEEN[1])[0] == SEEN[1]
 
 
-def test_a_new_role_is_not_named_with_the_quotes_around_a_name(node, session):
+def test_a_new_role_name_cannot_include_surrounding_quotes(node, session):
     for quoted in ("“night”", "'night'", '"night"'):
         refused = node.polity("elect", quoted)
         assert (refused.returncode, refused.stderr.splitlines()[0]) == (
@@ -131,7 +133,7 @@ def test_a_new_role_is_not_named_with_the_quotes_around_a_name(node, session):
     assert "night" not in "".join(session.holders())
 
 
-def test_a_new_role_beside_one_of_another_case_is_told(node):
+def test_a_new_role_that_differs_from_another_only_in_case_is_reported(node):
     note = "{} is a new role, separate from {}, because role names are case-sensitive\n"
     elected = node.polity("elect", "Backup")
     assert (elected.returncode, elected.stderr) == (0, note.format("Backup", "backup"))

@@ -1,4 +1,4 @@
-"""What a session adds to an operation: the electorate, the own ledger, and checks of what is asked."""
+"""What a session adds to an operation: the voter set, the local ledger, and argument checks."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
 
 
-def test_only_an_election_founds_a_polity(simulated):
+def test_only_an_election_bootstraps_a_cluster(simulated):
     session = simulated(0, 3).session("n1")
     for operation in (session.who, session.recall, session.forget, session.elect):
         with pytest.raises(NotFounded):
@@ -17,7 +17,7 @@ def test_only_an_election_founds_a_polity(simulated):
     assert [voter.node for voter in session.founded.voters] == ["n1", "n2", "n3"]
 
 
-def test_the_own_ledger_saves_a_round_trip_but_only_on_a_voter(simulated):
+def test_the_local_ledger_saves_a_round_trip_but_only_on_a_voter(simulated):
     cluster = simulated(3, 4)
     cluster.enter(cluster.record, "n4")
     assert [cluster.session(node).elect(f"job of {node}").round_trips for node in ("n1", "n4")] == [1, 2]

@@ -1,4 +1,4 @@
-"""The agent beside a Serf whose tags, name, key or addresses change; and the agent's reload."""
+"""Reloading `polity agent`, and how it handles changes to Serf's tags, name, key or addresses."""
 
 import base64
 import json
@@ -114,7 +114,7 @@ def test_a_restart_of_serf_changes_the_token_only_with_another_key(cluster):
 
 
 @pytest.mark.slow
-def test_a_non_voter_asks_nobody_for_the_keys_and_still_notices_a_new_one(cluster):
+def test_a_non_voter_detects_a_new_key_without_querying_other_nodes(cluster):
     (node,) = cluster(1, voters="non-voter", serf_config={"encrypt_key": OLD_KEY}).nodes
     first = token(node)
     restart_serf(node, encrypt_key=NEW_KEY)
@@ -123,7 +123,7 @@ def test_a_non_voter_asks_nobody_for_the_keys_and_still_notices_a_new_one(cluste
 
 
 @pytest.mark.slow
-def test_a_short_lease_outlasts_a_new_key_and_a_reload(cluster):
+def test_a_short_lease_survives_a_key_change_and_a_reload(cluster):
     nodes = founded(cluster(3, voters="agent", serf_config={"encrypt_key": OLD_KEY}), "--min-votes", "2")
     node = nodes["n1"]
     before = {token(each) for each in nodes.nodes}
@@ -169,7 +169,7 @@ def test_a_reload_returns_with_its_result_and_never_restarts_the_voter(cluster, 
 
 
 @pytest.mark.slow
-def test_hup_reads_the_configuration_again_unless_it_is_bad(cluster, tmp_path):
+def test_sighup_reloads_the_configuration_unless_it_is_invalid(cluster, tmp_path):
     file = tmp_path / "polity.toml"
     file.write_text("")
     (node,) = cluster(1, voters="agent", env={"POLITY_CONFIG": str(file)}).nodes

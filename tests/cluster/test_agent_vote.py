@@ -97,7 +97,7 @@ def test_the_library_bootstraps_with_simple_majority(cluster):
 
 
 @pytest.mark.slow
-def test_found_with_only_a_percentage_accepts_the_minimum_that_older_versions_stored(cluster):
+def test_bootstrap_with_only_a_percentage_accepts_the_minimum_stored_by_older_versions(cluster):
     node = cluster(3, voters="agent").nodes[0]
     ok(ask(node, "found", "--percent", "60", "--min-votes", "3"))
     assert ok(ask(node, "found", "--percent", "60")).data["rule"] == "more than 60 %, at least 3"

@@ -1,4 +1,4 @@
-"""`polity found` on real agents: refused, interrupted, or run on many nodes at once. One polity results."""
+"""`polity found` on real agents: refused, interrupted or concurrent. It creates at most one cluster."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def assert_one_polity(nodes: DevCluster, polity: str) -> None:
     assert len({recorded_electorate(node)[2] for node in nodes.nodes}) == 1
 
 
-def test_founding_twice_says_so_on_every_node(cluster: ClusterFactory) -> None:
+def test_a_second_bootstrap_reports_the_existing_cluster_on_every_node(cluster: ClusterFactory) -> None:
     nodes = cluster(3, voters="agent")
     first = ask(nodes["n2"], "found", "--expect", "3")
     assert (first.code, first.data["outcome"]) == (OK, "founded"), first
@@ -63,7 +63,7 @@ def test_founding_twice_says_so_on_every_node(cluster: ClusterFactory) -> None:
 
 @pytest.mark.release
 @pytest.mark.parametrize("how", ["dead voter", pytest.param("dead Serf agent", marks=pytest.mark.slow)])
-def test_founding_names_a_silent_voter_and_stops(cluster: ClusterFactory, how: str) -> None:
+def test_bootstrap_reports_an_unresponsive_voter_and_stops(cluster: ClusterFactory, how: str) -> None:
     nodes = cluster(4, voters="agent")
     gone = nodes["n3"]
     if how == "dead voter":
@@ -85,7 +85,7 @@ def test_founding_names_a_silent_voter_and_stops(cluster: ClusterFactory, how: s
     assert (won.code, won.data["votes"]["population"]) == (OK, 4), won
 
 
-def test_founding_leaves_out_a_node_that_left(cluster: ClusterFactory) -> None:
+def test_bootstrap_excludes_a_node_that_left(cluster: ClusterFactory) -> None:
     nodes = cluster(4, voters="agent")
     nodes["n4"].leave()
     wait_for(lambda: nodes["n1"].members()["n4"] == "left", 30, "Serf to say that n4 left")
@@ -93,7 +93,7 @@ def test_founding_leaves_out_a_node_that_left(cluster: ClusterFactory) -> None:
     assert (answer.code, answer.data["population"]) == (OK, 3), answer
 
 
-def test_founding_with_fewer_voters_than_expected_names_those_present(cluster: ClusterFactory) -> None:
+def test_bootstrap_with_fewer_voters_than_expected_lists_those_present(cluster: ClusterFactory) -> None:
     nodes = cluster(3, voters="agent")
     answer = ask(nodes["n1"], "found", "--expect", "4")
     assert answer.code == UNFIT, answer
@@ -123,7 +123,7 @@ def test_an_unsafe_or_impossible_quorum_rule_is_refused(
     assert {recorded_electorate(node)[0] for node in nodes.nodes} == {""}
 
 
-def test_a_single_node_founds_a_polity_only_if_told_to(cluster: ClusterFactory) -> None:
+def test_a_single_node_bootstraps_a_cluster_only_on_request(cluster: ClusterFactory) -> None:
     nodes = cluster(1, voters="hook")
     refused = ask(nodes["n1"], "elect", "leader")
     assert refused.code == UNFIT, refused
@@ -146,7 +146,7 @@ def test_two_of_three_voters_suffice_with_min_votes_2(cluster: ClusterFactory) -
 
 
 @pytest.mark.parametrize("voters", KINDS)
-def test_first_elections_on_all_nodes_found_one_polity(cluster: ClusterFactory, voters: str) -> None:
+def test_first_elections_on_all_nodes_bootstrap_one_cluster(cluster: ClusterFactory, voters: str) -> None:
     nodes = cluster(5, voters=voters)
     answers = ask_all(nodes.nodes, "elect", "leader", "--timeout", "90", "--verbose", timeout_s=120)
     winners = [answer for answer in answers if answer.code == OK]
@@ -157,7 +157,7 @@ def test_first_elections_on_all_nodes_found_one_polity(cluster: ClusterFactory, 
     assert_one_polity(nodes, ask(nodes["n1"], "voters").data["polity"])
 
 
-def test_founding_on_all_nodes_at_once_gives_one_polity(cluster: ClusterFactory) -> None:
+def test_concurrent_bootstraps_on_all_nodes_create_one_cluster(cluster: ClusterFactory) -> None:
     nodes = cluster(5, voters="agent")
     answers = ask_all(nodes.nodes, "found", "--timeout", "90", "--verbose", timeout_s=120)
     assert {answer.code for answer in answers} == {OK}, describe(answers)
@@ -171,7 +171,7 @@ ROUNDS = 10
 
 
 @pytest.mark.release
-def test_the_next_founding_completes_or_adopts_a_killed_one(cluster: ClusterFactory) -> None:
+def test_the_next_bootstrap_completes_or_adopts_a_killed_one(cluster: ClusterFactory) -> None:
     draw = random.Random(1)
     results = set()
     for number in range(ROUNDS):
@@ -209,7 +209,7 @@ def kill_after(node: DevNode, lines: int) -> str:
     return "".join(stderr)
 
 
-def test_a_paused_founder_adopts_the_polity_that_another_node_founded(cluster: ClusterFactory) -> None:
+def test_a_paused_bootstrap_adopts_the_cluster_that_another_node_created(cluster: ClusterFactory) -> None:
     """The other node's higher ballot overrides its promises, so it must not found a second polity."""
     import signal
 
@@ -230,7 +230,7 @@ def test_a_paused_founder_adopts_the_polity_that_another_node_founded(cluster: C
 
 
 @pytest.mark.release
-def test_commands_name_both_of_two_joined_polities(
+def test_commands_report_both_clusters_after_their_serf_clusters_are_joined(
     cluster: ClusterFactory,
 ) -> None:
     left = founded(cluster(3, voters="agent", name_prefix="left"))

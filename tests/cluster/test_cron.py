@@ -94,7 +94,7 @@ def test_only_the_run_for_the_latest_slot_waits_for_a_busy_role(cluster, tmp_pat
 
 
 @pytest.mark.parametrize("seconds", [0, pytest.param(8, marks=pytest.mark.slow)])
-def test_of_two_lines_with_one_role_and_minute_the_dropped_one_says_so(cluster, seconds):
+def test_of_two_cron_jobs_with_the_same_role_and_minute_the_skipped_one_reports_it(cluster, seconds):
     """On one node the second run meets the first run's lock, not its slot."""
     node = founded(cluster(3, voters="agent")).nodes[0]
     line = ("repo", *minutes_ago(1), "--conflict-exit-code", "0", "--", "/bin/sh", "-c")
@@ -109,7 +109,7 @@ def test_of_two_lines_with_one_role_and_minute_the_dropped_one_says_so(cluster, 
 
 
 @pytest.mark.slow
-def test_the_manuals_two_lines_run_one_after_the_other_without_a_mail(cluster, tmp_path):
+def test_the_two_cron_lines_in_the_manual_run_in_sequence_without_sending_mail(cluster, tmp_path):
     nodes = founded(cluster(3, voters="agent")).nodes[:2]
     manual = (Path(__file__).parents[2] / "docs/guides/jobs.md").read_text().splitlines()
     lines = [shlex.split(text.partition("polity run")[2]) for text in manual if " run repo " in text]

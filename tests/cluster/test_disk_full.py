@@ -75,7 +75,7 @@ def small(disks: Small) -> Small:
     return disks
 
 
-def test_a_voter_is_silent_while_its_disk_is_full(small: Small) -> None:
+def test_a_voter_does_not_answer_while_its_disk_is_full(small: Small) -> None:
     n1, n2, n3 = small.nodes.nodes
     assert ask(n2, "elect", "held").code == OK
     before = n1.voter_pid

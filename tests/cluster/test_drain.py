@@ -24,7 +24,7 @@ def service(node, role):
     return next(it for it in told(node, "status")[1]["work"]["services"] if it["role"] == role)
 
 
-def test_a_drain_moves_a_service_to_a_fit_standby_and_waits_for_the_rest(cluster, tmp_path):
+def test_a_drain_moves_a_service_to_an_eligible_standby_and_waits_for_the_rest(cluster, tmp_path):
     table = f'[roles.web]\ncandidate = false\nonly_if = "test ! -e {tmp_path}/unfit-$POLITY_NODE"'
     n1, n2, n3 = configured(cluster, tmp_path, table).nodes
     with Workload(tmp_path, n3) as work:
@@ -95,7 +95,7 @@ def test_a_node_that_was_drained_while_it_was_off_runs_nothing(cluster, tmp_path
     assert not ran.exists()
 
 
-def test_only_one_of_three_voters_may_go(cluster, tmp_path):
+def test_only_one_of_three_voters_may_be_drained(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
     with n2.popen("drain") as second, n3.popen("drain") as third:
         drains = {n2: second, n3: third}
@@ -127,7 +127,7 @@ def test_only_one_of_three_voters_may_go(cluster, tmp_path):
 
 
 @pytest.mark.release
-def test_a_drained_voter_that_has_left_stays_a_voter_and_a_table_takes_nothing_for_it(cluster, tmp_path):
+def test_a_drained_voter_that_left_stays_a_voter_and_failover_gives_it_no_role(cluster, tmp_path):
     toml = """[voters]\nleave_grace_s = 1\n
 [roles.leader]\nonly_if = 'test "$POLITY_NODE" = n4 && test -e FIT && echo >>FIT'"""
     fit = tmp_path / "fit"
@@ -144,7 +144,7 @@ def test_a_drained_voter_that_has_left_stays_a_voter_and_a_table_takes_nothing_f
     wait_for(lambda: told(n1, "voters")[1]["population"] == 3, WAIT_LIMIT_S, "n4 to be removed")
 
 
-def test_bad_input_and_what_a_drain_cannot_move(cluster, tmp_path):
+def test_drain_reports_bad_input_and_roles_that_it_cannot_move(cluster, tmp_path):
     n1, n2, _ = configured(cluster, tmp_path).nodes
     for words in (["drain", "n9"], ["undrain", "n9"], ["drain", ""], ["elect", "polity:drained:n1"]):
         assert told(n1, *words)[0] == 2
@@ -173,7 +173,7 @@ def test_bad_input_and_what_a_drain_cannot_move(cluster, tmp_path):
     assert told(n2, "who", "reboot")[1]["holder"] == "n1"
 
 
-def test_a_voter_that_every_quorum_needs_is_refused_at_once(cluster, tmp_path):
+def test_draining_a_voter_that_every_quorum_needs_is_refused_immediately(cluster, tmp_path):
     n1, _ = configured(cluster, tmp_path, size=2).nodes
     code, answer = told(n1, "drain")
     assert (code, answer["error"]) == (3, "n1 is not drained: the cluster would lose its quorum without it")
@@ -185,7 +185,7 @@ def test_a_voter_that_every_quorum_needs_is_refused_at_once(cluster, tmp_path):
 
 
 @pytest.mark.release
-def test_a_drain_waits_for_a_block_that_somebody_else_has_recalled(cluster, tmp_path):
+def test_a_drain_waits_for_a_hold_that_was_recalled_by_someone_else(cluster, tmp_path):
     n1, n2, _ = configured(cluster, tmp_path).nodes
     with Polity(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)) as polity, polity.watch() as changes:
         held = polity.hold("web", lease_s=200).acquire()
@@ -204,7 +204,7 @@ def test_a_drain_waits_for_a_block_that_somebody_else_has_recalled(cluster, tmp_
 
 
 @pytest.mark.release
-def test_a_node_is_not_drained_while_an_earlier_drain_counts_on_its_standby(cluster, tmp_path):
+def test_a_node_is_not_drained_while_an_earlier_drain_depends_on_its_standby(cluster, tmp_path):
     n1, n2, n3, *_ = configured(cluster, tmp_path, size=5).nodes
     with Workload(tmp_path, n3) as work:
         work.serve(n1, "web")
@@ -228,7 +228,7 @@ def test_a_job_in_progress_still_gets_its_locks(cluster, tmp_path):
     assert subprocess.run([*polity.split(), "run", "lock", "--", "true"], env=copied).returncode == 3
 
 
-def test_the_variables_of_an_earlier_term_spare_no_run(cluster, tmp_path):
+def test_environment_variables_of_an_earlier_term_do_not_exempt_a_command_from_a_drain(cluster, tmp_path):
     n1, *_ = configured(cluster, tmp_path).nodes
     polity = f"{sys.executable} -m polity_cli"
     assert run_on(n1, "run", "job", "--", "true").returncode == 0
@@ -237,7 +237,7 @@ def test_the_variables_of_an_earlier_term_spare_no_run(cluster, tmp_path):
     assert (done.returncode, done.stdout) == (3, "n1 is drained\n")
 
 
-def test_a_lost_block_gets_locks_only_while_a_drain_waits_for_it(cluster, tmp_path):
+def test_a_lost_hold_gets_locks_only_while_a_drain_waits_for_it(cluster, tmp_path):
     n1, n2, _ = configured(cluster, tmp_path).nodes
     with Polity(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)) as polity:
         outer = polity.hold("web", lease_s=200).acquire()
@@ -255,7 +255,7 @@ def test_a_lost_block_gets_locks_only_while_a_drain_waits_for_it(cluster, tmp_pa
         outer.release()
 
 
-def test_a_job_that_a_drain_cuts_off_is_tried_again(cluster, tmp_path):
+def test_a_job_interrupted_by_a_drain_is_retried(cluster, tmp_path):
     n1, n2, _ = configured(cluster, tmp_path).nodes
     options = "--slot-id", "7", "--retries", "1", "--retry-delay", "1", "--lease", "20"
     with Workload(tmp_path, n2) as work:
@@ -270,7 +270,7 @@ def test_a_job_that_a_drain_cuts_off_is_tried_again(cluster, tmp_path):
     ]
 
 
-def test_a_program_drains_and_its_blocks_obey(cluster, tmp_path):
+def test_a_drain_through_the_library_applies_to_the_programs_holds(cluster, tmp_path):
     n1, n2, _ = configured(cluster, tmp_path).nodes
     with (
         Polity(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)) as first,

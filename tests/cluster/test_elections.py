@@ -38,7 +38,7 @@ def nodes(request: pytest.FixtureRequest, shared_cluster: ClusterFactory) -> Dev
     return founded(shared_cluster(size, voters=voters))
 
 
-def test_every_node_names_the_winner(nodes: DevCluster) -> None:
+def test_every_node_reports_the_winner(nodes: DevCluster) -> None:
     won = ask(nodes["n2"], "elect", "first")
     assert won.code == OK, won
     assert (won.data["outcome"], won.data["holder"], won.data["term"]) == ("won", "n2", 1)
@@ -199,7 +199,7 @@ def test_node_and_role_names_of_128_bytes_work(cluster: ClusterFactory) -> None:
     assert (again.code, again.data["term"]) == (OK, 3), again
 
 
-def test_roles_are_independent_even_if_their_names_differ_only_in_blanks(nodes: DevCluster) -> None:
+def test_roles_are_independent_even_if_their_names_differ_only_in_spaces(nodes: DevCluster) -> None:
     holders = {"night shift": "n1", "night": "n2", "night  shift": "n3"}
     for role, holder in holders.items():
         assert ask(nodes[holder], "elect", role).code == OK
@@ -209,7 +209,7 @@ def test_roles_are_independent_even_if_their_names_differ_only_in_blanks(nodes: 
 
 
 @pytest.mark.slow
-def test_each_namespace_has_its_own_polity(cluster: ClusterFactory) -> None:
+def test_each_namespace_has_its_own_cluster(cluster: ClusterFactory) -> None:
     both = {"env": {}, "serf_config": {"tags": {"polity": "voter", "lab": "voter"}}}
     nodes = founded(cluster(3, voters="agent", **both))
     with ExitStack() as voters:
@@ -242,7 +242,7 @@ def test_a_name_is_one_role_however_it_was_typed(nodes: DevCluster) -> None:
     assert ask(nodes["n3"], "recall", composed).code == OK
 
 
-def test_invisible_characters_are_refused_by_name(nodes: DevCluster) -> None:
+def test_an_invisible_character_is_rejected_and_identified_in_the_error(nodes: DevCluster) -> None:
     refused = ask(nodes["n1"], "elect", "back\u200bup")
     assert refused.code == 2
     assert "is invisible or looks like another, U+200B (zero width space)" in refused.stderr

@@ -1,4 +1,4 @@
-"""Failover on real agents: roles with a table move from nodes that are gone, and no others."""
+"""Failover on real agents: only roles with a [roles.NAME] table move away from failed nodes."""
 
 from __future__ import annotations
 
@@ -145,7 +145,7 @@ def hooks(*events: str, before: str = "") -> dict[str, object]:
 
 @pytest.mark.release
 @pytest.mark.alone
-def test_without_agents_even_slow_hooks_start_the_take_over(cluster: ClusterFactory, tmp_path: Path) -> None:
+def test_without_agents_even_slow_hooks_start_the_failover(cluster: ClusterFactory, tmp_path: Path) -> None:
     text = "[roles.soon]\ntakeover_delay = 0\n[roles.slow]\ntakeover_delay = 3600\n"
     events = "member-join,member-failed,member-leave,member-reap"
     busy = tmp_path / "busy"

@@ -1,4 +1,4 @@
-"""Real commands at the gate of a node with hooks."""
+"""Real commands take turns through the gate on a node that votes by hook."""
 
 import signal
 import threading
@@ -48,7 +48,7 @@ def test_a_signal_ends_the_wait_and_nothing_is_won(node, args):
     assert register_of(node, "stopped").tenure.term == 0
 
 
-def test_doctor_does_not_mind_the_files_of_the_gates(node):
+def test_doctor_ignores_the_gate_files(node):
     assert node.polity("run", "examined", "--", "true").returncode == OK
     assert {".gate", ".holders"} <= {path.suffix for path in node.state_dir.iterdir()}
     answer = ask(node, "doctor")

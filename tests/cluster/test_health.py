@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 RESTARTED = 'while :; do "$@"; echo "exit $?"; done'
 
 
-def test_a_service_that_is_sick_everywhere_slows_down_and_comes_back(cluster, tmp_path):
+def test_a_service_that_is_unhealthy_on_all_nodes_backs_off_and_recovers(cluster, tmp_path):
     nodes = founded(cluster(3, voters="agent"))
     sick, well, report = tmp_path / "sick", tmp_path / "well", tmp_path / "report"
     check = f"if [ -e {sick} ]; then echo $POLITY_NODE is full; exit 1; fi; echo $POLITY_TERM >{well}"
@@ -48,7 +48,7 @@ def test_a_service_that_is_sick_everywhere_slows_down_and_comes_back(cluster, tm
     assert starts[3] - starts[2] >= 9, "10 s, by times in whole seconds"
 
 
-def test_the_slots_of_a_job_that_hangs_and_of_one_that_is_stopped(cluster, tmp_path):
+def test_slots_record_the_results_of_a_hung_job_and_a_stopped_job(cluster, tmp_path):
     node = founded(cluster(3, voters="agent"))["n1"]
     with running(node, "job", "--slot-id", "1", "--max-runtime", "0.2", "--", "sleep", "600") as run:
         code, _, said = end(run)

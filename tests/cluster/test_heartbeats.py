@@ -97,7 +97,7 @@ def restart_agent(node, number):
     wait_for(lambda: node.voter_log.read_text().count(words) > starts, 30, "the agent to vote again")
 
 
-def test_seats_and_another_users_block_outlast_stalled_disks_and_a_seat_is_then_taken_over(nodes, tmp_path):
+def test_seats_and_another_users_hold_survive_stalled_disks_and_a_seat_then_fails_over(nodes, tmp_path):
     demand("only root can become another user" if os.geteuid() else None)
     n1, n2, n3 = nodes
     with ExitStack() as stack:
@@ -122,7 +122,7 @@ def test_seats_and_another_users_block_outlast_stalled_disks_and_a_seat_is_then_
 
 
 @pytest.mark.alone
-def test_a_service_outlasts_agents_that_are_stopped_reloaded_or_killed_beside_a_hook(nodes, tmp_path):
+def test_a_service_survives_stopped_reloaded_or_killed_agents_even_alongside_a_hook(nodes, tmp_path):
     n1, n2, n3 = nodes
     hooks.add_hook(n2)
     with service(n1, "restarts", tmp_path / "n1") as holder:
@@ -143,7 +143,9 @@ def test_a_service_outlasts_agents_that_are_stopped_reloaded_or_killed_beside_a_
     ("start_program", "commit"),
     [(hooks.add_hook, None), (hooks.add_hook, BEFORE_HEARTBEATS), (replace_agent, BEFORE_TAKE_OVER)],
 )
-def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path, start_program, commit):
+def test_programs_that_cannot_see_in_memory_heartbeats_still_honour_their_leases(
+    nodes, tmp_path, start_program, commit
+):
     """The holder's node stands still, and its successor asks only programs that never heard a beat.
 
     Each program needs a holder of its own, because the bound ends within a minute of the last beat.
@@ -172,7 +174,7 @@ def test_programs_without_the_agents_memory_cover_the_beats(nodes, tmp_path, sta
 
 @pytest.mark.release
 @pytest.mark.alone
-def test_two_hundred_holds_outlast_a_restart_of_their_agent_and_a_change_of_the_voters(cluster):
+def test_two_hundred_holds_survive_an_agent_restart_and_a_voter_change(cluster):
     n1, n2, _ = founded(cluster(3, voters="agent"), "--min-votes", "2").nodes
     lease_s = 20
     with holds(n1, "shard", 200, lease_s) as holder:
@@ -192,7 +194,7 @@ def test_two_hundred_holds_outlast_a_restart_of_their_agent_and_a_change_of_the_
     assert descriptors <= 768, "a quarter of the usual limit is left to the program"
 
 
-def test_the_lock_of_the_beats_belongs_to_the_ledgers_owner_after_root_has_run_the_agent(cluster):
+def test_the_heartbeat_lock_belongs_to_the_ledger_owner_after_root_has_run_the_agent(cluster):
     demand("only root can give a file away" if os.geteuid() else None)
     (node,) = cluster(1, voters="agent").nodes
     node.kill_voter()

@@ -72,7 +72,7 @@ def test_members_without_a_voter_do_not_count(cluster: ClusterFactory) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("silent", ["voter", pytest.param("node", marks=pytest.mark.slow)])
-def test_one_silent_voter_causes_no_delay(cluster: ClusterFactory, silent: str) -> None:
+def test_one_unresponsive_voter_causes_no_delay(cluster: ClusterFactory, silent: str) -> None:
     nodes = founded(cluster(5, voters="agent"))
     assert ask(nodes["n1"], "elect", "before").code == OK
     wait_until_all_know(nodes, "before", 1)

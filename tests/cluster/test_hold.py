@@ -1,4 +1,4 @@
-"""`Polity.hold` with real agents: what a block excludes, and how it learns of a loss."""
+"""`Polity.hold` with real agents: mutual exclusion, and how a hold learns that it has lost its role."""
 
 import asyncio
 import logging
@@ -33,7 +33,7 @@ def program(node, role, body):
 
 
 @pytest.mark.usefixtures("unhurried_holds")
-def test_a_block_excludes_other_nodes_threads_and_commands_and_gives_the_role_back(nodes, polities, role):
+def test_a_hold_excludes_other_nodes_threads_and_commands_and_then_releases_the_role(nodes, polities, role):
     n1, n2, _ = polities
     with n1.hold(role, reason="why") as held:
         assert (held.role, held.term, held.seat, held.valid, held.wait(0.01)) == (role, 1, 1, True, True)
@@ -70,7 +70,7 @@ def test_threads_of_all_nodes_take_turns_each_in_a_term_of_its_own(polities, rol
     assert (len(terms), terms) == (27, sorted(set(terms)))
 
 
-def test_after_a_transfer_the_successor_starts_only_when_the_block_is_left(nodes, polities, role):
+def test_after_a_transfer_the_successor_starts_only_when_the_with_block_exits(nodes, polities, role):
     n1, n2, n3 = polities
     held, called = n1.hold(role, check_s=600, grace_s=1800).acquire(), threading.Event()
     held.on_loss(called.set)
@@ -89,7 +89,7 @@ def test_after_a_transfer_the_successor_starts_only_when_the_block_is_left(nodes
     assert lost.value.exit_code == 122
 
 
-def test_an_exception_of_the_block_outranks_the_loss_and_fails_its_slot(nodes, polities, role):
+def test_an_exception_in_a_hold_takes_precedence_over_role_loss_and_fails_its_slot(nodes, polities, role):
     def fail():
         with polities[0].hold(role, slot="7"):
             raise KeyError
@@ -101,7 +101,9 @@ def test_an_exception_of_the_block_outranks_the_loss_and_fails_its_slot(nodes, p
         polities[1].hold(role, slot="7").acquire()
 
 
-def test_without_a_quorum_the_hold_is_lost_for_good_and_an_overrun_is_logged(nodes, polities, role, caplog):
+def test_without_a_quorum_the_hold_is_lost_permanently_and_an_overrun_is_logged(
+    nodes, polities, role, caplog
+):
     held = polities[0].hold(role, lease_s=2).acquire()
     assert held.wait(1.5), "renewals keep it beyond its grace"
     for name in ("n2", "n3"):
@@ -115,7 +117,7 @@ def test_without_a_quorum_the_hold_is_lost_for_good_and_an_overrun_is_logged(nod
     held.release()
 
 
-def test_close_tells_blocks_of_a_loss_keeps_their_roles_and_aborts_waiters(nodes, polities, role):
+def test_close_marks_holds_as_lost_keeps_their_roles_and_aborts_waiters(nodes, polities, role):
     own = connect(nodes["n1"])
     held = own.hold(role).acquire()
     with ThreadPoolExecutor() as pool:
@@ -129,7 +131,7 @@ def test_close_tells_blocks_of_a_loss_keeps_their_roles_and_aborts_waiters(nodes
     assert (polities[1].query_role(role), waiting(nodes["n3"], role)) == (None, "[")
 
 
-def test_a_loss_cancels_the_task_and_leaves_the_block_as_role_lost(polities, role):
+def test_losing_the_role_cancels_the_task_and_raises_role_lost(polities, role):
     async def serve():
         async with polities[0].hold(role):
             await asyncio.wrap_future(polities[1].run_recall_election(role))
@@ -144,7 +146,7 @@ def test_a_loss_cancels_the_task_and_leaves_the_block_as_role_lost(polities, rol
     asyncio.run(check())
 
 
-def test_a_cancellation_at_any_moment_stays_one_and_leaves_nothing_held(polities, role):
+def test_a_cancellation_at_any_point_propagates_and_leaves_nothing_held(polities, role):
     async def serve():
         async with polities[0].hold(role):
             await asyncio.sleep(20)
@@ -261,7 +263,7 @@ time.sleep(60)
         polities[0].hold(role, wait=False).acquire().release()
 
 
-def test_a_block_does_not_start_on_a_confirmation_that_came_too_late(polities, role, monkeypatch):
+def test_a_hold_does_not_start_on_a_late_confirmation(polities, role, monkeypatch):
     confirm, delays_s = HeldRole.confirm, [1.3]
 
     def late(*args):
@@ -274,7 +276,7 @@ def test_a_block_does_not_start_on_a_confirmation_that_came_too_late(polities, r
         assert (held.valid, held.term) == (True, 1)
 
 
-def test_a_task_that_is_cancelled_while_it_leaves_may_ask_again_at_once(polities, role):
+def test_a_task_cancelled_while_releasing_can_request_the_role_again_immediately(polities, role):
     async def leave():
         async with polities[0].hold(role):
             asyncio.current_task().cancel()
@@ -288,7 +290,7 @@ def test_a_task_that_is_cancelled_while_it_leaves_may_ask_again_at_once(polities
     asyncio.run(check())
 
 
-def test_an_interrupt_at_the_start_of_a_block_ends_its_renewals(polities, role, monkeypatch):
+def test_an_interrupt_at_the_start_of_a_hold_stops_its_renewals(polities, role, monkeypatch):
     start, started = Confirmer.start, []
 
     def interrupted(confirmer):
@@ -302,7 +304,7 @@ def test_an_interrupt_at_the_start_of_a_block_ends_its_renewals(polities, role, 
     assert (started[0].goes_on(), polities[1].query_role(role)) == (False, None)
 
 
-def test_a_short_block_needs_no_serf_to_end(nodes, polities, role):
+def test_a_short_hold_can_exit_without_serf(nodes, polities, role):
     with polities[0].hold(role, wait=False):
         nodes["n1"].kill_serf()
     assert polities[1].tenure(role)[:2] == (2, None)

@@ -1,4 +1,4 @@
-"""`Polity.hold` where programs live: limits, signals, pools, forks, gevent, freezes and the exit."""
+"""`Polity.hold` in real programs: timeouts, signals, pools, forks, gevent, freezes and process exit."""
 
 import asyncio
 import logging
@@ -55,7 +55,7 @@ def output(node, role, body, **options):
     return said.split()
 
 
-def test_release_ends_a_wait_and_a_later_one(nodes, polities, role):
+def test_release_aborts_both_a_current_and_a_later_wait(nodes, polities, role):
     hold = polities[1].hold(role)
     with polities[0].hold(role), ThreadPoolExecutor() as pool:
         waiter = pool.submit(hold.acquire)
@@ -73,7 +73,7 @@ def test_release_ends_a_wait_and_a_later_one(nodes, polities, role):
 
 @pytest.mark.parametrize("wait", [False, 0.2])
 @pytest.mark.usefixtures("unhurried_holds")
-def test_the_limit_also_ends_the_wait_for_a_recalled_block(polities, role, wait):
+def test_the_timeout_also_applies_to_waiting_for_a_recalled_hold(polities, role, wait):
     old = polities[0].hold(role, lease_s=3600).acquire()
     polities[1].run_recall_election(role).result()
     for polity in polities[1:]:  # the first must not give the role back as if the block had ended
@@ -92,7 +92,7 @@ def test_a_hold_that_does_not_wait_needs_no_renewal_to_answer(polities, role, mo
                 pool.submit(polity.hold(role, wait=False).acquire).result()
 
 
-def test_a_waiter_without_a_quorum_says_so_without_any_set_up_of_logging(nodes, role):
+def test_a_waiter_reports_a_missing_quorum_even_if_logging_is_not_configured(nodes, role):
     for name in ("n2", "n3"):
         nodes[name].pause()
     try:
@@ -103,7 +103,7 @@ def test_a_waiter_without_a_quorum_says_so_without_any_set_up_of_logging(nodes, 
             nodes[name].resume()
 
 
-def test_a_replaced_log_hears_of_the_wait_and_of_the_loss(polities, role):
+def test_a_custom_log_receives_the_wait_and_the_role_loss(polities, role):
     kept = logging.handlers.BufferingHandler(100)
     hold = polities[0].hold(role)
     polities[0].log = logging.Logger("mine")
@@ -120,7 +120,7 @@ def test_a_replaced_log_hears_of_the_wait_and_of_the_loss(polities, role):
     hold.release()
 
 
-def test_a_thread_of_a_pool_waits_for_a_hold_that_it_has_entered_for_other_work(nodes, polities, role):
+def test_a_pool_thread_may_wait_for_a_role_that_it_acquired_for_another_task(nodes, polities, role):
     @contextmanager
     def dependency():
         with polities[0].hold(role) as held:
@@ -143,7 +143,7 @@ def test_a_thread_of_a_pool_waits_for_a_hold_that_it_has_entered_for_other_work(
 
 
 @pytest.mark.usefixtures("unhurried_holds")
-def test_a_block_in_the_thread_keeps_the_successor_waiting_although_its_task_is_cancelled(polities, role):
+def test_a_hold_in_a_thread_keeps_the_successor_waiting_even_if_its_task_is_cancelled(polities, role):
     inside, may_end = threading.Event(), threading.Event()
 
     def job():
@@ -240,7 +240,7 @@ print(held.wait(), polity.query_role(role))
     ],
     ids=["atexit", "finalizer", "daemon"],
 )
-def test_a_program_exits_with_an_open_hold_and_its_role_comes_free(nodes, polities, role, ending):
+def test_the_role_is_released_when_a_program_exits_with_an_open_hold(nodes, polities, role, ending):
     assert output(nodes["n1"], role, ending) == []
     wait_for(lambda: polities[1].tenure(role)[:2] == (2, None), 20, "the role to be given back")
 
@@ -248,7 +248,7 @@ def test_a_program_exits_with_an_open_hold_and_its_role_comes_free(nodes, politi
 @pytest.mark.parametrize(
     "making", ["", "polity = Polity(polity.serf, state_dir=folder)"], ids=["own", "given"]
 )
-def test_forked_children_use_the_polity_of_their_parent_on_connections_of_their_own(nodes, role, making):
+def test_forked_children_use_the_parents_polity_object_with_their_own_connections(nodes, role, making):
     body = f"""
 folder = {str(nodes["n1"].state_dir)!r}
 {making}
@@ -312,7 +312,7 @@ time.sleep(60)
             assert polities[1].query_role(role + "2") is None
 
 
-def test_kill_also_ends_the_first_process_of_a_container(nodes, polities, role):
+def test_kill_also_stops_pid_1_of_a_container(nodes, polities, role):
     wrapper = ("unshare", "--pid", "--fork", "--kill-child")
     is_allowed = subprocess.run([*wrapper, "true"], check=False, capture_output=True).returncode == 0
     demand(None if is_allowed else "no namespace for processes")
@@ -353,7 +353,7 @@ def test_a_waiter_replaces_a_frozen_holder_on_its_own_node(nodes, polities, role
     assert nodes["n1"].polity("run", role, "--", "true").returncode == 0
 
 
-def test_the_lease_protects_a_living_holder_that_is_taken_for_frozen(polities, role, monkeypatch):
+def test_the_lease_protects_a_live_holder_that_is_mistaken_for_frozen(polities, role, monkeypatch):
     monkeypatch.setattr(local_lock, "is_outlived", lambda *_: True)
     held = polities[0].hold(role).acquire()
     with ThreadPoolExecutor() as pool:

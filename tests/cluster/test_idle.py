@@ -1,4 +1,4 @@
-"""The checks beside real runs: who stands by, and a transfer to a node without a run."""
+"""Standby checks with real `polity run` processes, and transfers to a node without a standby."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from tests.support.sessions import session_on
 
 
 @pytest.mark.release
-def test_a_transfer_to_a_node_without_a_run_is_refused_and_shows_if_forced(cluster, tmp_path):
+def test_a_transfer_to_a_node_without_a_standby_is_refused_and_is_reported_if_forced(cluster, tmp_path):
     n1, n2, n3 = founded(cluster(3, voters="agent")).nodes
     line = ("web", "--wait", "--lease", "5", "--", "sh", "-c")
 
@@ -37,7 +37,7 @@ def test_a_transfer_to_a_node_without_a_run_is_refused_and_shows_if_forced(clust
 
 
 @pytest.mark.slow
-def test_an_unfit_standby_says_why_and_strands_no_service(cluster, tmp_path):
+def test_an_ineligible_standby_reports_why_and_does_not_leave_the_service_down(cluster, tmp_path):
     n1, n2, n3 = founded(cluster(3, voters="agent")).nodes
     config = tmp_path / "unfit.toml"
     config.write_text('[roles.web]\nonly_if = "echo disk full; false"\n')

@@ -1,4 +1,4 @@
-"""A client with real agents: it outlives them, hears news at once, and sleeps while there are none."""
+"""A long-lived client survives agent restarts, is notified immediately, and sleeps while idle."""
 
 import subprocess
 import sys
@@ -68,7 +68,7 @@ def wake_ups(process):
 
 
 @pytest.mark.slow
-def test_a_short_block_gives_its_role_back_although_serf_has_just_died(lone_node):
+def test_a_short_hold_releases_its_role_even_if_serf_has_just_died(lone_node):
     with connect(lone_node) as polity:
         with polity.hold("job"):
             lone_node.kill_serf()
@@ -88,7 +88,7 @@ def test_a_recall_stops_a_command_long_before_its_next_check(nodes, role, tmp_pa
         wait_for(lambda: not is_running(pid), LIMIT_S, "the command to end")
 
 
-def test_idle_waiters_and_an_idle_block_sleep(nodes, role):
+def test_idle_waiters_and_an_idle_hold_sleep(nodes, role):
     with ExitStack() as stack:
         holder = stack.enter_context(block(nodes[0], role))
         assert holder.stdout.readline()
@@ -111,7 +111,7 @@ def test_idle_waiters_and_an_idle_block_sleep(nodes, role):
         wait_for(have_slept, LIMIT_S, "3 s with few wake-ups", seen=lambda: str(counts))
 
 
-def test_the_holds_of_a_process_share_one_connection_for_news(nodes, role, monkeypatch):
+def test_the_holds_of_a_process_share_one_connection_for_notifications(nodes, role, monkeypatch):
     links, ask = [], AgentLink.ask
 
     def noting(link, data, to):
@@ -135,7 +135,7 @@ def test_the_holds_of_a_process_share_one_connection_for_news(nodes, role, monke
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kill", ["kill_serf", "kill_voter"])
-def test_a_program_works_on_after_a_restart(lone_node, kill):
+def test_a_program_keeps_working_after_an_agent_restart(lone_node, kill):
     with connect(lone_node) as polity:
         held = polity.hold("job", check_s=300, grace_s=900).acquire()
         getattr(lone_node, kill)()

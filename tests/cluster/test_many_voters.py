@@ -1,4 +1,4 @@
-"""Founding, elections and a change of the electorate with many voters.
+"""Bootstrap, elections and a voter change with many voters.
 
 The number of voters determines the size of records and the number of pages and replies. The cost grows with
 its square, so `--voters 100`, the most that polity enrols, takes minutes.

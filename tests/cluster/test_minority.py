@@ -1,4 +1,4 @@
-"""Commands without a quorum: they name the silent voters soon, and say whether they may still take effect."""
+"""Without a quorum, commands quickly list the unresponsive voters and say if they may still take effect."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ def connected_to(node):
     return len(subprocess.check_output(["ss", "-Htn", "state", "established", where]).splitlines())
 
 
-def test_a_non_voter_is_left_alone_and_is_no_mistake(cluster):
+def test_a_non_voter_is_neither_added_nor_reported_as_a_problem(cluster):
     nodes, others = with_non_voters(cluster, 2)
     assert [connected_to(node) for node in others] == [0, 0]
 
@@ -75,7 +75,7 @@ def test_a_non_voter_follows_changes_and_can_become_a_voter(cluster):
 
 
 @pytest.mark.release
-def test_new_and_earlier_agents_serve_each_other(cluster, tmp_path):
+def test_current_and_older_agents_interoperate(cluster, tmp_path):
     nodes, (old, new) = with_non_voters(cluster, 2)
     source = exported(BEFORE_HEARTBEATS, tmp_path)
     for node in (nodes["n1"], nodes["n2"], old):

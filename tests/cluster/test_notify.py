@@ -69,7 +69,9 @@ def test_no_message_is_lost_although_the_receiver_is_down_and_the_sender_dies(no
     assert "hidden" not in str([shown, inbox.messages, *(it.voter_log.read_text() for it in nodes.nodes)])
 
 
-def test_the_trial_sends_by_itself_and_says_that_a_hook_sends_nothing(cluster, env, inbox, tmp_path):
+def test_the_test_notification_is_sent_directly_and_warns_that_hooks_send_nothing(
+    cluster, env, inbox, tmp_path
+):
     (node,) = cluster(1, voters="hook", env=env).nodes
     (warning,) = answer_of(run_on(node, "notify", "test", "--json"))["warnings"]
     assert "sends no notifications, because `polity agent` does not answer" in warning
@@ -83,7 +85,7 @@ def test_the_trial_sends_by_itself_and_says_that_a_hook_sends_nothing(cluster, e
 
 
 @pytest.mark.release
-def test_a_retry_and_a_transfer_are_silent_and_a_take_over_and_a_lost_quorum_are_not(nodes, inbox, tmp_path):
+def test_failover_and_quorum_loss_are_notified_but_retries_and_transfers_are_not(nodes, inbox, tmp_path):
     n1, n2, n3 = nodes.nodes
     fails_once = ("sh", "-c", f"! mkdir {tmp_path}/tried")
     done = n1.polity(

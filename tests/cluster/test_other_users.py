@@ -1,4 +1,4 @@
-"""Blocks of root and of a user without a home, beside real agents: who works next after `kill -9`."""
+"""Holds of root and of a user without a home directory: which process takes over after `kill -9`."""
 
 import os
 import select
@@ -62,7 +62,7 @@ def await_text(node, role, text):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("user", ["root", "nobody"])
-def test_a_killed_block_is_succeeded_at_once_also_after_a_restart_of_the_agent(nodes, block, user):
+def test_a_killed_hold_is_replaced_immediately_even_after_an_agent_restart(nodes, block, user):
     first = block(nodes[0], user)
     assert works(first)
     second = block(nodes[1], user)
@@ -77,7 +77,7 @@ def test_a_killed_block_is_succeeded_at_once_also_after_a_restart_of_the_agent(n
 
 
 @pytest.mark.parametrize("end", ["leaves", pytest.param("is killed", marks=pytest.mark.slow)])
-def test_the_end_of_another_users_block_is_recorded(nodes, block, tmp_path, end):
+def test_the_end_of_another_users_hold_is_recorded(nodes, block, tmp_path, end):
     first = block(nodes[0], "nobody")
     assert works(first)
     assert nodes[2].polity("recall", tmp_path.name).returncode == 0
@@ -89,7 +89,7 @@ def test_the_end_of_another_users_block_is_recorded(nodes, block, tmp_path, end)
 
 
 @pytest.mark.slow
-def test_a_block_that_is_killed_while_it_waits_for_its_predecessor_releases_nothing(nodes, block, tmp_path):
+def test_a_hold_killed_while_waiting_for_its_predecessor_releases_nothing(nodes, block, tmp_path):
     first = block(nodes[0], "nobody")
     assert works(first)
     assert nodes[2].polity("recall", tmp_path.name).returncode == 0

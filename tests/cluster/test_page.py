@@ -1,4 +1,4 @@
-"""The page of an agent, and the data behind it, on real agents."""
+"""The agent's status page, and the data behind it, on real agents."""
 
 import json
 import shlex
@@ -99,7 +99,7 @@ def check_appearance(browser, path):
 
 
 @pytest.mark.slow
-def test_page(nodes, url, tmp_path):
+def test_the_page_shows_the_cluster_state_before_and_during_a_partition(nodes, url, tmp_path):
     n1, n2, n3 = nodes.nodes
     ask(n2, "elect", HOSTILE, "--reason", "why not")
     ask(n1, "elect", LONG, "--reason", "kernel upgrade of n3, which took longer than planned")
@@ -145,7 +145,7 @@ def text_of(selector):
 
 
 @pytest.mark.release
-def test_the_page_says_what_is_and_what_to_do(cluster, tmp_path):
+def test_the_page_shows_the_current_state_and_the_next_step(cluster, tmp_path):
     db1, db2, db3 = (nodes := cluster(3, **OPTIONS)).nodes
     with Browser(tmp_path / "profile") as browser:
 

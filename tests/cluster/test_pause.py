@@ -53,7 +53,7 @@ def test_a_service_stops_with_all_its_seats_until_it_is_resumed(cluster, tmp_pat
     assert told(n1, "pause", "new", "--force")[0] == 0
 
 
-def test_a_pause_waits_for_a_command_without_a_slot_and_for_no_election(cluster, tmp_path):
+def test_a_pause_waits_for_a_command_without_a_slot_but_not_for_an_elected_role(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
     with Workload(tmp_path, n3) as work:
         migration = work.job(n1, "migration")
@@ -66,7 +66,7 @@ def test_a_pause_waits_for_a_command_without_a_slot_and_for_no_election(cluster,
     assert told(n2, "pause", "release", "--timeout", "60")[0] == 0
 
 
-def test_a_job_finishes_first_and_later_slots_are_skipped_in_silence(cluster, tmp_path):
+def test_a_running_job_finishes_and_later_slots_are_skipped_silently(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
     ran, line = tmp_path / "ran", line_of(0)
     with Workload(tmp_path, n3) as work:
@@ -93,7 +93,7 @@ def test_a_job_finishes_first_and_later_slots_are_skipped_in_silence(cluster, tm
 
 
 @pytest.mark.release
-def test_a_table_that_recalls_leaves_a_pause_alone(cluster, tmp_path):
+def test_configured_failover_does_not_recall_a_pause(cluster, tmp_path):
     n1, n2, _ = configured(cluster, tmp_path, "[roles.leader]\ntakeover_delay = 0\n").nodes
     wait_for(lambda: told(n1, "who", "leader")[0] == 0, WAIT_LIMIT_S, "a leader")
     assert told(n2, "pause", "leader")[0] == 0
@@ -109,7 +109,7 @@ def test_a_table_that_recalls_leaves_a_pause_alone(cluster, tmp_path):
     [RELEASES[-1:], pytest.param(RELEASES[:-1], marks=pytest.mark.release)],
     ids=["latest", "older"],
 )
-def test_blocks_and_runs_of_earlier_versions_obey_a_pause(cluster, tmp_path, commits):
+def test_holds_and_polity_run_of_earlier_versions_obey_a_pause(cluster, tmp_path, commits):
     n1, _, old = configured(cluster, tmp_path).nodes
     with Polity(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)) as polity, ThreadPoolExecutor() as pool:
         with pytest.raises(RoleUnfilled):

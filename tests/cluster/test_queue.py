@@ -1,4 +1,4 @@
-"""Runs that wait for a role are served in the order of their arrival."""
+"""Processes that wait for a role are served in order of arrival."""
 
 from itertools import pairwise
 

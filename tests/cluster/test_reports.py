@@ -60,7 +60,7 @@ def test_a_full_disk_counts_neither_as_a_voter_nor_as_a_standby(cluster, tmp_pat
         await_problems(n3)
 
 
-def test_commands_answer_beside_a_disk_that_hangs(cluster, tmp_path):
+def test_commands_answer_while_a_disk_hangs(cluster, tmp_path):
     n1, n2, _ = configured(cluster, tmp_path, **stallable(tmp_path)).nodes
     await_reports(n1, "n1", "n2", "n3")
     assert told(n2, "elect", "leader")[0] == 0
@@ -81,7 +81,7 @@ def test_commands_answer_beside_a_disk_that_hangs(cluster, tmp_path):
 
 
 @pytest.mark.release
-def test_a_node_whose_agent_is_dead_says_what_the_others_say(cluster, tmp_path):
+def test_a_node_whose_agent_is_dead_reports_the_same_status_as_the_others(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
     await_reports(n1, "n1", "n2", "n3")
     with Workload(tmp_path, n3) as work:
@@ -149,7 +149,7 @@ def test_a_transfer_can_wait_until_the_health_check_has_passed(cluster, tmp_path
 
 
 @pytest.mark.release
-def test_jobs_go_by_the_voters_clocks_and_by_the_lines_of_all_nodes(cluster, tmp_path):
+def test_job_status_uses_the_voters_clocks_and_the_schedules_of_all_nodes(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path, **clocks.steppable()).nodes
     await_reports(n2, "n1", "n2", "n3")
     old, new = line_of(90), line_of(30)
@@ -169,7 +169,7 @@ def test_jobs_go_by_the_voters_clocks_and_by_the_lines_of_all_nodes(cluster, tmp
     assert "the configuration of n1 has an error" in n3.polity("status", "--config", "/dev/null").stdout
 
 
-def test_nodes_without_reports_are_not_known_and_raise_no_alarm(cluster, tmp_path):
+def test_nodes_without_reports_are_shown_as_unknown_without_a_warning(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
     install(n2, exported(BEFORE_WORK_LOCKS, tmp_path))
     with Workload(tmp_path, n3) as work:

@@ -169,7 +169,7 @@ def test_a_rolled_back_ledger_is_noticed_after_later_elections(
 
 
 @pytest.mark.slow
-def test_a_restarted_voter_is_not_taken_for_a_rolled_back_one(
+def test_a_restarted_voter_is_not_mistaken_for_a_rolled_back_one(
     cluster: ClusterFactory,
 ) -> None:
     nodes = founded(cluster(3, voters="agent"))

@@ -64,7 +64,7 @@ def watchdog_of(run: subprocess.Popen[str]) -> int:
 
 
 @pytest.mark.release
-def test_the_watchdog_waits_while_a_run_stands_but_not_while_it_stands_by(nodes: DevCluster) -> None:
+def test_the_watchdog_is_started_during_an_election_but_not_for_a_standby(nodes: DevCluster) -> None:
     n1, n2, n3 = nodes.nodes
     for node in (n2, n3):
         os.kill(node.voter_pid, signal.SIGSTOP)
@@ -157,7 +157,7 @@ def test_one_node_runs_the_command_and_others_exit_or_wait(shared: DevCluster, t
             assert (code, out) == (0, "mine\n")
 
 
-def test_the_role_is_given_back_after_a_second_signal(shared: DevCluster, tmp_path: Path) -> None:
+def test_the_role_is_released_after_a_second_signal(shared: DevCluster, tmp_path: Path) -> None:
     """Like Ctrl-C pressed twice: the second signal is meant for the command."""
     n1, n2, _ = shared.nodes
     for _ in range(3):
@@ -174,7 +174,7 @@ def test_the_role_is_given_back_after_a_second_signal(shared: DevCluster, tmp_pa
 
 
 @pytest.mark.release
-def test_a_blocked_stderr_does_not_keep_a_run_from_ending(nodes: DevCluster, tmp_path: Path) -> None:
+def test_a_blocked_stderr_does_not_prevent_polity_run_from_exiting(nodes: DevCluster, tmp_path: Path) -> None:
     """Ctrl-S can block a terminal. A run that waited for it would keep the role forever."""
     n1, n2, _ = nodes.nodes
     unread, full = os.pipe()
@@ -230,7 +230,7 @@ def test_runs_with_other_settings_on_the_same_node_exclude_each_other(
         assert first.poll() is None
 
 
-def test_a_recall_ends_the_command_at_once(shared: DevCluster, tmp_path: Path) -> None:
+def test_a_recall_stops_the_command_immediately(shared: DevCluster, tmp_path: Path) -> None:
     n1, n2, _ = shared.nodes
     started, report = tmp_path / "started", tmp_path / "report"
     # The next query comes after the test's time-out, so the run must learn of the recall from its voter.
@@ -279,7 +279,7 @@ def test_the_command_starts_on_another_node_after_the_first_one_ended(
 
 
 @pytest.mark.release
-def test_without_new_privileges_a_command_can_always_be_ended(
+def test_without_new_privileges_a_command_can_always_be_killed(
     nodes: DevCluster, tmp_path: Path, sudo: str
 ) -> None:
     n1, n2, _ = nodes.nodes
@@ -313,7 +313,9 @@ def test_without_new_privileges_a_command_can_always_be_ended(
 
 
 @pytest.mark.release
-def test_a_command_that_its_user_may_not_end_is_named(nodes: DevCluster, tmp_path: Path, sudo: str) -> None:
+def test_a_command_that_the_user_may_not_kill_is_reported(
+    nodes: DevCluster, tmp_path: Path, sudo: str
+) -> None:
     n1, n2, _ = nodes.nodes
     left = tmp_path / "left"
     line = ("job", "--kill-grace", "1", "--", *sudo.split(), *clock(left))
@@ -334,7 +336,7 @@ def test_a_command_that_its_user_may_not_end_is_named(nodes: DevCluster, tmp_pat
     assert re.search(rf"cannot kill .*sh \(process {pid}, user root\).* running on two nodes", err), err
 
 
-def test_other_nodes_wait_for_processes_that_could_not_be_ended(
+def test_other_nodes_wait_for_processes_that_could_not_be_killed(
     nodes: DevCluster, tmp_path: Path, sudo: str
 ) -> None:
     n1, n2, _ = nodes.nodes
@@ -352,7 +354,7 @@ def test_other_nodes_wait_for_processes_that_could_not_be_ended(
         os.kill(pid_in(left), signal.SIGKILL)
 
 
-def test_the_next_run_of_a_user_waits_for_processes_of_root_that_a_killed_run_may_have_left(
+def test_a_users_next_run_waits_for_root_processes_left_by_a_killed_run(
     cluster: ClusterFactory, tmp_path: Path, sudo: str
 ) -> None:
     """This user cannot see whether there are any, and sudo(8) removes the variables that would tell."""
@@ -415,7 +417,7 @@ def test_a_dead_holder_is_reported_despite_conflict_exit_code_0(
     assert findings["roles"]["text"] == "n1 holds job (term 1), and is failed in Serf"
 
 
-def test_a_run_interrupted_before_its_start_gives_the_role_back(shared: DevCluster, tmp_path: Path) -> None:
+def test_a_run_interrupted_before_its_start_releases_the_role(shared: DevCluster, tmp_path: Path) -> None:
     n1, n2, n3 = shared.nodes
     before, started = tmp_path / "before", tmp_path / "started"
     with running(n1, "early", "--check", "0.5", "--kill-grace", "120", "--", *clock(before)):
@@ -448,7 +450,7 @@ def test_without_an_earlier_run_the_command_starts_at_once(shared: DevCluster) -
         assert end(run) == (OK, "", "")
 
 
-def test_a_tenure_without_a_start_does_not_end_the_wait_for_an_earlier_run(
+def test_a_term_that_started_no_command_does_not_end_the_wait_for_an_earlier_run(
     shared: DevCluster, tmp_path: Path
 ) -> None:
     n1, n2, n3 = shared.nodes
@@ -469,7 +471,9 @@ def test_a_tenure_without_a_start_does_not_end_the_wait_for_an_earlier_run(
     assert (term, started > last_alive(first)) == (7, True)
 
 
-def test_the_end_of_one_run_is_not_taken_for_the_end_of_the_next(shared: DevCluster, tmp_path: Path) -> None:
+def test_the_end_of_one_run_is_not_mistaken_for_the_end_of_the_next(
+    shared: DevCluster, tmp_path: Path
+) -> None:
     n1, n2, n3 = shared.nodes
     first, second = tmp_path / "first", tmp_path / "second"
     assert ask(n2, "elect", "relay").code == OK
@@ -489,7 +493,7 @@ def test_the_end_of_one_run_is_not_taken_for_the_end_of_the_next(shared: DevClus
     assert start_in(second)[1] > last_alive(first)
 
 
-def test_without_a_quorum_the_command_ends(nodes: DevCluster, tmp_path: Path) -> None:
+def test_without_a_quorum_the_command_is_stopped(nodes: DevCluster, tmp_path: Path) -> None:
     """`tests/netns/test_take_over.py` shows that it ends before a successor starts."""
     n1, n2, n3 = nodes.nodes
     started = tmp_path / "started"
@@ -507,7 +511,7 @@ def test_without_a_quorum_the_command_ends(nodes: DevCluster, tmp_path: Path) ->
     assert ask(n1, "who", "job", "--cached").data["holder"] == "n1", "without a quorum the role cannot change"
 
 
-def test_the_next_run_gives_back_a_role_that_the_last_one_could_not(
+def test_the_next_run_releases_a_role_that_the_previous_one_could_not(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
     # With this setting, agents do not give the role back.
@@ -532,7 +536,7 @@ def test_the_next_run_gives_back_a_role_that_the_last_one_could_not(
 
 
 @pytest.mark.release
-def test_a_second_polity_in_the_cluster_does_not_end_a_command(
+def test_a_foreign_cluster_on_the_same_serf_does_not_stop_a_command(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
     nodes, others = founded(cluster(3, voters="agent")), founded(cluster(3, voters="agent", name_prefix="m"))
@@ -557,7 +561,7 @@ def test_a_second_polity_in_the_cluster_does_not_end_a_command(
 
 @pytest.mark.parametrize("victim", ["runner", pytest.param("runner and watchdog", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("voters", KINDS)
-def test_after_the_runner_is_killed_its_command_ends_and_the_role_is_given_back(
+def test_killing_the_runner_stops_its_command_and_releases_the_role(
     cluster: ClusterFactory, tmp_path: Path, victim: str, voters: str
 ) -> None:
     n1, n2, _ = founded(cluster(3, voters=voters, env={"POLITY_TEND": "2"})).nodes
@@ -580,7 +584,7 @@ def test_after_the_runner_is_killed_its_command_ends_and_the_role_is_given_back(
             wait_for(lambda: not any(map(Path.read_bytes, folder.glob("*.run"))), 20, "the agent to clear up")
 
 
-def test_a_signal_ends_the_wait_for_a_quorum_to_give_the_role_back(nodes: DevCluster, tmp_path: Path) -> None:
+def test_a_signal_ends_the_wait_for_a_quorum_to_release_the_role(nodes: DevCluster, tmp_path: Path) -> None:
     n1, n2, n3 = nodes.nodes
     text = f"touch {tmp_path}/started; until [ -e {tmp_path}/over ]; do sleep 0.05; done; exit 5"
     master, terminal = os.openpty()
@@ -597,7 +601,7 @@ def test_a_signal_ends_the_wait_for_a_quorum_to_give_the_role_back(nodes: DevClu
         assert run.wait(10) == 5
 
 
-def test_the_command_of_a_paused_runner_is_ended(shared: DevCluster, tmp_path: Path) -> None:
+def test_the_command_of_a_paused_runner_is_stopped(shared: DevCluster, tmp_path: Path) -> None:
     n1, n2, _ = shared.nodes
     started = tmp_path / "started"
     with running(n1, "frozen", *TIGHT, "--", *clock(started)) as run:
@@ -611,7 +615,7 @@ def test_the_command_of_a_paused_runner_is_ended(shared: DevCluster, tmp_path: P
     assert ask(n2, "who", "frozen").code == VACANT
 
 
-def test_a_signal_to_the_runner_ends_the_command_and_gives_the_role_back(
+def test_a_signal_to_the_runner_stops_the_command_and_releases_the_role(
     shared: DevCluster, tmp_path: Path
 ) -> None:
     n1, n2, _ = shared.nodes
@@ -645,7 +649,7 @@ def test_a_signal_before_the_start_prevents_it(
     assert not started.exists()
 
 
-def test_a_waiting_run_also_waits_for_the_founding(cluster: ClusterFactory) -> None:
+def test_a_standby_also_waits_for_the_bootstrap(cluster: ClusterFactory) -> None:
     nodes = cluster(2, voters="agent")
     n1 = nodes["n1"]
     with running(n1, "job", "--wait", "--check", "0.5", "--timeout", "2", "--", "echo", "mine") as run:

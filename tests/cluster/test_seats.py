@@ -17,7 +17,7 @@ from tests.cluster.commands import founded
 from tests.docs.command_lines import ROOT
 
 
-def test_blocks_take_seats(cluster):
+def test_library_holds_acquire_seats(cluster):
     nodes = founded(cluster(2, voters="agent"), "--min-votes", "2")
     n1, n2 = (Polity.connect(it.rpc_addr, state_dir=str(it.state_dir), vote=False) for it in nodes.nodes)
     with n1, n2, n1.hold("pool", max=2) as first:
@@ -49,7 +49,7 @@ def test_the_sample_lets_one_of_three_voters_reboot_whatever_max_says(cluster, s
 @pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.alone
-def test_twenty_nodes_get_through_under_kills_while_the_seats_change(cluster, tmp_path):
+def test_twenty_nodes_all_get_a_turn_despite_kills_and_changing_seat_counts(cluster, tmp_path):
     """Five nodes vote. A command locks a file of its seat, and the kernel unlocks it even after a kill."""
     nodes = founded(cluster(5, voters="agent"))
     for _ in range(15):

@@ -33,7 +33,7 @@ def test_a_standby_reports_a_rejected_token_and_recovers_when_it_is_corrected(no
         assert run.stdout.readline() == "ran\n"
 
 
-def test_a_pasted_hint_reaches_the_serf_that_the_options_named(node, tmp_path):
+def test_a_pasted_hint_reaches_the_serf_agent_given_in_the_options(node, tmp_path):
     token = tmp_path / "the token"
     token.write_text("secret")
     ok(ask(node, "elect", "primary"))

@@ -205,7 +205,7 @@ def test_filters_are_regular_expressions_whose_anchors_are_not_grouped(client: S
     assert names(status="failed") == []
 
 
-def test_a_filter_that_is_no_regular_expression_closes_the_connection(client: SerfClient) -> None:
+def test_an_invalid_regular_expression_filter_closes_the_connection(client: SerfClient) -> None:
     with pytest.raises(SerfUnreachable, match="asked for: members-filtered") as caught:
         client.members_filtered(name="(")
     assert "regular expression" in caught.value.hint
@@ -217,7 +217,7 @@ def test_join_returns_the_number_of_reached_nodes(pair: DevCluster, client: Serf
     assert client.join([]) == 0
 
 
-def test_join_with_an_unreachable_address_raises_serfs_own_text(client: SerfClient) -> None:
+def test_join_with_an_unreachable_address_raises_serfs_error_message(client: SerfClient) -> None:
     with pytest.raises(SerfRequestError) as caught:
         client.join(["127.0.0.1:1"])
     assert "Failed to join 127.0.0.1: dial tcp 127.0.0.1:1: connect: connection refused" in str(caught.value)
@@ -274,14 +274,14 @@ def test_an_event_reaches_matching_streams(pair: DevCluster, client: SerfClient)
         assert not_it.next(0.0) is None
 
 
-def test_an_event_that_is_too_long_raises_serfs_own_text(client: SerfClient) -> None:
+def test_an_oversized_event_raises_serfs_error_message(client: SerfClient) -> None:
     with pytest.raises(
         SerfRequestError, match=r"^user event exceeds configured limit of 512 bytes before encoding$"
     ):
         client.event("deploy", b"x" * 600)
 
 
-def test_an_unknown_event_type_raises_serfs_own_text(client: SerfClient) -> None:
+def test_an_unknown_event_type_raises_serfs_error_message(client: SerfClient) -> None:
     with pytest.raises(SerfRequestError, match=r"^Invalid event filter$"):
         client.stream("earthquake")
     with client.stream("") as everything:
@@ -327,7 +327,7 @@ def test_query_filters_select_nodes(client: SerfClient) -> None:
     client.tags(delete=["role"])
 
 
-def test_a_query_that_is_too_long_or_internal_raises_serfs_own_text(client: SerfClient) -> None:
+def test_an_oversized_or_internal_query_raises_serfs_error_message(client: SerfClient) -> None:
     with pytest.raises(SerfRequestError, match=r"^query exceeds limit of 1024 bytes$"):
         client.query("load", b"x" * 1100)
     with pytest.raises(SerfRequestError, match=r"^Queries cannot contain the '_serf_' prefix$"):
@@ -340,7 +340,9 @@ def test_without_a_time_limit_serf_chooses_one(client: SerfClient) -> None:
     assert time.monotonic() - started > 2
 
 
-def test_answering_twice_or_too_long_raises_serfs_own_text(pair: DevCluster, client: SerfClient) -> None:
+def test_a_duplicate_or_oversized_answer_raises_serfs_error_message(
+    pair: DevCluster, client: SerfClient
+) -> None:
     with answering(pair["n1"], "twice", b"x" * 2000, b"once", b"again") as errors:
         answers = [r for r in client.query("twice", timeout_s=1.0) if isinstance(r, Response)]
     assert answers == [Response("n1", b"once")]
@@ -350,12 +352,12 @@ def test_answering_twice_or_too_long_raises_serfs_own_text(pair: DevCluster, cli
     ]
 
 
-def test_answering_an_unknown_query_raises_serfs_own_text(client: SerfClient) -> None:
+def test_answering_an_unknown_query_raises_serfs_error_message(client: SerfClient) -> None:
     with pytest.raises(SerfRequestError, match=r"^No pending queries matching ID$"):
         client.respond(2**64 - 1, b"")
 
 
-def test_an_answer_after_the_deadline_raises_serfs_own_text(client: SerfClient) -> None:
+def test_an_answer_after_the_deadline_raises_serfs_error_message(client: SerfClient) -> None:
     stream = client.stream("query:late")
     query = client.query("late", timeout_s=0.2)
     event = next_of(stream, lambda record: isinstance(record, QueryEvent))

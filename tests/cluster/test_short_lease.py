@@ -53,7 +53,7 @@ def releases(run: subprocess.Popen[str], role: str, witness: DevNode) -> None:
     assert '"holder":null' in witness.polity("who", role, "--json").stdout.replace(" ", "")
 
 
-def test_the_agent_carries_the_renewals_while_serf_is_away(nodes, tmp_path):
+def test_renewals_use_the_polity_agent_while_serf_is_down(nodes, tmp_path):
     n1, n2, _ = nodes
     with service(n1, "without-serf", tmp_path) as run:
         survives(run, OUTAGE_S)  # a new agent finds the others with its next poll
@@ -69,7 +69,7 @@ def test_the_agent_carries_the_renewals_while_serf_is_away(nodes, tmp_path):
         releases(run, "without-serf", n2)
 
 
-def test_serf_carries_the_renewals_while_the_agent_is_away(nodes, tmp_path):
+def test_renewals_use_serf_while_the_polity_agent_is_down(nodes, tmp_path):
     _, n2, n3 = nodes
     with service(n2, "without-agent", tmp_path) as run:
         n2.pause_voter()

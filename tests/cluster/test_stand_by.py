@@ -1,4 +1,4 @@
-"""Runs that stand by outlive an upgrade."""
+"""Standbys survive an upgrade."""
 
 import shutil
 import subprocess
@@ -13,7 +13,7 @@ from tests.cluster.commands import OK, ask, founded
 
 
 @pytest.mark.slow
-def test_runs_that_stand_by_go_on_although_polity_was_replaced(cluster, tmp_path):
+def test_standbys_keep_working_after_the_polity_installation_is_replaced(cluster, tmp_path):
     nodes = founded(cluster(3, voters="agent"))
     assert ask(nodes["n1"], "elect", "web").code == OK
     installed = tmp_path / "polity_cli"

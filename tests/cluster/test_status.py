@@ -21,7 +21,7 @@ def states(node, *options):
 
 
 @pytest.mark.parametrize("voters", KINDS)
-def test_a_service_that_crashed_everywhere_is_told_from_a_finished_job(cluster, voters, tmp_path):
+def test_a_service_that_crashed_everywhere_is_distinguished_from_a_finished_job(cluster, voters, tmp_path):
     first, *others = nodes = cluster(3, voters=voters).nodes
     unfounded = run_on(first, "status")
     assert (unfounded.returncode, "polity found" in unfounded.stderr) == (8, True)

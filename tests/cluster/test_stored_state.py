@@ -1,4 +1,4 @@
-"""A released version stores its state and is stopped. The current version goes on with that state."""
+"""The current version continues from the state that a released version has stored."""
 
 import signal
 from contextlib import closing
@@ -74,7 +74,7 @@ def test_holders_terms_reasons_and_slots_are_kept(node, upgrade):
 
 
 @pytest.mark.parametrize("release", WITH_USES)
-def test_uses_retries_drains_and_pauses_are_kept(node, upgrade):
+def test_role_usage_retries_drains_and_pauses_are_kept(node, upgrade):
     job = ("run", "backup", "--slot", line_of(10))
     do(node, *job, "--retries", "1", "--retry-delay", "0", "--", "false", code=1)
     do(node, "run", "web", "--wait", "--lease", "20", "--", "true")
@@ -98,7 +98,7 @@ def test_uses_retries_drains_and_pauses_are_kept(node, upgrade):
 
 
 @pytest.mark.parametrize("release", WITH_USES)
-def test_a_lease_that_only_beats_have_renewed_is_kept(node, upgrade, tmp_path):
+def test_a_lease_renewed_only_by_heartbeats_is_kept(node, upgrade, tmp_path):
     """The agent's memory is lost, and the lease's own row has expired. The agent's note must cover it."""
     with running(node, "web", "--lease", "6", "--", *clock(tmp_path / "pid")) as run:
         pid_in(tmp_path / "pid")

@@ -1,4 +1,4 @@
-"""Which roles a run takes from a node that died, without any configuration."""
+"""Which roles `polity run` takes over from a dead node, without any configuration."""
 
 import os
 import signal

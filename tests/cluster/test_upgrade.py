@@ -81,7 +81,7 @@ def test_a_cluster_elects_at_each_step_of_an_upgrade(earlier, tmp_path):
 
 
 @pytest.mark.release
-def test_a_run_that_stands_by_while_its_files_are_replaced_starts_its_command(earlier, tmp_path):
+def test_a_standby_whose_files_are_replaced_still_starts_its_command(earlier, tmp_path):
     with DevCluster(3, voters="agent") as cluster:
         holder, waiter, _ = cluster.nodes
         assert holder.polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == 0
@@ -103,7 +103,7 @@ def test_a_run_that_stands_by_while_its_files_are_replaced_starts_its_command(ea
 
 
 @pytest.mark.release
-def test_a_run_holds_through_the_upgrade_of_its_node_and_hands_over_to_a_new_run(earlier, tmp_path):
+def test_a_run_keeps_its_role_during_an_upgrade_and_hands_over_to_a_new_run(earlier, tmp_path):
     """The new run stands by beside an agent of the earlier version."""
     work = f"echo $0 >>{tmp_path}/starts; until [ -e {tmp_path}/$0 ]; do sleep 0.05; done; exit 42"
     with DevCluster(3, voters="agent") as cluster, ExitStack() as runs:
@@ -165,7 +165,7 @@ HOLDERS = {"run": ("-m", "polity_cli", "run", "run", "--wait", "--lease", "20", 
 
 
 @pytest.mark.slow
-def test_runs_and_blocks_of_the_latest_release_hold_and_stand_by_through_an_upgrade(cluster, tmp_path):
+def test_holders_and_standbys_of_the_latest_release_survive_an_upgrade(cluster, tmp_path):
     """Each role goes from the old holder to the old standby, and then to a standby of the current version."""
     files = exported(LATEST, tmp_path)
     n1, n2, n3 = nodes = cluster(

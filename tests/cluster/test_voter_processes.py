@@ -1,4 +1,4 @@
-"""Agents and hooks on real Serf agents: together on a node, ended under load, and with invalid messages."""
+"""Agents and hooks on real Serf agents: on the same node, stopped under load, and with invalid messages."""
 
 from __future__ import annotations
 
@@ -165,7 +165,7 @@ def test_invalid_messages_are_ignored_and_rarely_logged(cluster: ClusterFactory)
 
 
 @pytest.mark.slow
-def test_valid_messages_of_other_polities_and_epochs_change_nothing(cluster: ClusterFactory) -> None:
+def test_valid_messages_from_other_clusters_and_epochs_change_nothing(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent"))
     assert ask(nodes["n1"], "elect", "leader").code == OK
     wait_until_all_know(nodes, "leader", 1)

@@ -25,7 +25,7 @@ def load_text(tmp_path, text):
         ('listen = "[fd00::1]:7400"', DirectSettings(True, "fd00::1", 7400)),
     ],
 )
-def test_good_tables(tmp_path, line, expected):
+def test_valid_tables_are_accepted(tmp_path, line, expected):
     assert load_text(tmp_path, f"[direct]\n{line}\n") == expected
 
 
@@ -40,7 +40,7 @@ def test_good_tables(tmp_path, line, expected):
         ('listen = ""', "an address with a port, not ''", '":7374"'),
     ],
 )
-def test_a_bad_table_is_refused_with_what_to_write(tmp_path, line, problem, advice):
+def test_an_invalid_table_is_rejected_with_a_suggested_fix(tmp_path, line, problem, advice):
     with pytest.raises(BadConfiguration) as refusal:
         load_text(tmp_path, f"[direct]\n{line}\n")
     assert problem in str(refusal.value)

@@ -1,4 +1,4 @@
-"""Durations, as people write them."""
+"""Parsing durations."""
 
 import pytest
 from hypothesis import given
@@ -19,7 +19,7 @@ def test_durations_have_units(text, expected):
 
 
 @given(st.text("0123456789 .smhdx-", max_size=6))
-def test_a_duration_is_read_whole_or_refused(text):
+def test_a_duration_is_parsed_completely_or_rejected(text):
     try:
         found = seconds(text)
     except ValueError:
@@ -29,6 +29,6 @@ def test_a_duration_is_read_whole_or_refused(text):
 
 
 @pytest.mark.parametrize("text", ["", " ", "5x", "s", "-5", "1 30", "nan", "inf", None, True, [5]])
-def test_what_is_no_duration_is_refused(text):
+def test_an_invalid_duration_is_rejected(text):
     with pytest.raises(ValueError, match="not a duration"):
         seconds(text)

@@ -72,7 +72,7 @@ only_if = "test -e /fit"
         ("[roles.x]\nonly_if_timeout = 0", "only_if_timeout must be a number of seconds above 0"),
     ],
 )
-def test_errors(tmp_path: Path, text: str, expected: str) -> None:
+def test_invalid_role_tables_are_rejected(tmp_path: Path, text: str, expected: str) -> None:
     with pytest.raises(BadConfiguration, match=expected) as caught:
         load_text(tmp_path, text)
     assert str(tmp_path) in str(caught.value)

@@ -1,4 +1,4 @@
-"""The configuration file, token and secret files, as people save and write them."""
+"""Reading configuration, token and secret files with common encodings and mistakes."""
 
 import os
 
@@ -12,7 +12,7 @@ from polity_cli.watch.webhook import read_secrets
 TEXT = 'namespace = "team"\n[roles."café"]\npriority = 2\n'
 
 
-def test_serf_s_whole_configuration_is_no_token(tmp_path):
+def test_a_serf_configuration_file_is_rejected_as_a_token_file(tmp_path):
     (tmp_path / "node.json").write_text('{\n  "rpc_auth": "secret"\n}\n')
     with pytest.raises(BadConfiguration, match="several lines") as caught:
         settings.load(rpc_auth_file=str(tmp_path / "node.json"), config=os.devnull, environ={})
@@ -57,7 +57,7 @@ def test_a_binary_secret_is_kept(tmp_path):
         ("[http]\nlisten = '8080'", "line 3", "127.0.0.1:"),
     ],
 )
-def test_a_mistake_is_named_with_its_line_and_what_to_write(tmp_path, line, message, hint):
+def test_a_mistake_is_reported_with_its_line_and_a_suggested_fix(tmp_path, line, message, hint):
     path = tmp_path / "polity.toml"
     path.write_text(f"# settings\n{line}\n")
     with pytest.raises(BadConfiguration) as caught:
@@ -85,7 +85,7 @@ def test_a_pipe_is_read_like_a_file_but_only_once():
         next(load("namespace = 3"))
 
 
-def test_one_role_has_one_table(tmp_path):
+def test_conflicting_tables_for_the_same_role_are_rejected(tmp_path):
     path = tmp_path / "polity.toml"
     tables = '[roles."caf\u00e9"]\npriority = 1\n[roles."cafe\u0301"]\npriority = '
     path.write_text(f"{tables}1")  # as people wrote it when these were two roles
@@ -95,7 +95,7 @@ def test_one_role_has_one_table(tmp_path):
         settings.load(config=str(path), environ={})
 
 
-def test_a_table_is_for_its_role_however_either_name_was_typed(tmp_path):
+def test_a_table_matches_its_role_in_any_form_of_the_name(tmp_path):
     forms = ("caf\u00e9", "cafe\u0301")
     for written, typed in (forms, forms[::-1]):
         path = tmp_path / "polity.toml"
@@ -110,7 +110,7 @@ def test_a_file_with_only_comments_may_have_any_encoding(tmp_path):
     assert settings.load(config=str(path), environ={}).namespace == "polity"
 
 
-def test_another_encoding_is_named_with_its_line(tmp_path):
+def test_a_wrong_encoding_is_reported_with_its_line(tmp_path):
     path = tmp_path / "polity.toml"
     path.write_bytes(TEXT.encode("latin-1"))
     with pytest.raises(BadConfiguration, match="line 2 is not in UTF-8"):

@@ -18,7 +18,7 @@ def problem_of(check: FitnessCheck) -> str | None:
     return check.poll()
 
 
-def test_the_exit_code_decides_whether_a_node_is_fit(tmp_path: Path) -> None:
+def test_the_exit_code_decides_whether_a_node_is_eligible(tmp_path: Path) -> None:
     assert problem_of(check("true")) == ""
     assert problem_of(check("/bin/sh", "-c", "exit 4")) == "only_if exited with status 4"
     assert problem_of(check("/none/such")) == "only_if cannot be started: No such file or directory"
@@ -27,7 +27,7 @@ def test_the_exit_code_decides_whether_a_node_is_fit(tmp_path: Path) -> None:
     assert output.read_text() == "the job of n1\n"
 
 
-def test_a_command_that_hangs_counts_as_unfit_and_is_killed_with_its_children(tmp_path: Path) -> None:
+def test_a_hung_command_makes_the_node_ineligible_and_is_killed_with_its_children(tmp_path: Path) -> None:
     started = tmp_path / "started"
     hanging = check("/bin/sh", "-c", f"sleep 60 & echo $! >{started}; wait", timeout_s=3.0)
     wait_for(lambda: started.exists() and started.read_text().endswith("\n"), 30, "it to start")

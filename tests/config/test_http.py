@@ -13,7 +13,7 @@ def load_text(tmp_path, text):
     return settings.load(config=str(path), environ={}).http
 
 
-def test_it_is_off_by_default(tmp_path):
+def test_http_is_off_by_default(tmp_path):
     assert load_text(tmp_path, 'namespace = "polity"') is None
 
 
@@ -25,7 +25,7 @@ def test_it_is_off_by_default(tmp_path):
         ("[::]:8008", HttpSettings("::", 8008)),
     ],
 )
-def test_good_tables(tmp_path, listen, expected):
+def test_valid_tables_are_accepted(tmp_path, listen, expected):
     assert load_text(tmp_path, f'[http]\nlisten = "{listen}"\n') == expected
 
 
@@ -38,7 +38,7 @@ def test_good_tables(tmp_path, listen, expected):
         ("listen = 8008", "line 2, http.listen must be an address with a port, not 8008"),
     ],
 )
-def test_a_bad_table_is_refused_with_what_to_write(tmp_path, line, problem):
+def test_an_invalid_table_is_rejected_with_a_suggested_fix(tmp_path, line, problem):
     with pytest.raises(BadConfiguration) as refusal:
         load_text(tmp_path, f"[http]\n{line}\n")
     assert problem in str(refusal.value)

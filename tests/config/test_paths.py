@@ -1,4 +1,4 @@
-"""Paths in settings, as people write them."""
+"""Relative paths and home directories in settings."""
 
 import os
 

@@ -26,7 +26,7 @@ def install(tmp_path, monkeypatch):
     return install
 
 
-def test_the_hook_beside_the_interpreter_precedes_that_in_the_path_and_both_are_absolute(install):
+def test_the_hook_next_to_the_interpreter_is_preferred_to_path_and_both_are_absolute(install):
     in_path = install("path")
     assert hook_path() == in_path
     beside = install("beside")

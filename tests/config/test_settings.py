@@ -45,7 +45,7 @@ def load_text(tmp_path: Path, text: str | bytes) -> settings.Settings:
     ("key", "variable"),
     [("rpc_addr", "SERF_RPC_ADDR"), ("state_dir", "POLITY_STATE_DIR"), ("namespace", "POLITY_NAMESPACE")],
 )
-def test_options_precede_the_environment_and_that_precedes_the_file(
+def test_options_override_the_environment_which_overrides_the_file(
     write: Path, key: str, variable: str
 ) -> None:
     file_only = settings.load(config=str(write), environ={})
@@ -57,7 +57,7 @@ def test_options_precede_the_environment_and_that_precedes_the_file(
     assert getattr(chosen, key) == "from-option"
 
 
-def test_defaults(bare: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unset_settings_have_their_defaults(bare: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os.path, "exists", lambda path: False)
     chosen = settings.load(environ=bare)
     assert (chosen.rpc_addr, chosen.namespace) == ("127.0.0.1:7373", "polity")
@@ -92,7 +92,7 @@ def test_an_empty_variable_counts_as_unset(write: Path) -> None:
     assert chosen.rpc_auth is None
 
 
-def test_the_file_of_the_option_then_of_the_environment_then_of_the_user(
+def test_the_configuration_file_comes_from_the_option_then_the_environment_then_the_user(
     tmp_path: Path, bare: dict[str, str]
 ) -> None:
     home = Path(bare["XDG_CONFIG_HOME"]) / "polity"
@@ -282,7 +282,7 @@ def test_the_hint_for_a_wrong_type_is_valid_toml(tmp_path: Path) -> None:
 # The table [voters].
 
 
-def test_the_table_voters_has_the_settings_of_the_reconciliation(tmp_path: Path) -> None:
+def test_the_voters_table_configures_reconciliation(tmp_path: Path) -> None:
     assert load_text(tmp_path, "").reconcile == settings.ReconcileSettings(20.0, 900.0, None)
     text = "[voters]\ntend_every_s = 5\nleave_grace_s = 60.5\nstrike_failed_after_s = 86400\n"
     assert load_text(tmp_path, text).reconcile == settings.ReconcileSettings(
@@ -290,7 +290,7 @@ def test_the_table_voters_has_the_settings_of_the_reconciliation(tmp_path: Path)
     )
 
 
-def test_polity_tend_overrides_the_table(write: Path) -> None:
+def test_the_polity_tend_variable_overrides_the_voters_table(write: Path) -> None:
     write.write_text("[voters]\ntend_every_s = 5\nleave_grace_s = 60\n")
     loaded = settings.load(config=str(write), environ={"POLITY_TEND": "0"})
     assert loaded.reconcile == settings.ReconcileSettings(0.0, 60, explicit={"leave_grace_s"})
@@ -310,7 +310,7 @@ def test_polity_tend_overrides_the_table(write: Path) -> None:
         ("[voters]\ntend_every_s = true", "tend_every_s must be a number"),
     ],
 )
-def test_errors_in_the_table_voters(tmp_path: Path, text: str, expected: str) -> None:
+def test_an_invalid_voters_table_is_rejected(tmp_path: Path, text: str, expected: str) -> None:
     with pytest.raises(BadConfiguration) as caught:
         load_text(tmp_path, text)
     assert expected in str(caught.value)
@@ -319,12 +319,12 @@ def test_errors_in_the_table_voters(tmp_path: Path, text: str, expected: str) ->
 
 
 @pytest.mark.parametrize("value", ["soon", "-1", "inf"])
-def test_an_invalid_polity_tend_is_an_error(value: str) -> None:
+def test_an_invalid_polity_tend_variable_is_an_error(value: str) -> None:
     with pytest.raises(BadConfiguration, match="in POLITY_TEND, tend_every_s must be a number"):
         settings.load(config=os.devnull, environ={"POLITY_TEND": value})
 
 
-def test_an_empty_polity_tend_counts_as_unset_and_0_means_never_for_both(tmp_path: Path) -> None:
+def test_an_empty_polity_tend_variable_is_unset_and_0_means_never_for_both_intervals(tmp_path: Path) -> None:
     path = tmp_path / "polity.toml"
     path.write_text('[voters]\ntend_every_s = 0\nstrike_failed_after_s = 0\nleave_grace_s = "10 min"')
     loaded = settings.load(config=str(path), environ={"POLITY_TEND": ""})
@@ -333,7 +333,7 @@ def test_an_empty_polity_tend_counts_as_unset_and_0_means_never_for_both(tmp_pat
     )
 
 
-def test_the_hook_ignores_the_table_voters(tmp_path: Path) -> None:
+def test_the_hook_ignores_the_voters_table(tmp_path: Path) -> None:
     path = tmp_path / "polity.toml"
     path.write_text('state_dir = "/from/file"\n[voters]\ntend_every_s = 5\n')
     assert environment.load_for_voter({"POLITY_CONFIG": str(path)}) == ("/from/file", "polity")
@@ -349,7 +349,7 @@ def test_the_log_level_is_checked(tmp_path: Path) -> None:
     assert caught.value.hint == "use one of debug, info, warning, error"
 
 
-def test_has_roles(tmp_path: Path) -> None:
+def test_has_roles_detects_configured_roles(tmp_path: Path) -> None:
     path = tmp_path / "polity.toml"
     for text, expected in (("", False), ("[voters]\n", False), ("[roles.x]\n", True)):
         path.write_text(text)

@@ -19,7 +19,7 @@ def test_without_the_table_there_is_no_watcher(tmp_path: Path) -> None:
     assert load_text(tmp_path, "").watch is None
 
 
-def test_every_key(tmp_path: Path) -> None:
+def test_every_key_of_the_watch_table_is_parsed(tmp_path: Path) -> None:
     text = """
     [watch]
     roles = ["backup", "primary"]
@@ -62,7 +62,7 @@ def test_every_key(tmp_path: Path) -> None:
         ('[watch]\nwebhook = "ftp://x/"\nsecret_file = "x"', "invalid webhook URL"),
     ],
 )
-def test_errors(tmp_path: Path, text: str, expected: str) -> None:
+def test_invalid_watch_tables_are_rejected(tmp_path: Path, text: str, expected: str) -> None:
     with pytest.raises(BadConfiguration) as caught:
         load_text(tmp_path, text)
     assert expected in str(caught.value)

@@ -1,4 +1,4 @@
-"""The processes of a local cluster end with their owner, however it ends."""
+"""The processes of a local cluster exit with their owner, however it exits."""
 
 import os
 import signal
@@ -52,7 +52,7 @@ with DevCluster(2, handler={HANGING_HOOK!r}) as cluster:
 
 
 @pytest.mark.parametrize("way", ["return", "raise", "SIGINT", "SIGTERM", "SIGHUP", "SIGKILL"])
-def test_nothing_is_left_however_the_owner_ends(way: str) -> None:
+def test_nothing_is_left_however_the_owner_exits(way: str) -> None:
     mark = f"MARK={uuid.uuid4()}"
     program = RUN.replace("DevCluster(2,", f"DevCluster(2, agent_command={SLEEPER!r},")
     env = dict(os.environ) | dict([mark.split("=")])
@@ -119,7 +119,7 @@ def test_nothing_is_left_when_the_owner_is_killed_while_it_starts(tmp_path: Path
     assert len(seen) > 2, "the owner should have been killed at different points of its start"
 
 
-def test_event_handlers_end_with_their_agent() -> None:
+def test_event_handlers_exit_with_their_agent() -> None:
     handler = (
         'echo $$ > "$POLITY_STATE_DIR/pid"; mv "$POLITY_STATE_DIR/pid" "$POLITY_STATE_DIR/hook"; sleep 600'
     )

@@ -12,7 +12,7 @@ from polity_cli.devcluster import DevCluster, loopback
 pytestmark = pytest.mark.serf
 
 
-def test_two_clusters_do_not_meet(trio: DevCluster) -> None:
+def test_two_clusters_are_isolated_from_each_other(trio: DevCluster) -> None:
     with DevCluster(2, voters="none", name_prefix="m") as other:
         assert not {node.bind_addr for node in trio.nodes} & {node.bind_addr for node in other.nodes}
         assert set(other["m1"].members()) == {"m1", "m2"}

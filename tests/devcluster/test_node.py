@@ -22,7 +22,7 @@ def pids(node: DevNode) -> list[int | None]:
 
 
 @pytest.mark.parametrize("keyword", ["guard", "children"])
-def test_a_node_dies_with_the_guard_that_it_was_given(tmp_path, keyword):
+def test_a_node_is_killed_when_its_guard_is_closed(tmp_path, keyword):
     network, guard = claim_network(1), Guard()
     try:
         node = DevNode(
@@ -128,7 +128,7 @@ def test_agent_and_voter_are_killed_and_started_separately() -> None:
         assert pids(node) == [None, None]
 
 
-def test_the_voter_ends_before_its_agent() -> None:
+def test_the_voter_stops_before_its_serf_agent() -> None:
     program = (
         "import signal, subprocess, sys\n"
         "print('voting', flush=True)\n"
@@ -152,7 +152,7 @@ exit 3
 """
 
 
-def test_a_command_runs_on_its_node_and_ends_at_its_limit(
+def test_a_command_runs_on_its_node_and_is_stopped_at_its_timeout(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, trio: DevCluster
 ) -> None:
     interpreter = tmp_path / "python"

@@ -1,4 +1,4 @@
-"""docs/operations/troubleshooting.md quotes messages as the program has them."""
+"""docs/operations/troubleshooting.md quotes the program's messages exactly."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ EXAMPLE: dict[str, Any] = {}
 exec(blocks("guides/fencing", "python")[0], EXAMPLE)
 
 
-def test_the_fence_in_a_database_lets_no_lower_term_write() -> None:
+def test_the_database_fence_rejects_writes_with_a_lower_term() -> None:
     demand(None if sqlite3.sqlite_version_info >= (3, 35) else "this SQLite has no RETURNING")
     setup, work = blocks("guides/fencing", "sql")
     statement = work.partition(" AS (")[2].partition(")\n")[0]
@@ -105,7 +105,7 @@ def serving(storage: Storage) -> Iterator[Storage]:
 
 
 @pytest.mark.parametrize("exists", [False, True])
-def test_the_fence_in_an_object_store_lets_no_lower_term_write(exists: bool) -> None:
+def test_the_object_store_fence_rejects_writes_with_a_lower_term(exists: bool) -> None:
     with serving(Storage()) as storage:
         if exists:
             storage.put(b"7", 7)
@@ -130,7 +130,7 @@ def test_a_write_is_tried_again_after_a_conflict_and_other_errors_are_reported()
         assert (storage.body, storage.refusals) == (b"7", [])
 
 
-def test_versions_made_from_the_content_alone_are_no_fence() -> None:
+def test_versions_derived_only_from_content_do_not_work_as_a_fence() -> None:
     with serving(Storage(lambda body, _: repr(body))) as storage:
         storage.put(b"same", 7)
         storage.between = [lambda: storage.put(b"same", 9)]

@@ -54,7 +54,7 @@ def _shape(part):
     return "<name>" if "shell_word(" in code else "" if NOT_A_NAME.fullmatch(code) else "<raw>"
 
 
-def test_the_checks_find_what_is_unsafe():
+def test_the_checks_detect_unsafe_commands():
     for line in (
         "logger $POLITY_ROLE",
         'logger "$POLITY_ROLE"',

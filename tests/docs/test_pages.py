@@ -1,4 +1,4 @@
-"""Docs that cannot lie: what README and docs/ say of files, links and commands is true."""
+"""The files, links and commands that the README and docs/ mention exist."""
 
 from __future__ import annotations
 
@@ -34,21 +34,21 @@ def test_the_reference_of_the_commands_is_up_to_date() -> None:
     assert _text(ROOT / "docs/reference/cli.md") == cli_reference.document(), message
 
 
-def test_every_command_has_an_example_that_is_a_command() -> None:
+def test_every_command_has_a_valid_example() -> None:
     for words, command in cli_reference.commands():
         example = getattr(command, "example", "")
         assert words in example, f"{words} has no example"
         assert [parse(line) for line in _polity_lines(example.splitlines())]
 
 
-def test_the_page_for_developers_names_each_package() -> None:
+def test_the_developer_guide_lists_each_package() -> None:
     packages = {path.parent.name for path in (ROOT / "polity_cli").glob("*/__init__.py")}
     named = set(re.findall(r"`(\w+)/`", _text(ROOT / "docs/internals/developing.md")))
     assert packages - named == set()
 
 
 @pytest.mark.parametrize("page", PAGES, ids=_NAMES)
-def test_links_lead_somewhere(page: Path) -> None:
+def test_link_targets_exist(page: Path) -> None:
     broken = []
     for link in _LINK.findall(_FENCE.sub("", _text(page))):
         if "://" in link:
@@ -60,11 +60,11 @@ def test_links_lead_somewhere(page: Path) -> None:
     assert broken == []
 
 
-def test_no_page_names_a_commit() -> None:
+def test_no_page_mentions_a_commit() -> None:
     assert [(page.name, commit) for page in PAGES for commit in RELEASES if commit[:7] in _text(page)] == []
 
 
-def test_the_readme_shows_how_to_see_it_and_how_to_test_it_first() -> None:
+def test_the_readme_starts_with_the_demo_and_test_commands() -> None:
     start = "\n".join(_text(ROOT / "README.md").splitlines()[:30])
     assert "scripts/demo" in start
     assert "scripts/test" in start

@@ -1,4 +1,4 @@
-"""What the recipes quote is what the tests of the samples and the benchmarks run."""
+"""The recipes quote the same files that the sample tests and benchmarks run."""
 
 from tests.bench.keepalived import CONFIG
 from tests.hosts.machine import SAMPLES
@@ -14,5 +14,5 @@ def test_the_comparison_shows_the_configuration_of_keepalived() -> None:
     assert "\n".join(["```text", *theirs, "```"]) in text("../../getting-started/comparison")
 
 
-def test_the_guide_to_jobs_shows_the_line_of_its_sample() -> None:
+def test_the_jobs_guide_quotes_the_cron_line_of_its_sample() -> None:
     assert f"\n{_settings((SAMPLES / 'cron.d-backup').read_text())[-1]}\n" in text("../jobs")

@@ -27,7 +27,7 @@ _FILES = sorted(
 )
 
 
-def test_the_manual_links_each_sample_and_installs_what_exists() -> None:
+def test_the_manual_links_each_sample_and_installs_only_files_that_exist() -> None:
     text = "\n".join(page.read_text(encoding="utf-8") for page in (ROOT / "docs").rglob("*.md"))
     assert sorted(set(re.findall(r"\]\((?:\.\./)*samples/([^)]+)\)", text))) == _FILES
     assert [name for name in re.findall(r" (docs/samples/\S+)", text) if not (ROOT / name).is_file()] == []
@@ -46,7 +46,7 @@ def _commands(name: str) -> list[str]:
 
 
 @pytest.mark.parametrize("name", [name for name in _FILES if _commands(name)])
-def test_commands_in_samples_are_commands(name: str) -> None:
+def test_commands_in_samples_are_valid(name: str) -> None:
     for command in _commands(name):
         parse(command)
 
@@ -77,7 +77,7 @@ def test_the_commented_configuration_is_valid_and_fits_the_service(tmp_path: Pat
     assert int(service["Service"]["TimeoutStopSec"]) >= int(words[words.index("--lease") + 1]) + 15
 
 
-def test_cron_and_timer_start_at_the_times_that_polity_is_told() -> None:
+def test_cron_and_timer_schedules_match_the_schedule_passed_to_polity() -> None:
     cron = (SAMPLES / "cron.d-backup").read_text()
     assert cron.endswith("\n"), "cron ignores a last line that does not end"
     times, user, command = re.findall(r"^(\d\S*(?: \S+){4})  (\S+)  (.*)$", cron, re.MULTILINE)[0]
@@ -97,7 +97,7 @@ def test_cron_and_timer_start_at_the_times_that_polity_is_told() -> None:
     assert slot_of(slot) == slot_of(times)
 
 
-def test_what_is_installed_keeps_what_it_is() -> None:
+def test_sample_files_have_the_right_modes_and_names_for_installation() -> None:
     executable = [name for name in _FILES if Path(SAMPLES / name).stat().st_mode & 0o100]
     assert executable == ["serf/on-deploy"]
     assert [name for name in _FILES if "." in Path(name).name and name.startswith("cron")] == [

@@ -6,12 +6,12 @@ from tests.docs.command_lines import ROOT
 
 TESTS = {
     "A member of the Serf cluster": [
-        "cluster/test_voter_processes.py::test_valid_messages_of_other_polities_and_epochs_change_nothing",
-        "client/test_records.py::test_a_new_node_enters_the_polity_that_it_has_asked",
+        "cluster/test_voter_processes.py::test_valid_messages_from_other_clusters_and_epochs_change_nothing",
+        "client/test_records.py::test_a_new_node_joins_the_cluster_that_it_has_queried",
     ],
     "A user with access to Serf's RPC port": [
         "transport/test_access.py::test_the_token_is_enough_to_ask_and_to_subscribe",
-        "cluster/test_other_users.py::test_the_end_of_another_users_block_is_recorded",
+        "cluster/test_other_users.py::test_the_end_of_another_users_hold_is_recorded",
     ],
     "A user who chooses a role name": [
         "docs/test_names_in_commands.py::test_samples_pages_and_help_texts_quote_names",
@@ -20,8 +20,8 @@ TESTS = {
     "A local user without the RPC token": [
         "cluster/test_serf_client.py::test_every_command_requires_the_token",
         "serf/test_listener.py::test_another_user_gets_no_token",
-        "setup/test_files.py::test_a_file_that_receives_a_secret_is_closed_to_others",
-        "transport/test_access.py::test_a_wrong_proof_gets_no_byte",
+        "setup/test_files.py::test_a_file_that_receives_a_secret_is_made_private",
+        "transport/test_access.py::test_a_client_with_a_wrong_proof_of_the_token_gets_no_data",
         "transport/test_access.py::test_an_impostor_learns_nothing_and_locks_nobody_out",
         "transport/exchange/test_listener.py::test_only_its_own_user_reaches_the_agent",
         "voter/test_permissions.py::test_a_new_ledger_is_private_from_the_start",
@@ -37,11 +37,11 @@ TESTS = {
         "hosts/test_hardening.py::test_the_unit_is_confined_and_commands_and_other_users_still_work",
     ],
     "An [HTTP client]": [
-        "http/test_server.py::test_responses",
-        "http/test_server.py::test_a_flood_gets_a_third_of_the_time",
+        "http/test_server.py::test_each_request_gets_the_expected_status_and_body",
+        "http/test_server.py::test_a_request_flood_is_limited_to_a_third_of_the_time",
     ],
     "A third-party website": [
-        "http/test_hosts.py::test_a_browser_gets_nothing_under_a_foreign_name",
+        "http/test_hosts.py::test_a_browser_request_with_an_unknown_host_name_is_rejected",
         "http/test_hosts.py::test_checks_and_prometheus_may_use_any_name",
     ],
     "A host that can reach port 7374": [
@@ -50,7 +50,7 @@ TESTS = {
     ],
     "A node that was locked out by a key rotation": [
         "transport/test_tokens.py::test_an_old_token_loses_its_connection_and_a_healthy_peer_keeps_its_own",
-        "cluster/test_agent_guards.py::test_a_short_lease_outlasts_a_new_key_and_a_reload",
+        "cluster/test_agent_guards.py::test_a_short_lease_survives_a_key_change_and_a_reload",
     ],
 }
 

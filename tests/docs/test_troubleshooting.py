@@ -18,7 +18,7 @@ PAGE = ROOT / "docs/operations/troubleshooting.md"
 RULES = ROOT / "docs/samples/prometheus-rules.yml"
 
 
-def test_each_kind_has_a_rule_and_no_rule_invents_a_kind():
+def test_alert_rules_cover_exactly_the_known_problem_kinds():
     used = set()
     for path in (ROOT / "polity_cli/status").glob("*.py"):
         source = path.read_text()

@@ -1,4 +1,4 @@
-"""`polity doctor` half-way to another name, which several of its checks notice."""
+"""`polity doctor` on a partly renamed node, which several of its checks detect."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def rename_ledger(node: DevNode, before: str, after: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_renamed_node_is_told_how_to_keep_its_place(cluster):
+def test_a_renamed_node_is_told_how_to_remain_a_voter(cluster):
     n1, _, n3 = three_agents(cluster)
     n3.leave()
     configure(n3, '"node_name": "n3"', '"node_name": "db3"')

@@ -97,7 +97,7 @@ def leases_do_not_age(monkeypatch):
         ("n2", "n2", 8, 3, True),
     ],
 )
-def test_more_leases_than_serf_carries_are_not_ok(
+def test_more_leases_than_serf_can_renew_are_reported(
     check, tmp_path, leases_do_not_age, with_agent, holder, count, lease_s, warns
 ):
     serf = FakeSerf("n1", "n2", "n3")
@@ -129,7 +129,7 @@ def test_a_port_behind_nat_without_hairpin_is_open(check, tmp_path, monkeypatch)
 
 
 @pytest.mark.slow
-def test_a_node_with_another_address_is_told_that_others_call_it_failed(cluster):
+def test_a_node_with_a_changed_address_is_told_that_others_see_it_as_failed(cluster):
     n1, _, n3 = three_agents(cluster)
     n3.kill()
     wait_for(lambda: n1.members()["n3"] == "failed", TIMEOUT_S, "n1 to see n3 fail")
@@ -145,7 +145,7 @@ def test_a_node_with_another_address_is_told_that_others_call_it_failed(cluster)
 
 
 @pytest.mark.slow
-def test_a_restart_of_an_agent_is_not_taken_for_a_closed_port(cluster):
+def test_an_agent_restart_is_not_mistaken_for_a_closed_port(cluster):
     n1, _, n3 = three_agents(cluster)
 
     def direct(node):

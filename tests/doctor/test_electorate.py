@@ -1,4 +1,4 @@
-"""What `polity doctor` says of the electorate, on the simulated network."""
+"""What `polity doctor` reports about the voters, on the simulated network."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def findings(cluster, node, others=None, forgotten=()):
     return {found.check: found for found in check_electorate(cluster.session(node), True, others or {}, 5)}
 
 
-def test_a_node_that_sees_nobody_is_told_to_join_and_not_to_remove_the_others(simulated):
+def test_an_isolated_node_is_told_to_join_and_not_to_remove_the_others(simulated):
     cluster = simulated(3)
     cluster.kill("n2", "n3")
     found = findings(cluster, "n1", forgotten=("n2", "n3"))
@@ -27,14 +27,14 @@ def test_a_node_that_sees_nobody_is_told_to_join_and_not_to_remove_the_others(si
     assert "forgotten voters" not in found
 
 
-def test_a_new_disk_on_a_node_that_sees_nobody_is_no_reason_to_found_again(simulated):
+def test_an_isolated_node_with_a_new_disk_is_not_told_to_bootstrap_again(simulated):
     cluster = simulated(3, 4)
     cluster.kill("n1", "n2", "n3")
     found = findings(cluster, "n4", forgotten=("n1", "n2", "n3"))
     assert "join it instead" in found["electorate"].advice
 
 
-def test_a_voter_that_serf_has_forgotten_is_named(simulated):
+def test_a_voter_that_serf_has_forgotten_is_reported(simulated):
     cluster = simulated(4)
     cluster.kill("n4")
     found = findings(cluster, "n1", forgotten=("n4",))
@@ -43,7 +43,7 @@ def test_a_voter_that_serf_has_forgotten_is_named(simulated):
     assert "no answer from n4 (unknown to Serf)" in found["quorum"].text
 
 
-def test_a_single_voter_is_told_to_run_more(simulated):
+def test_a_single_voter_is_advised_to_add_more_voters(simulated):
     cluster = simulated(0, 1)
     cluster.enter(first_record(b"polity-1", [Enrolled(voter_id(1), "n1")], QuorumPercentage(0.5, 1)), "n1")
     assert findings(cluster, "n1")["quorum"].advice == "run 3 voters or more"
@@ -58,7 +58,7 @@ def test_a_renamed_node_may_take_the_place_of_its_old_name_if_there_is_a_quorum(
     assert ("polity voters replace n5 n6" in advice) == can_replace
 
 
-def test_a_renamed_node_that_was_enrolled_already_is_told_to_remove_its_old_name(simulated):
+def test_a_renamed_node_that_is_already_a_voter_is_told_to_remove_its_old_name(simulated):
     cluster = simulated(4)
     cluster.kill("n3")
     found = findings(cluster, "n4", {"n3": voter_id(3), "n2": voter_id(2)})
@@ -66,7 +66,7 @@ def test_a_renamed_node_that_was_enrolled_already_is_told_to_remove_its_old_name
 
 
 @pytest.mark.parametrize("status", ["left", "failed"])
-def test_a_voter_that_has_left_is_named_even_if_more_may_fail(simulated, status):
+def test_a_voter_that_has_left_is_reported_even_if_more_failures_are_tolerated(simulated, status):
     cluster = simulated(5)
     cluster.kill("n5")
     cluster.status["n5"] = status
@@ -83,7 +83,7 @@ def test_other_nodes_report_that_a_voter_has_another_disk(simulated):
     assert "new ledgers" not in findings(cluster, "n5"), "the check of its enrolment reports it"
 
 
-def test_voters_that_are_alive_but_silent_are_not_called_missing(simulated):
+def test_live_but_unresponsive_voters_are_not_reported_as_missing(simulated):
     cluster = simulated(3)
     cluster.kill("n1", "n2", "n3")
     cluster.status |= {"n1": "alive", "n2": "alive", "n3": "failed"}

@@ -4,7 +4,7 @@ from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.doctor.finding import FAIL, rollback
 
 
-def test_a_rollback_fails_names_the_nodes_and_keeps_the_way_out_for_the_advice():
+def test_a_rollback_is_a_failure_that_lists_the_nodes_and_puts_the_fix_in_the_advice():
     finding = rollback("ledgers", ["n2", "n3"])
     assert (finding.check, finding.level) == ("ledgers", FAIL)
     assert "n2, n3" in finding.text

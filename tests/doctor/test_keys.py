@@ -1,4 +1,4 @@
-"""`polity doctor` half-way to another key."""
+"""`polity doctor` during an incomplete key rotation."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.clusters import ClusterFactory
 
 
 @pytest.mark.slow
-def test_a_half_rotated_key_is_found_and_not_shown(cluster: ClusterFactory) -> None:
+def test_an_incomplete_key_rotation_is_reported_without_showing_the_key(cluster: ClusterFactory) -> None:
     old, new = (base64.b64encode(letter * 16).decode() for letter in (b"o", b"n"))
     made = cluster(2, voters="agent", serf_config={"encrypt_key": old})
     n1, n2 = made.nodes

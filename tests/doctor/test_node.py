@@ -67,14 +67,14 @@ def check(settings, serf, has_ledger=True):
     return found[0]
 
 
-def test_without_handler_and_agent_the_program_is_missing(settings):
+def test_without_a_handler_or_agent_the_voter_is_reported_as_missing(settings):
     found = check(settings, Serf(["user:deploy"]))
     assert (found.level, found.text) == (FAIL, "no program on n1 answers polity's queries")
     assert "polity serf-config" in found.advice
     assert "remove its voter tag" in found.advice
 
 
-def test_a_handler_that_is_slow_or_queued_is_not_called_missing(settings):
+def test_a_slow_or_queued_handler_is_not_reported_as_missing(settings):
     ledger = Ledger.open(ledger_path(settings.state_dir, "polity", "n1"), "n1")
     found = check(settings, Serf(["query:polity"], ledger, delay_s=5.0))
     assert (found.level, found.text[:18]) == (WARN, "answers in 5000 ms")
@@ -86,7 +86,7 @@ def test_a_handler_that_is_slow_or_queued_is_not_called_missing(settings):
 
 
 @pytest.mark.parametrize("nodes", [["n1", "n2"], ["n1", "n2", "n3"]], ids=len)
-def test_a_voter_behind_nat_without_hairpin_is_fit(settings, nodes):
+def test_a_voter_behind_nat_without_hairpin_passes(settings, nodes):
     ledger = Ledger.open(ledger_path(settings.state_dir, "polity", "n1"), "n1")
     serf = Serf(["query:polity"], ledger)
     serf.nodes, serf.has_hairpin = nodes, False
@@ -94,12 +94,12 @@ def test_a_voter_behind_nat_without_hairpin_is_fit(settings, nodes):
     ledger.close()
 
 
-def test_a_voter_without_its_ledger_is_not_called_missing(settings):
+def test_a_voter_without_its_ledger_is_not_reported_as_missing(settings):
     found = check(settings, Serf(["query:polity"]), has_ledger=False)
     assert (found.level, found.advice) == (FAIL, "it cannot vote without its ledger: see above")
 
 
-def test_an_agent_that_hangs_is_not_called_missing(settings, tmp_path):
+def test_a_hung_agent_is_not_reported_as_missing(settings, tmp_path):
     with socket.socket(socket.AF_UNIX) as agent:
         agent.bind(str(tmp_path / "polity@n1.socket"))
         agent.listen()
@@ -107,7 +107,7 @@ def test_an_agent_that_hangs_is_not_called_missing(settings, tmp_path):
     assert (found.level, found.text) == (FAIL, "the polity agent of n1 has not answered within 8 s")
 
 
-def test_ledgers_of_other_names_are_found_by_their_names(settings):
+def test_ledgers_of_other_node_names_are_found(settings):
     voters = {}
     for name in ("n1", "db 3", "größe"):
         ledger = Ledger.open(ledger_path(settings.state_dir, "polity", name), name)

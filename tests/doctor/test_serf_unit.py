@@ -25,6 +25,6 @@ def test_the_error_of_a_real_serf_is_found(settings, words):
     )
 
 
-def test_an_error_before_a_good_start_is_no_error():
+def test_an_error_before_a_successful_start_is_ignored():
     log = ["==> Invalid encryption key", "==> Starting Serf agent...", "==> Serf agent running!"]
     assert last_error([*log, "==> Caught signal: interrupt", "==> Gracefully shutting down agent..."]) == ""

@@ -53,7 +53,7 @@ def test_a_missing_webhook_secret_is_a_finding(tmp_path: Path) -> None:
     assert not list(check_tables(settings(tmp_path, text), "n1", {}))
 
 
-def test_an_agent_beside_the_hook_uses_the_tables(tmp_path: Path) -> None:
+def test_an_agent_running_alongside_the_hook_uses_the_tables(tmp_path: Path) -> None:
     table = settings(tmp_path, '[watch]\nexec = "true"\n[roles.primary]\n')
     place = table.state_dir, table.namespace, "n1"
     lock = lock_failover(*place)
@@ -73,7 +73,7 @@ def test_an_agent_beside_the_hook_uses_the_tables(tmp_path: Path) -> None:
         ("tend_every_s = 0", "none, because tend_every_s is 0"),
     ],
 )
-def test_it_says_what_the_table_voters_means(tmp_path: Path, table: str, said: str) -> None:
+def test_doctor_explains_the_effect_of_the_voters_table(tmp_path: Path, table: str, said: str) -> None:
     assert said in check_voters_table(settings(tmp_path, f"[voters]\n{table}\n").reconcile).text
 
 
@@ -95,7 +95,7 @@ def test_names_that_are_hard_to_type_are_findings() -> None:
     assert (invisible.level, invisible.advice[-17:]) == (WARN, r" $'web\U0000200b'")
 
 
-def test_a_table_for_what_people_see_of_a_name_is_a_finding() -> None:
+def test_a_table_that_matches_only_the_visible_form_of_a_role_name_is_a_finding() -> None:
     settings = Settings("", None, "", "polity", "polity.toml", roles=(FailoverPolicy("my job"),))
     table = list(check_roles(settings, ["my\u00a0job"]))[-1]
     assert table.level == WARN

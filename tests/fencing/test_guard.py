@@ -160,7 +160,7 @@ def test_the_term_is_checked_again_after_the_wait(place: Place, monkeypatch: pyt
     assert not place.log.exists()
 
 
-def test_the_term_of_an_earlier_command_misleads_nobody(
+def test_a_stale_term_in_the_running_file_does_not_let_a_lower_term_pass(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """FILE was moved away, so terms began again. FILE.running still has the higher term of an earlier
@@ -225,7 +225,7 @@ def test_a_command_can_check_its_own_term(place: Place) -> None:
     first.kill()
 
 
-def test_the_lock_outlasts_a_killed_guard(place: Place) -> None:
+def test_the_lock_survives_a_killed_guard(place: Place) -> None:
     first = place.sleeper(7)
     process = place.process()
     first.kill()
@@ -290,7 +290,7 @@ def test_a_check_waits_for_the_command_of_a_lower_term(place: Place) -> None:
     assert place.log.exists()
 
 
-def test_the_functions_raise_the_errors_of_the_command(place: Place) -> None:
+def test_the_check_function_raises_errors_for_bad_input_and_lower_terms(place: Place) -> None:
     state = str(place.state)
     with pytest.raises(BadInput):
         guard.check(state, 0, None, wait_s=0, on_wait=ignore)
@@ -327,7 +327,7 @@ def test_the_exit_code_is_the_commands_own(place: Place, script: str, code: int)
     assert place.run(7, "sh", "-c", script).returncode == code
 
 
-def test_a_guard_that_is_the_first_process_of_a_container_ends_on_term(place: Place) -> None:
+def test_a_guard_running_as_pid_1_of_a_container_exits_on_sigterm(place: Place) -> None:
     """The kernel discards signals that such a process does not handle."""
     demand(None if os.geteuid() == 0 else "only root makes namespaces")
     place.sleeper(7)
@@ -397,7 +397,7 @@ def test_signals_are_forwarded_and_the_guard_waits(place: Place, number: signal.
     assert first.stdout.read() == f"{name}\n"
 
 
-def test_the_exit_code_names_the_signal_that_ended_the_command(place: Place) -> None:
+def test_the_exit_code_reflects_the_signal_that_killed_the_command(place: Place) -> None:
     first = place.sleeper(7)
     first.terminate()
     assert first.wait(20) == 143
@@ -418,7 +418,7 @@ def test_a_late_signal_does_not_hide_the_exit_code(place: Place) -> None:
     assert subprocess.run([sys.executable, "-c", program, str(place.state)], check=False).returncode == 4
 
 
-def test_a_waiting_guard_ends_at_once_on_a_signal(place: Place) -> None:
+def test_a_waiting_guard_exits_immediately_on_a_signal(place: Place) -> None:
     place.sleeper(7)
     for number, code in ((signal.SIGTERM, -15), (signal.SIGINT, 130)):
         waiting = place.start(9, "touch", str(place.log))
@@ -485,7 +485,7 @@ def test_ctrl_c_in_a_terminal_reaches_the_command_once(place: Place) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("stream", [0, 1, 2])
-def test_the_lock_never_takes_the_place_of_a_closed_stream(place: Place, stream: int) -> None:
+def test_the_lock_never_reuses_the_descriptor_of_a_closed_stream(place: Place, stream: int) -> None:
     words = place.words(7, "sh", "-c", f"[ -e /proc/$$/fd/{stream} ]; exit $((5 + $?))")
     closing = f'exec "$@" {stream}{"<" if stream == 0 else ">"}&-'
     done = subprocess.run(["sh", "-c", closing, "sh", *words], env=environment(), check=False)

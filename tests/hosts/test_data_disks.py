@@ -9,7 +9,7 @@ pytestmark = pytest.mark.slow
 ADD = "polity service add run-data.mount shop --fence none 2>&1"
 
 
-def test_a_different_uid_and_a_full_or_read_only_disk(new_site):
+def test_a_different_uid_and_a_full_or_read_only_disk_are_reported(new_site):
     site = new_site()
     set_up(site)
     db1, db2 = site["db1"], site["db2"]

@@ -112,7 +112,7 @@ def test_a_stack_stays_on_one_node(site_of, compose, is_attached):
 
 
 @pytest.mark.parametrize("live_restore", [False, True], ids=["plain", "live-restore"])
-def test_the_engine_moves_with_its_data(site_of, live_restore):
+def test_the_docker_engine_moves_with_its_data(site_of, live_restore):
     demand(docker_hosts.obstacle("docker compose"))
     site = site_of(3)
     db1, db2, _ = site.hosts

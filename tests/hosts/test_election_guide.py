@@ -56,7 +56,7 @@ def serf(host, verb):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_the_guide(site_of):
+def test_the_examples_in_the_elections_guide_work(site_of):
     site = site_of(3)
     db1, db2, db3 = site.hosts
     for host in site.hosts:

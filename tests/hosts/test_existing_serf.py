@@ -25,7 +25,7 @@ def host(site_of):
     return host
 
 
-def test_init_and_join_create_no_second_cluster_beside_a_running_serf(host):
+def test_init_and_join_create_no_second_cluster_if_serf_is_already_running(host):
     for command in ("polity init", "polity join 10.0.0.2 --no-key"):
         done = host.run(command)
         assert done.returncode == 8

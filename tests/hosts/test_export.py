@@ -49,7 +49,7 @@ def test_a_new_node_is_set_up_by_an_export(site_of):
     wait_for(lambda: "command variant 1 on db1, but variant 2 on db2" in differences(db1), 30, "the warning")
 
 
-def test_jobs_and_ties_of_a_release_run_as_before_and_do_not_differ(site_of):
+def test_jobs_and_services_of_a_release_keep_running_and_show_no_false_differences(site_of):
     site = site_of(3)
     set_up(site)
     old, upgraded, new = site.hosts

@@ -1,4 +1,4 @@
-"""virtual-ip.md on three hosts: after each fault the address is back, and never on two."""
+"""virtual-ip.md on three hosts: the address returns after each fault, and is never on two hosts."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def former_holder_returns(site: Site, witness: Witness) -> Iterator[None]:
     assert max(witness.counts()) == 1, "two hosts had the address"
 
 
-def test_a_pulled_plug(site: Site, witness: Witness) -> None:
+def test_the_address_fails_over_after_a_power_loss(site: Site, witness: Witness) -> None:
     with fault(site, witness) as holder:
         assert holder.run(f"systemd-analyze verify {UNIT}").stderr == ""
         assert "dynamic" in holder.do(f"ip address show dev eth0 to {ADDRESS}"), "it has a lifetime"
@@ -82,13 +82,15 @@ def test_a_pulled_plug(site: Site, witness: Witness) -> None:
 @pytest.mark.parametrize(
     "keep_carrier", [pytest.param(False, marks=pytest.mark.release), True], ids=["cable", "switch"]
 )
-def test_a_cut_that_heals(site: Site, witness: Witness, keep_carrier: bool) -> None:
+def test_the_address_fails_over_during_a_temporary_partition(
+    site: Site, witness: Witness, keep_carrier: bool
+) -> None:
     with fault(site, witness) as holder:
         site.cut(holder, keep_carrier=keep_carrier)
 
 
 @pytest.mark.release
-def test_a_reboot(site: Site, witness: Witness) -> None:
+def test_the_address_moves_when_its_holder_reboots(site: Site, witness: Witness) -> None:
     with fault(site, witness) as holder:
         holder.do("systemctl start shutdown.target")
         assert "could not release" not in holder.log()
@@ -96,7 +98,9 @@ def test_a_reboot(site: Site, witness: Witness) -> None:
 
 
 @pytest.mark.release
-def test_the_other_hosts_boot_anew_and_the_holder_stays_away(site: Site, witness: Witness) -> None:
+def test_the_address_fails_over_if_the_other_hosts_reboot_while_the_holder_is_partitioned(
+    site: Site, witness: Witness
+) -> None:
     with fault(site, witness) as holder:
         others = [host for host in site.hosts if host is not holder]
         wait_for(
@@ -111,7 +115,7 @@ def test_the_other_hosts_boot_anew_and_the_holder_stays_away(site: Site, witness
             assert host.read(BOOT_ID) not in boots
 
 
-def test_the_commands_that_show_and_move_it(site: Site, witness: Witness) -> None:
+def test_the_documented_commands_show_and_move_the_address(site: Site, witness: Witness) -> None:
     who, transfer, stop = commands(PAGE, "Move it")
     if steady_holder(site, "address").name == "db2":
         with fault(site, witness) as holder:
@@ -126,13 +130,15 @@ def test_the_commands_that_show_and_move_it(site: Site, witness: Witness) -> Non
 
 
 @pytest.mark.parametrize("name", [pytest.param("KILL", marks=pytest.mark.release), "STOP"])
-def test_a_supervisor_that_is_killed_or_frozen(site: Site, witness: Witness, name: str) -> None:
+def test_the_address_fails_over_if_its_supervisor_is_killed_or_frozen(
+    site: Site, witness: Witness, name: str
+) -> None:
     with fault(site, witness) as holder:
         holder.do(f"systemctl kill --signal={name} {UNIT}")
 
 
 @pytest.mark.release
-def test_several_addresses_and_ipv6(site: Site) -> None:
+def test_several_addresses_and_ipv6_are_supported(site: Site) -> None:
     db1, db2, db3 = site.hosts
     add = "polity service add --ip fd00::100/64 --ip 10.0.0.102/32 --role six"
     assert "no network interface is in the subnet" in db3.run(add).stderr
@@ -156,7 +162,7 @@ def test_several_addresses_and_ipv6(site: Site) -> None:
 
 
 @pytest.mark.release
-def test_a_node_that_lost_its_link_just_after_a_start_is_fit_again(site: Site) -> None:
+def test_a_node_that_lost_its_link_just_after_a_start_becomes_eligible_again(site: Site) -> None:
     host = site["db3"]
     host.do("ip link add wan up type veth peer name switch; ip link set switch up")
     wait_for(lambda: "state UP" in host.do("ip link show wan"), 30, "the link")
@@ -187,7 +193,7 @@ def test_the_address_leaves_a_server_that_hangs(site: Site, witness: Witness) ->
     assert "unhealthy: the check ended with 1" in holder.do("polity log address")
 
 
-def test_the_witness_sees_the_shortest_overlap(site: Site, witness: Witness) -> None:
+def test_the_address_monitor_detects_even_a_brief_overlap(site: Site, witness: Witness) -> None:
     other = "10.0.0.101"
     with closing(Witness(site, other)) as second:
         site["db1"].do(f"ip address add {other} dev lo")

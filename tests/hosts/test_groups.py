@@ -1,4 +1,4 @@
-"""Mounts, addresses and other work that outlives its process, on hosts with systemd.
+"""Mounts, addresses and other resources that outlive their process, on hosts with systemd.
 
 db1 and db2 work, and db3 only votes. `tests/machines` has real watchdogs, containers and a shared disk.
 """
@@ -133,7 +133,7 @@ def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(sit
 
 
 @pytest.mark.release
-def test_a_busy_mount_that_was_not_named_blocks_the_role_until_it_is_free(site, add):
+def test_an_unlisted_busy_mount_blocks_the_role_until_it_is_free(site, add):
     db1, db2, db3 = site.hosts
     bound = "[Unit]\nBindsTo=files.service\nAfter=files.service\n"
     install(site, "files.service", f"[Unit]\nWants=var-files.mount\n{SLEEPS}")
@@ -155,7 +155,7 @@ def test_a_busy_mount_that_was_not_named_blocks_the_role_until_it_is_free(site, 
     assert running(site, "files")
 
 
-def test_a_stop_command_that_fails_blocks_the_role_until_a_person_unblocks_it(site, add):
+def test_a_failed_stop_command_blocks_the_role_until_an_operator_unblocks_it(site, add):
     db1, db2, db3 = site.hosts
     install(site, "busy.service", f"{ONESHOT}ExecStart=true\nExecStop=test %H = db2\n")
     assert "may not be enough to stop it" in add("busy")
@@ -223,7 +223,7 @@ def test_the_stop_command_is_never_killed(site, add, fault):
 
 
 @pytest.mark.release
-def test_a_container_that_outlives_its_client_is_stopped_and_a_silent_engine_blocks(site, add):
+def test_a_container_that_outlives_its_client_is_stopped_and_a_hung_engine_blocks_the_role(site, add):
     db1, db2, _ = site.hosts
     for host in site.hosts:
         host.install("/usr/local/bin/docker", ENGINE, mode=0o755)
@@ -241,7 +241,7 @@ def test_a_container_that_outlives_its_client_is_stopped_and_a_silent_engine_blo
 
 
 @pytest.mark.release
-def test_a_unit_that_depends_on_a_member_is_named_and_does_not_hold_up_its_stop(site, add):
+def test_a_unit_that_depends_on_a_resource_is_reported_and_does_not_delay_its_stop(site, add):
     db1 = site["db1"]
     install(site, "queue.service", f"{SLEEPS}ExecStop={logs('saved')}\n")
     needs = "[Unit]\nRequires=queue.service\nAfter=queue.service\n"
@@ -272,7 +272,7 @@ def test_a_crashed_dependency_and_a_loop_of_restarts_are_failures(site, add):
 
 
 @pytest.mark.release
-def test_a_tie_gets_a_mount_only_under_its_role_and_during_a_pause(site, add, disks):
+def test_adding_a_mount_to_a_service_requires_its_role_name_and_a_pause(site, add, disks):
     db1 = site["db1"]
     install(site, "grown.service", f"[Unit]\nWants=var-data.mount\n{SLEEPS}")
     (line,) = re.findall("`(polity service add var-data.mount .*)`", add("grown --role big --fence none"))
@@ -284,7 +284,7 @@ def test_a_tie_gets_a_mount_only_under_its_role_and_during_a_pause(site, add, di
 
 
 @pytest.mark.release
-def test_kill_spares_the_service_below_a_mount_and_a_crash_shows_at_once(site, add, disks):
+def test_a_kill_spares_the_unit_listed_before_a_mount_and_a_crash_is_detected_immediately(site, add, disks):
     install(
         site, "below.service", f"{SLEEPS}ExecStopPost=sh -c '! mountpoint -q /var/data || touch /run/early'\n"
     )
@@ -321,7 +321,7 @@ def test_a_slow_unit_gets_its_time_to_start_and_to_stop(site):
 
 
 @pytest.mark.release
-def test_ties_without_work_locks_hold_and_stand_by_during_an_upgrade(site):
+def test_services_without_work_locks_hold_and_stand_by_during_an_upgrade(site):
     db1, db2, db3 = site.hosts
     source = exported(BEFORE_WORK_LOCKS, site.shared)
     old = f"{UNITS}/polity-service@old.service.d/old.conf"
@@ -343,7 +343,7 @@ def test_ties_without_work_locks_hold_and_stand_by_during_an_upgrade(site):
     assert logged(site, "old") == [f"db{n} {word}" for n in (1, 2, 1) for word in ("up", "down")]
 
 
-def test_the_watchdog_is_armed_only_at_work_and_starves_before_the_successor_starts(site, add):
+def test_the_watchdog_is_armed_only_on_the_holder_and_expires_before_the_successor_starts(site, add):
     db1, db2, db3 = site.hosts
     start = f"ExecStart=test -e {FED}\nExecStart=cp /proc/uptime /run/started"
     install(site, "fenced.service", f"{ONESHOT}{start}\nExecStop=test ! -e /run/stuck\n")
@@ -365,7 +365,7 @@ def test_the_watchdog_is_armed_only_at_work_and_starves_before_the_successor_sta
 
 
 @pytest.mark.release
-def test_a_node_whose_start_has_failed_is_unfit_with_the_true_cause(site, add):
+def test_a_node_whose_start_failed_is_ineligible_and_reports_the_real_cause(site, add):
     db1, db2, db3 = site.hosts
     install(site, "proxy.service", f"{SLEEPS}ExecStartPre=test ! -e /run/typo\n")
     add("proxy")
@@ -407,7 +407,7 @@ def test_a_crash_moves_the_role_only_when_no_restart_is_left(site, add):
     assert "after 1 restart in ten minutes" in db3.do("polity log frail")
 
 
-def test_a_start_of_a_member_cannot_cancel_a_removal(site):
+def test_starting_a_resource_cannot_cancel_its_removal(site):
     """The supervisor itself may be starting a member just then."""
     db1 = site["db1"]
     waits = "sh -c 'touch /run/leaving/stops; until test -e /run/leaving/go; do sleep 0.1; done'"
@@ -446,7 +446,7 @@ def test_a_pinned_service_stops_with_its_mount_and_does_not_start_without_it(sit
     assert (without_mount, with_mount) == ("inactive", "active")
 
 
-def test_a_service_that_starts_nowhere_is_repaired_on_its_disk(site, add, disks):
+def test_a_service_that_fails_on_all_nodes_can_be_repaired_with_its_disk_mounted(site, add, disks):
     db1, db2, db3 = site.hosts
     for host in (db1, db2):
         check = "ExecStartPre=test ! -e /run/damaged -o -e /var/data/restored\n"

@@ -1,4 +1,4 @@
-"""A tie in a cluster of hooks, which has no reports."""
+"""A managed service in a cluster that votes by hook, and so has no node reports."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.hosts.services import answer, install
 pytestmark = [pytest.mark.slow, pytest.mark.alone, pytest.mark.release]
 
 
-def test_a_group_moves_and_raises_no_alarm(new_site):
+def test_a_service_group_moves_without_a_warning(new_site):
     set_up(site := new_site(), "--hook")
     db1, db2, db3 = site.hosts
     install(site, "web.service", "[Service]\nExecStart=sleep infinity\n")

@@ -1,4 +1,4 @@
-"""A machine is who it says, at an address that lasts: on hosts with systemd."""
+"""Cloned machines and unstable addresses, on hosts with systemd."""
 
 import json
 import re
@@ -14,7 +14,7 @@ DISK = "etc/serf var/lib/serf var/lib/polity"
 
 
 @pytest.mark.alone
-def test_a_copy_never_acts_as_its_original_and_one_command_makes_it_a_node(new_site):
+def test_a_clone_never_acts_as_its_original_and_one_command_makes_it_a_new_node(new_site):
     site = new_site()
     install_unit(site)
     db1, db2, db3 = site.hosts
@@ -65,7 +65,7 @@ def test_a_copy_never_acts_as_its_original_and_one_command_makes_it_a_node(new_s
     assert "db2 holds a" in db3.do("polity who a")
 
 
-def test_the_hints_lead_from_a_nat_card_and_from_a_lost_address_to_the_right_address(new_site):
+def test_hints_lead_from_a_nat_interface_or_a_lost_address_to_the_right_address(new_site):
     site = new_site()
     install_unit(site)
     db1, db2, _ = site.hosts

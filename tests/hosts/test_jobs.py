@@ -67,7 +67,7 @@ def restart_agent(site: Site, host: Host) -> None:
     )
 
 
-def test_a_job_from_add_to_remove(site: Site) -> None:
+def test_a_job_can_be_added_run_and_removed(site: Site) -> None:
     db1, db2, db3 = site.hosts
     line = f"backup {NEVER} --time-zone Europe/Berlin --user nobody -- run-backup {shlex.join(ODD)}"
     for host in (db1, db2):
@@ -98,7 +98,7 @@ def test_a_job_from_add_to_remove(site: Site) -> None:
     assert left.split() == [f"{UNITS}/polity-job@backup.service.d"]
 
 
-def test_a_line_of_a_crontab(site: Site) -> None:
+def test_a_pasted_crontab_command_works_as_a_job(site: Site) -> None:
     db1, _, db3 = site.hosts
     db1.do("echo PROXY=on >>/etc/environment; echo 'nobody - nofile 99' >>/etc/security/limits.conf")
     pasted = f"polity job add dump {NEVER} -- du -s /etc 2>&1 | gzip >/tmp/dump.gz"
@@ -169,7 +169,7 @@ def test_a_job_finishes_its_batch_before_its_disk_is_unmounted(site: Site, event
 
 
 @pytest.mark.release
-def test_a_job_runs_where_its_service_is_up_and_stops_when_that_leaves(site: Site) -> None:
+def test_a_job_runs_where_its_service_is_up_and_stops_when_the_service_moves(site: Site) -> None:
     db1, db2, db3 = site.hosts
     line = f"copy {NEVER} --with db --shell 'echo on $POLITY_NODE; test -e /tmp/quick || sleep 600'"
     assert "not the role of a service" in answer(db1, "job add", line)["error"]
@@ -225,7 +225,7 @@ def test_a_timer_waits_for_its_service_a_retry_follows_it_and_a_drain_waits(site
 
 
 @pytest.mark.release
-def test_a_start_by_hand_outlives_its_terminal_and_excludes_others(site: Site) -> None:
+def test_a_manual_start_outlives_its_terminal_and_excludes_other_runs(site: Site) -> None:
     db1, db2, _ = site.hosts
     on_all(site, f"polity job add long {NEVER} --private-output -- sh -c 'echo secret; exec sleep 600'")
     for signal, fate in (("INT", "cut_off"), ("HUP", "running")):
@@ -241,7 +241,7 @@ def test_a_start_by_hand_outlives_its_terminal_and_excludes_others(site: Site) -
 
 
 @pytest.mark.release
-def test_a_role_is_not_retired_while_a_node_is_silent(site: Site) -> None:
+def test_a_role_is_not_retired_while_a_node_is_unreachable(site: Site) -> None:
     db1, _, db3 = site.hosts
     for host in (db1, db3):
         host.do(f"polity job add quiet {NEVER} true; polity job run quiet")
@@ -266,7 +266,7 @@ def test_a_service_is_retired_with_its_last_node(site: Site) -> None:
 
 @pytest.mark.release
 @pytest.mark.timeout(600)
-def test_a_job_each_minute_survives_a_plug_a_drain_and_a_new_schedule(site: Site) -> None:
+def test_a_minutely_job_survives_a_power_loss_a_drain_and_a_new_schedule(site: Site) -> None:
     (record := site.shared / "ticks").touch()
     command = "sh -c 'echo $POLITY_SLOT $POLITY_NODE | tee -a /run/shared/ticks'"
 
@@ -306,7 +306,7 @@ def test_a_job_each_minute_survives_a_plug_a_drain_and_a_new_schedule(site: Site
 
 
 @pytest.mark.release
-def test_retries_a_full_disk_and_agents_of_another_user(site_of) -> None:
+def test_jobs_work_with_retries_a_full_disk_and_agents_of_another_user(site_of) -> None:
     site = confined(site_of(3))
     db1, db2, db3 = site.hosts
     for host in (db1, db2):

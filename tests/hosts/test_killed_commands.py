@@ -1,4 +1,4 @@
-"""Commands that change a host are killed before one step after the other, and then repeated."""
+"""Commands that change a host are killed before each step in turn, and then repeated."""
 
 import json
 import sys
@@ -52,13 +52,13 @@ def site(new_site):
     return made
 
 
-def test_init_and_join(site):
+def test_init_and_join_can_be_repeated_after_a_kill_at_any_step(site):
     for host in site.hosts:
         assert "3 of 3" in host.do("polity status")
         host.do("systemctl is-enabled serf; systemctl is-enabled polity; ! ls /etc/serf/*.founding")
 
 
-def test_job_add_and_remove(site):
+def test_job_add_and_remove_can_be_repeated_after_a_kill_at_any_step(site):
     db1 = site["db1"]
     add = "job add nightly --at @yearly -- true"
     for steps in count(1):

@@ -91,7 +91,7 @@ def test_a_followers_daemon_is_refused_too(host):
     assert "list follower.service in `polity service add`" in host.run("polity service add front").stderr
 
 
-def test_sessions_are_watched_and_ended_with_their_services(host):
+def test_login_sessions_are_monitored_and_stopped_with_their_services(host):
     host.do("systemctl start pam")
     await_workers(host, "pam")
     adopted = workers(host, "pam")
@@ -124,7 +124,7 @@ def test_sessions_are_watched_and_ended_with_their_services(host):
 
 
 @pytest.mark.release
-def test_the_last_resort_ends_a_marked_session_but_no_stop_command(host):
+def test_the_last_resort_kill_stops_a_marked_session_but_not_a_stop_command(host):
     stop = "touch /tmp/stopping; until test -e /tmp/go; do sleep 0.2; done; touch /tmp/stopped"
     marked = UNITS["pam"].replace("worker pam", "worker marked")
     slow = f"{DAEMON}ExecStart=su - app -c 'worker slow'\nExecStop=su - app -c '{stop}'"
@@ -139,7 +139,7 @@ def test_the_last_resort_ends_a_marked_session_but_no_stop_command(host):
 
 
 @pytest.mark.release
-def test_a_daemon_that_has_lost_the_mark_shows_in_the_status_and_is_no_crash(host):
+def test_a_daemon_that_lost_its_marker_shows_in_the_status_and_is_not_treated_as_a_crash(host):
     settings = f"{DAEMON}ExecStart=env -i su - app -c 'worker bare'"
     host.install("/etc/systemd/system/bare.service", f"[Service]\n{settings}\n")
     host.do("polity service add bare; systemctl daemon-reload")

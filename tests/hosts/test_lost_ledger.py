@@ -1,4 +1,4 @@
-"""A supervisor that starts before its node knows the polity again."""
+"""A supervisor that starts before its node has rejoined the cluster."""
 
 from contextlib import closing
 
@@ -10,7 +10,7 @@ from tests.hosts.outages.stage import Stage
 pytestmark = [pytest.mark.slow, pytest.mark.release, pytest.mark.timeout(400)]
 
 
-def test_it_frees_its_work_lock_once_it_has_found_the_voters(new_site):
+def test_the_supervisor_releases_its_work_lock_once_it_has_found_the_voters(new_site):
     with closing(Stage(new_site())) as stage:
         witness, standby, holder = stage.site.hosts
         for host in (holder, standby):

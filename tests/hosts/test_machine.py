@@ -1,4 +1,4 @@
-"""The faults that a site offers are as hard as the tests of the recipes assume."""
+"""The faults that test hosts simulate are as severe as the recipe tests assume."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ WantedBy=multi-user.target
 
 
 @pytest.mark.release
-def test_a_pulled_plug_is_silent_and_only_the_disk_survives_it(new_site: Sites) -> None:
+def test_a_power_loss_gives_no_warning_and_only_the_disk_survives_it(new_site: Sites) -> None:
     site = new_site()
     host = site["db1"]
 

@@ -7,7 +7,7 @@ from tests.hosts.tutorial import follow_tutorial, steps, type_in
 
 
 @pytest.mark.slow
-def test_the_readme(site_of):
+def test_the_commands_in_the_readme_work(site_of):
     site = site_of(3)
     install_unit(site)
     for host in site.hosts:
@@ -18,7 +18,7 @@ def test_the_readme(site_of):
 
 
 @pytest.mark.release
-def test_the_tutorial(site_of):
+def test_the_commands_in_the_tutorial_work(site_of):
     site = site_of(3)
     install_unit(site)
     on_all(site, "systemctl add-wants multi-user.target timers.target")  # as on a real machine

@@ -1,4 +1,4 @@
-"""How members are started, watched and stopped on one host with systemd."""
+"""How resources are started, monitored and stopped on one host with systemd."""
 
 import pytest
 
@@ -17,5 +17,5 @@ def host():
 
 
 @pytest.mark.parametrize("name", TRIALS)
-def test_a_group(host, name):
+def test_service_group_scenarios_pass_with_real_systemd(host, name):
     host.do(f"/opt/polity/bin/python -m tests.hosts.group_trials {name}", timeout_s=110)

@@ -1,4 +1,4 @@
-"""Floating addresses beside Debian's ifupdown and a real DHCP lease. db2 is router, server and client."""
+"""Virtual IPs with Debian's ifupdown and a real DHCP lease. db2 is router, server and client."""
 
 import re
 import shutil
@@ -34,7 +34,7 @@ def sources(host):
 
 
 @pytest.mark.parametrize("interfaces", ["", "--interface eth0 --interface eth1"], ids=["by subnet", "named"])
-def test_addresses_outlast_a_restart_of_ifupdown_and_a_new_lease(site_of, interfaces):
+def test_virtual_ips_survive_an_ifupdown_restart_and_a_new_dhcp_lease(site_of, interfaces):
     if not all(shutil.which(tool, path=ENV["PATH"]) for tool in ("ifup", "dhclient", "dnsmasq", "ping")):
         pytest.skip("this needs the packages ifupdown, isc-dhcp-client, dnsmasq-base and iputils-ping")
     site = site_of(3)

@@ -1,4 +1,4 @@
-"""The jobs guide on three hosts, with a plug pulled before the job and one in the middle of it.
+"""The jobs guide on three hosts, with a power loss before the job and another during it.
 
 `test_jobs.py` has the timer itself start a job.
 """

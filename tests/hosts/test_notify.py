@@ -13,7 +13,7 @@ from tests.samples.reboot_work import ALL, install_work
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 
 
-def test_a_rolling_reboot_is_silent_and_a_blocked_role_is_told_once(new_site):
+def test_a_rolling_reboot_sends_nothing_and_a_blocked_role_is_notified_once(new_site):
     db1, db2, db3 = (site := new_site()).hosts
     (inbox := site.shared / "messages").touch()
     install_work(site)

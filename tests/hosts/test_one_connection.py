@@ -1,4 +1,4 @@
-"""On whole Debian machines, clients keep one connection each through all of an operator's routine work."""
+"""On full Debian machines, client connections stay open during all routine maintenance."""
 
 import socket
 import subprocess
@@ -73,7 +73,7 @@ def reroute(site, verb):
 @pytest.mark.parametrize(
     "debian", ["bookworm serf openssl iproute2 nginx postgresql needrestart"], indirect=True
 )
-def test_no_routine_task_ends_a_connection(debian):
+def test_no_routine_task_closes_a_client_connection(debian):
     db1, db2, db3 = debian.hosts
     for host in debian.hosts:
         servers = "" if host is db3 else "nginx postgresql"

@@ -93,7 +93,7 @@ def test_a_development_package_sorts_before_its_release(package):
     run("dpkg", "--compare-versions", version, "lt" if is_development else "eq", f"{release}+1")
 
 
-def test_the_package_has_the_files_for_precedence(package):
+def test_the_package_has_the_files_for_resource_priority(package):
     contents = run("dpkg-deb", "--contents", package).split()
     assert precedence_units.texts("./usr/lib/systemd/system").keys() <= set(contents)
 
@@ -105,7 +105,7 @@ def test_all_commands_load_without_the_libraries_that_debian_may_lack(package, t
     run("env", "-C", modules, sys.executable, "-c", f"{code}; main.main()", "--help")
 
 
-def test_an_edited_conffile_outlasts_upgrades(package, former_package):
+def test_an_edited_conffile_survives_upgrades(package, former_package):
     steps = f"install {former_package}; echo '[http]' >>$file; install {package}; install {package}"
     assert apart(f"{steps}; cat $file; purge") == "# former\n[http]\n"
 

@@ -1,4 +1,4 @@
-"""Agent, Serf and supervisors have precedence, and users' commands do not."""
+"""The agent, Serf and supervisors get priority for system resources, and users' commands do not."""
 
 import pytest
 
@@ -25,7 +25,7 @@ def restart(host, *units):
 
 
 @pytest.mark.release
-def test_new_and_upgraded_nodes_have_precedence_but_not_their_commands(site_of):
+def test_daemons_on_new_and_upgraded_nodes_get_resource_priority_but_user_commands_do_not(site_of):
     site = site_of(1)
     (host,) = site.hosts
     install_unit(site)

@@ -1,4 +1,4 @@
-"""The recipes for changing nodes do what docs/operations/nodes.md says, as they stand there."""
+"""The procedures for changing nodes in docs/operations/nodes.md work as written."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def wait_for_voters(site: Site, *names: str) -> dict[str, tuple[str, bool]]:
 
 
 @pytest.mark.release
-def test_the_recipes_for_changing_nodes(new_site: Sites) -> None:
+def test_the_documented_procedures_for_changing_nodes_work(new_site: Sites) -> None:
     site = new_site()
     db1, _, db3 = site.hosts
     set_up(site)

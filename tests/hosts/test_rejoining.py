@@ -1,4 +1,4 @@
-"""Machines that are up and can reach each other meet, with no person."""
+"""Machines that are up and can reach each other rejoin without an operator."""
 
 import pytest
 
@@ -18,7 +18,7 @@ def test_a_majority_decides_after_random_outages(site_of, size, way):
 
 
 @pytest.mark.alone
-def test_nodes_with_only_the_hook_meet_without_the_first_node_and_after_a_long_cut(site_of):
+def test_hook_only_nodes_rejoin_without_the_first_node_and_after_a_long_partition(site_of):
     site = site_of(3)
     rejoining.set_up(site, "at once", "--hook")
     db1, db2, db3 = site.hosts

@@ -12,7 +12,7 @@ from tests.hosts.machine import ROOT
 @pytest.mark.release
 @pytest.mark.timeout(600)  # it downloads
 @pytest.mark.parametrize("kind", ["whl", "tar.gz", "git"])
-def test_pip_installs_a_polity_that_elects(kind, package, cluster, tmp_path, monkeypatch):
+def test_a_pip_installation_can_run_an_election(kind, package, cluster, tmp_path, monkeypatch):
     source = f"git+{ROOT.as_uri()}" if kind == "git" else next(package.parent.glob(f"*.{kind}"))
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("PYTHONPATH", raising=False)

@@ -111,7 +111,7 @@ def echoes(line):
     return line.recv(1) == b"?"
 
 
-def test_a_missing_mount_and_a_stop_last_until_their_hints_make_the_status_green(site):
+def test_the_hints_fix_a_missing_mount_and_a_stopped_service(site):
     repair_the_service_without_its_mount(site)
     start_the_stopped_service(site)
     wait_for(lambda: not site["db2"].run("polity status").returncode, 30, "a green status")
@@ -148,14 +148,14 @@ def start_the_stopped_service(site):
     assert running(site, "halted") is db2
 
 
-def test_a_pin_stays_until_it_is_ended(site, clients):
+def test_a_pin_stays_until_it_is_removed(site, clients):
     db1 = site["db1"]
     assert "is pinned to db1" in answer(db1, "service remove pinned")["error"]
     assert answer(db1, "unpin pinned")["outcome"] == "unpinned"
     assert echoes(clients["pinned"])
 
 
-def test_any_user_gets_the_record(site):
+def test_any_user_can_read_the_supervisor_state(site):
     as_nobody = "setpriv --reuid=65534 --regid=65534 --clear-groups"
     assert site["db1"].do(f"{as_nobody} /opt/polity/bin/python -c '{ASK}'").strip() == "running"
 
@@ -182,7 +182,7 @@ def test_a_plain_holder_keeps_its_term_and_its_client_until_a_standby_takes_over
 
 
 @pytest.mark.release
-def test_a_disk_pin_holds_beside_a_standby_of_the_earlier_release(site):
+def test_a_disk_pin_holds_with_a_standby_of_the_earlier_release(site):
     db1, _, db3 = site.hosts
     (site.shared / "earlier").symlink_to(BEFORE_RECORDS)
     install(site, "var-vault.mount", DISK.replace("data", "vault"))

@@ -1,4 +1,4 @@
-"""Adoptions, changes, reloads and pins on hosts with systemd: healthy work keeps its process."""
+"""Adoptions, changes, reloads and pins on hosts with systemd: a healthy service keeps its process."""
 
 import pytest
 
@@ -32,7 +32,7 @@ def site(new_site):
     return made
 
 
-def test_a_process_lives_through_adoption_changes_reloads_and_removal(site):
+def test_a_process_survives_adoption_changes_reloads_and_removal(site):
     db1, db2, db3 = site.hosts
     install(site, "shop.service", SLEEPS)
     install(site, "cart.service", SLEEPS)
@@ -68,7 +68,7 @@ def test_a_process_lives_through_adoption_changes_reloads_and_removal(site):
     assert (pid(db1, "shop"), active(site, "cart")) == (first, [db1])
 
 
-def test_an_address_with_the_shortest_lease_outlasts_a_slow_new_program(site):
+def test_an_address_with_the_shortest_lease_survives_a_slow_supervisor_reload(site):
     db1 = site["db1"]
     db1.install("/run/slow/sitecustomize.py", "import time\ntime.sleep(2.5)\n")
     db1.install(
@@ -83,7 +83,7 @@ def test_an_address_with_the_shortest_lease_outlasts_a_slow_new_program(site):
 
 
 @pytest.mark.release
-def test_a_restart_stays_in_place_and_a_pin_leaves_the_members_to_a_person(site):
+def test_a_restart_stays_on_the_node_and_a_pin_leaves_the_resources_to_the_operator(site):
     db1, db2, db3 = site.hosts
     install(site, "db.service", f"{SLEEPS}ExecStartPre={logs('up')}\n")
     install(site, "aide.service", SLEEPS)
@@ -143,7 +143,7 @@ def test_a_planned_stop_gets_its_time_unless_a_standby_ignores_the_lock(site):
 
 
 @pytest.mark.release
-def test_supervisors_of_the_last_release_hold_and_stand_by_beside_a_pin(site):
+def test_supervisors_of_the_last_release_hold_and_stand_by_during_a_pin(site):
     db1, db2, db3 = site.hosts
     source = exported(BEFORE_PINS, site.shared)
     old = f"{UNITS}/polity-service@mixed.service.d/old.conf"

@@ -1,4 +1,4 @@
-"""`polity service` on three hosts with systemd: a tied unit runs on one host, whatever happens."""
+"""`polity service` on three hosts with systemd: a managed unit runs on one host, whatever happens."""
 
 from __future__ import annotations
 
@@ -115,7 +115,9 @@ class TestAUnitThatWillNotEnd:
             pytest.param(lambda _, host: host.do(DRAIN), id="drain"),
         ],
     )
-    def test_it_never_runs_twice(self, site: Site, fault: Callable[[Site, Host], object]) -> None:
+    def test_a_service_never_runs_on_two_hosts(
+        self, site: Site, fault: Callable[[Site, Host], object]
+    ) -> None:
         holder = steady_holder(site, "stubborn")
         wait_for(lambda: active(site, "bound") == [holder], 30, "both units to run")
         for host in others(site, holder):
@@ -134,7 +136,7 @@ class TestAUnitThatWillNotEnd:
 
 
 @pytest.mark.release
-def test_debians_redis_through_an_upgrade_a_stop_a_crash_and_a_shutdown(site: Site) -> None:
+def test_debians_redis_survives_an_upgrade_a_stop_a_crash_and_a_shutdown(site: Site) -> None:
     unit = "redis-server"
     install_debians(site, unit)
     before = site.hosts[0].do(f"systemctl cat {unit}")
@@ -178,7 +180,7 @@ def test_debians_redis_through_an_upgrade_a_stop_a_crash_and_a_shutdown(site: Si
 
 
 @pytest.mark.release
-def test_debians_nginx_takes_its_address_along(site: Site) -> None:
+def test_debians_nginx_moves_with_its_virtual_ip(site: Site) -> None:
     demand(floating.obstacle())
     install_debians(site, "nginx")
     install(site, "web-address.service", (SAMPLES / "web-address.service").read_text())
@@ -217,7 +219,7 @@ def test_a_socket_listens_only_on_the_holder(site: Site) -> None:
     assert "echo" not in on_all(site, f"polity service remove echo >&2; find {LASTING_FOLDER} -name '*.d'")[0]
 
 
-def test_a_unit_that_does_not_start_or_is_unhealthy_moves_on(site: Site) -> None:
+def test_a_unit_that_does_not_start_or_is_unhealthy_fails_over(site: Site) -> None:
     """The names and the check have all the characters that mean something to systemd."""
     unit, role = shlex.quote(r"odd@a\x2db:c.service"), '100% "$HOME" \\n ü'
     starts = "ExecStartPre=test ! -e /run/broken\nExecStart=sleep infinity"
@@ -244,7 +246,7 @@ def test_a_unit_that_does_not_start_or_is_unhealthy_moves_on(site: Site) -> None
     on_all(site, f"polity service remove {unit}")
 
 
-def test_add_reports_a_start_that_has_failed_before_its_first_look(site: Site) -> None:
+def test_add_reports_a_start_that_failed_before_its_first_check(site: Site) -> None:
     host = site.hosts[0]
     install(site, "brief.service", "[Service]\nExecStartPre=false\nExecStart=sleep infinity\n")
     host.install("/run/late/sitecustomize.py", LATE_LOOKS)
@@ -255,7 +257,7 @@ def test_add_reports_a_start_that_has_failed_before_its_first_look(site: Site) -
 
 
 @pytest.mark.release
-def test_seats_and_a_unit_without_processes(site: Site) -> None:
+def test_seats_work_with_a_unit_that_has_no_processes(site: Site) -> None:
     lines = "Type=oneshot\nRemainAfterExit=yes\nExecStart=touch /run/up\nExecStop=rm /run/up"
     # A unit is inactive while its start waits for another unit, and has not failed.
     install(site, "slow.service", "[Service]\nType=oneshot\nExecStart=sleep 0.5\n")

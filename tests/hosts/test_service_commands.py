@@ -1,4 +1,4 @@
-"""`polity service add` and `remove` with systemd: refused, interrupted, and beside other commands."""
+"""`polity service add` and `remove` with systemd: refused, interrupted, or concurrent with others."""
 
 from concurrent.futures import ThreadPoolExecutor
 from itertools import count
@@ -56,7 +56,7 @@ def started(site, name):
     return pid(site["db1"], name)
 
 
-def test_a_process_outlasts_interrupted_commands_and_a_second_adoption(site, db1):
+def test_a_process_survives_interrupted_commands_and_a_second_adoption(site, db1):
     process = started(site, "shop")
     done = disturbed(db1, "service add shop", "after-start", CTRL_C)
     assert (done.returncode, "the same command" in done.stderr) == (130, True), done
@@ -80,7 +80,7 @@ def test_a_new_check_is_tried_as_the_supervisor_would_run_it(site, db1):
     assert (db1.do("systemctl cat polity-service@checked"), pid(db1, "checked")) == (before, process)
 
 
-def test_a_pin_refuses_changes_and_a_removal_leaves_no_block(site, db1):
+def test_a_pin_refuses_changes_and_a_removal_does_not_leave_the_role_blocked(site, db1):
     process = started(site, "held")
     for host in site.hosts[:2]:
         host.do("polity service add held")
@@ -105,7 +105,7 @@ def test_a_removal_gives_way_to_a_late_pin(site, db1):
 
 
 @pytest.mark.release
-def test_other_commands_stop_nothing_for_an_interrupted_one(site, db1):
+def test_commands_that_follow_an_interrupted_one_do_not_stop_the_service(site, db1):
     process = started(site, "front")
     install(site, "back.service", SLEEPS)
     add = "service add front back --role pair"

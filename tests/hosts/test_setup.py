@@ -37,7 +37,7 @@ def quorum(host):
 
 
 @pytest.mark.release
-def test_each_mistake_gets_its_message_and_the_third_voter_founds_the_polity(new_site):
+def test_each_mistake_is_explained_and_the_third_voter_bootstraps_the_cluster(new_site):
     site = new_site()
     install_unit(site)
     db1, db2, db3 = site.hosts
@@ -127,7 +127,7 @@ def test_an_existing_serf_keeps_its_settings_and_nodes_need_no_agent_and_no_vote
     wait_for(lambda: quorum(db3) == (2, ["db3", "one", "two"]), 20, "three voters")
 
 
-def test_without_systemd_the_commands_say_what_to_start_and_the_agents_found_the_polity(new_site):
+def test_without_systemd_the_commands_say_what_to_start_and_the_agents_bootstrap(new_site):
     site = new_site()
     for host in site.hosts:
         host.install("/etc/polity/polity.toml", "[voters]\ntend_every_s = 1\n")
@@ -144,7 +144,7 @@ def test_without_systemd_the_commands_say_what_to_start_and_the_agents_found_the
 
 
 @pytest.mark.release
-def test_no_second_run_founds_a_second_polity_or_cuts_a_node_off(new_site):
+def test_repeating_setup_neither_creates_a_second_cluster_nor_isolates_a_node(new_site):
     site = new_site()
     install_unit(site)
     db1, db2, db3 = site.hosts

@@ -1,4 +1,4 @@
-"""Services spread over three hosts with systemd: by a take-over, by --prefer, and by `polity rebalance`."""
+"""Services spread over three hosts with systemd: by failover, --prefer, and `polity rebalance`."""
 
 import pytest
 
@@ -21,7 +21,7 @@ def moves(found):
     return [(move["role"], move["to"]) for move in found["moves"]]
 
 
-def test_nine_services_spread_after_a_death_and_are_even_after_a_rebalance(site):
+def test_nine_services_spread_after_a_node_failure_and_are_even_after_a_rebalance(site):
     db1, db2, db3 = site.hosts
     install(site, ROLES)
     for host in site.hosts:
@@ -62,7 +62,7 @@ def test_a_rebalance_on_a_node_that_has_just_booted_knows_the_standbys(site):
     assert "has no standby" not in done.stderr
 
 
-def test_a_home_is_changed_without_a_stop_and_a_pin_or_a_failure_keeps_the_service_away(site):
+def test_changing_the_preferred_node_stops_nothing_and_a_pin_or_failure_overrides_it(site):
     db1, db2, db3 = site.hosts
     install(site, ["web"])
     assert "there is no node named db7" in answer(db1, "service add web --prefer db7")["error"]
@@ -95,7 +95,7 @@ def test_a_home_is_changed_without_a_stop_and_a_pin_or_a_failure_keeps_the_servi
     assert holders(site, ["web"]) == {"web": "db3"}
 
 
-def test_supervisors_of_an_earlier_release_inherit_give_and_take_services(site):
+def test_supervisors_of_an_earlier_release_take_part_in_failover_and_rebalancing(site):
     db1, db2, db3 = site.hosts
     roles = ROLES[:4]
     source = exported(BEFORE_PINS, site.shared)

@@ -1,4 +1,4 @@
-"""Ties on hosts that change after `add`, and lines that collide with those of other hosts.
+"""Services on hosts that change after `add`, and definitions that conflict between hosts.
 
 db1 holds the role db throughout, and db2 stands by.
 """
@@ -60,7 +60,7 @@ def wait_for_guard(host, unit):
     wait_for(lambda: path in host.property(unit, "DropInPaths"), 30, path, seen=host.log)
 
 
-def test_add_refuses_what_another_role_or_a_job_has(site):
+def test_add_refuses_what_another_role_or_a_job_already_uses(site):
     db1, _, db3 = site.hosts
     db1.do("polity job add helper --at '0 0 1 1 *' -- true")
     for line, complaint in [
@@ -89,7 +89,7 @@ def test_the_supervisor_repairs_its_files(site):
     )
 
 
-def test_what_it_cannot_repair_reaches_the_status(site):
+def test_problems_that_the_supervisor_cannot_repair_show_in_the_status(site):
     db1, db2, db3 = site.hosts
     db1.do("systemctl mask helper")
     db2.do("systemctl mask pg")
@@ -110,7 +110,7 @@ def test_what_it_cannot_repair_reaches_the_status(site):
     wait_for(lambda: db3.run("polity status --strict").returncode == 0, 60, "a green status", seen=db2.log)
 
 
-def test_a_standby_boots_without_usr_local_and_with_a_name_of_the_disk_that_polity_has_not_seen(site):
+def test_a_standby_boots_without_usr_local_and_with_a_new_device_name_for_the_disk(site):
     db1, db2, _ = site.hosts
     db2.do(f"systemctl stop polity-service@pg; rm -r {LASTING_FOLDER}/*.d")
     write_mount(db2, r"dev-disk-by\x2dlabel-data")
@@ -122,7 +122,7 @@ def test_a_standby_boots_without_usr_local_and_with_a_name_of_the_disk_that_poli
     db1.do("test -e /run/checked")
 
 
-def test_a_new_supervisor_takes_up_the_files_of_an_earlier_release(site):
+def test_a_new_supervisor_adopts_the_files_of_an_earlier_release(site):
     db3 = site["db3"]
     db3.install(f"{UNITS}/old.service", SLEEPS)
     db3.do(f"PYTHONPATH={exported(BEFORE_PINS, site.shared)} polity service add old")
@@ -132,7 +132,7 @@ def test_a_new_supervisor_takes_up_the_files_of_an_earlier_release(site):
     db3.do("polity service remove old")
 
 
-def test_order_and_role_of_a_line_can_change(site):
+def test_the_resource_order_and_the_role_of_a_service_can_change(site):
     _, db2, db3 = site.hosts
     install(site, "one.service", SLEEPS)
     install(site, "two.service", SLEEPS)

@@ -1,4 +1,4 @@
-"""polity says why, on hosts with systemd: in its logs at the level `debug`, and in `polity log`."""
+"""polity explains its decisions in the debug log and in `polity log`, on hosts with systemd."""
 
 import json
 
@@ -61,7 +61,7 @@ def wait_for_line(host, text):
     wait_for(lambda: text in host.log(), 30, f"{host.name} to log {text!r}", seen=host.log)
 
 
-def test_a_reload_turns_on_the_log_of_decisions_which_has_no_secret(site):
+def test_a_reload_enables_the_decision_log_which_contains_no_secrets(site):
     db1, db2, db3 = site.hosts
     install(site, "web.service", SLEEPS)
     check = f"--health-cmd 'test ! -e /run/sick -a {SECRETS['an argument of a health check']}'"
@@ -116,7 +116,7 @@ def wait_for_log(host, role, text, terms=4):
 
 
 @pytest.mark.release
-def test_the_log_tells_a_stop_a_changed_line_a_lost_quorum_a_crash_and_a_reboot_apart(site):
+def test_the_log_distinguishes_stop_definition_change_quorum_loss_crash_and_reboot(site):
     db1, db2, db3 = site.hosts
     install(site, "shop.service", SLEEPS)
     for host in (db1, db2):
@@ -154,7 +154,7 @@ def test_the_log_tells_a_stop_a_changed_line_a_lost_quorum_a_crash_and_a_reboot_
 
 
 @pytest.mark.release
-def test_the_log_shows_a_block_and_its_end_and_a_blocked_supervisor_takes_the_level(site):
+def test_blocking_and_unblocking_are_logged_and_a_blocked_supervisor_applies_the_log_level(site):
     db1, db2, db3 = site.hosts
     install(site, "busy.service", f"{ONESHOT}ExecStart=true\nExecStop=test %H = db2\n")
     for host in (db1, db2):

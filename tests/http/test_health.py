@@ -55,14 +55,14 @@ def healthy(folder):
             thread.join()
 
 
-def test_a_missing_ledger(place):
+def test_a_missing_ledger_is_reported(place):
     with healthy(place) as check:
         for file in place.iterdir():
             file.unlink()
         assert asyncio.run(error_of(check)) == f"its ledger in {place} is missing or read-only"
 
 
-def test_a_full_disk(place):
+def test_a_full_disk_is_reported_until_space_is_freed(place):
     with mounted(place, *SMALL) as folder, healthy(folder) as check:
         fill(folder)
         assert asyncio.run(error_of(check)) == f"the disk of {folder} is full"
@@ -70,7 +70,7 @@ def test_a_full_disk(place):
         assert asyncio.run(error_of(check)) == ""
 
 
-def test_a_disk_that_hangs(place, monkeypatch):
+def test_a_hung_disk_is_reported_until_it_responds(place, monkeypatch):
     release = threading.Event()
     with healthy(place) as check:
         with monkeypatch.context() as patch:

@@ -56,7 +56,7 @@ def overlaps(seed):
     return bool(first & second)
 
 
-def test_two_nodes_never_say_yes_at_once():
+def test_two_nodes_never_report_holding_a_role_at_the_same_time():
     assert [seed for seed in range(500) if overlaps(seed)] == []
 
 
@@ -70,12 +70,12 @@ def test_two_nodes_never_say_yes_at_once():
         ("_fills", lambda before, now: now.term <= before.term + 2),
     ],
 )
-def test_a_weaker_rule_is_found(monkeypatch, name, bug):
+def test_the_checker_detects_a_weakened_rule(monkeypatch, name, bug):
     monkeypatch.setattr(holding, name, bug)
     assert any(overlaps(seed) for seed in range(500))
 
 
-def test_holders_do_say_yes():
+def test_holders_do_report_holding_their_role():
     rng = random.Random(1)
     ticks = yes_ticks(rng, "n1", [(0.0, VACANT), (0.5, VACANT.filled_by("n1", b"claim---"))])
     assert len(ticks) > 5 * TICKS

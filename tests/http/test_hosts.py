@@ -35,7 +35,7 @@ def test_addresses_private_names_and_listed_names_are_answered():
 
 
 @pytest.mark.parametrize("route", ["/", "/status", "/metrics", "/page.js"])
-def test_a_browser_gets_nothing_under_a_foreign_name(route):
+def test_a_browser_request_with_an_unknown_host_name_is_rejected(route):
     names = "other.example:7380 10.0.0.1.other.example db1.other.example otherexample.net a.local.example"
     assert [name for name in names.split() if allows(route, name)] == []
 
@@ -46,7 +46,7 @@ def test_checks_and_prometheus_may_use_any_name():
     assert not allows("/status", "db1.example:7380", more="")
 
 
-def test_the_service_names_the_setting_to_the_client_and_in_the_log(tmp_path, caplog):
+def test_the_response_and_the_log_mention_the_hosts_setting(tmp_path, caplog):
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = free.getsockname()
     service = HttpService(

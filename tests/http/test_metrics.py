@@ -58,7 +58,7 @@ def samples(text):
     }
 
 
-def test_the_samples_with_a_quorum(metrics):
+def test_metrics_have_the_expected_values_with_a_quorum(metrics):
     found = samples(metrics.text(STATUS | {"roles": ROLES, "slots": SLOTS}))
     held, gone = ROLES[0]["role"], ROLES[1]["role"]
     at = found["polity_role_changed_timestamp_seconds", held]
@@ -90,14 +90,14 @@ def test_the_samples_with_a_quorum(metrics):
 
 
 @pytest.mark.parametrize("has_quorum", [False, True])
-def test_without_a_list_roles_have_no_samples(metrics, has_quorum):
+def test_roles_have_no_metrics_without_a_role_listing(metrics, has_quorum):
     electorate = STATUS["electorate"] | {"has_quorum": has_quorum}
     found = samples(metrics.text(STATUS | {"outcome": "no_quorum", "electorate": electorate}))
     assert found["polity_has_quorum",] == has_quorum
     assert not [key for key in found if key[0].startswith(("polity_role", "polity_slot"))]
 
 
-def test_names_that_a_program_invents_do_not_fill_prometheus(metrics):
+def test_generated_role_names_do_not_flood_prometheus(metrics):
     roles = [{**STATUS["roles"][0], "role": f"job-{n}"} for n in range(1500)] + [ROLES[1]]
     found = samples(metrics.text(STATUS | {"roles": roles}))
     assert found["polity_roles", "held"] == 1500
@@ -154,7 +154,7 @@ def expressions():
     return [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
 
 
-def test_samples_ask_for_metrics_that_exist(metrics):
+def test_the_sample_files_use_only_metrics_that_exist(metrics):
     roles = [*ROLES, ROLES[0] | {"role": "web", "idle": "no_run", "waiting": ["n3"]}]
     text = metrics.text(STATUS | {"roles": roles, "slots": SLOTS})
     known = {key[0] for key in samples(text)}
@@ -182,7 +182,7 @@ def test_promtool_accepts_metrics_and_alerts(metrics):
 
 
 @pytest.mark.slow
-def test_a_node_that_is_cut_off_raises_the_right_alarms(tmp_path):
+def test_a_partitioned_node_raises_the_right_alerts(tmp_path):
     demand(None if shutil.which("promtool") else "promtool is missing")
     series = {
         'polity_has_quorum{instance="n1"}': 1,
@@ -255,7 +255,7 @@ NO_SPARE = {'polity_problem{level="warning", kind="no_spare", role=""}': "1x20"}
         (UP | NO_SPARE, "11m", ["PolityWorkAtRisk"]),
     ],
 )
-def test_an_alert_fires_whenever_the_work_is_not_done(tmp_path, series, at, alerts):
+def test_an_alert_fires_whenever_a_service_or_job_is_not_working(tmp_path, series, at, alerts):
     query = 'count by (alertname) (ALERTS{alertstate="firing"})'
     promtool_expects(tmp_path, series, query, at, {f'{{alertname="{name}"}}': 1 for name in alerts})
 

@@ -38,7 +38,7 @@ def read(reader, roles, urgency=ReadPriority.ASKED):
     return [reader.readings[role].tenure.holder for role in roles if role in reader.readings]
 
 
-def test_an_error_names_no_role_of_another_client(n1):
+def test_an_error_does_not_reveal_the_role_of_another_client(n1):
     n1.cluster.kill("n2"), n1.cluster.kill("n3")
     assert read(n1.reader, "a") == []
     assert n1.reader.voters.quorum.problem.startswith("2 of 3 voters are needed; no answer from n2")
@@ -87,7 +87,7 @@ def test_the_view_saves_roles_and_the_loop_does_not_wait_for_that(tmp_path):
     asyncio.run(main())
 
 
-def test_the_spelling_of_a_name_is_not_asked_for_with_each_read(n1):
+def test_the_spelling_of_a_name_is_not_looked_up_on_every_read(n1):
     n1.cluster.session("n1").elect("clé")
     took_s = []
     for pause_s in (1, 1, 11):
@@ -106,7 +106,7 @@ def test_one_list_refreshes_all_readings(n1):
     assert n1.reader.readings["a"].started_s > before.started_s
 
 
-def test_roles_are_read_one_by_one_for_a_while_if_voters_make_no_list(n1, monkeypatch):
+def test_roles_are_read_individually_for_a_while_if_listing_fails(n1, monkeypatch):
     monkeypatch.setattr(queries, "list_holders", lambda *_, **__: None)
     assert read(n1.reader, "ab") + read(n1.reader, "cd") == ["n1"] * 4
     assert n1.asked == list("*abcd")
@@ -116,7 +116,7 @@ def test_roles_are_read_one_by_one_for_a_while_if_voters_make_no_list(n1, monkey
     assert n1.asked[5:] == list("*abab"), "the pause grows"
 
 
-def test_a_check_of_an_own_role_overtakes_the_other_reads(n1):
+def test_a_check_of_a_locally_held_role_goes_before_other_reads(n1):
     n1.view.role_count = 500  # too many for a list by Serf
     for role, urgency in zip(
         "abc", (ReadPriority.AHEAD, ReadPriority.AHEAD, ReadPriority.ASKED), strict=True
@@ -171,7 +171,7 @@ def test_a_role_that_a_list_lacks_gets_a_query_of_its_own(n1, monkeypatch):
     assert n1.asked == ["*", "b"]
 
 
-def test_a_list_finds_other_spellings_and_is_silent_on_unsettled_roles():
+def test_a_listing_finds_other_spellings_and_omits_unsettled_roles():
     listed = ListedTenures({"cle\u0301": HELD, "web\u200b": HELD}, ["db", "cafe\u0301"])
     assert listed.find("clé") == ("cle\u0301", HELD)
     assert listed.find("web") == ("web\u200b", HELD)

@@ -126,7 +126,7 @@ def test_the_roles_of_this_node_are_the_most_urgent(web, clock):
     assert [urgency for _, _, urgency in web._reader.wanted] == [ReadPriority.ASKED, ReadPriority.OWN]
 
 
-def test_names_that_no_role_can_have_are_not_asked_for(web):
+def test_invalid_role_names_cause_no_query(web):
     for name in ("", "a\nb", "x" * 200):
         with pytest.raises(BadRequest):
             answer_now(web, name)

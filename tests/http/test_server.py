@@ -82,7 +82,7 @@ def request(line, *headers):
         ("GET /thread-bug", 500, "internal error; see the log of `polity agent`\n"),
     ],
 )
-def test_responses(address, line, status, body):
+def test_each_request_gets_the_expected_status_and_body(address, line, status, body):
     assert ask(address, request(line)) == (status, body)
 
 
@@ -110,7 +110,7 @@ def test_a_request_that_is_not_http_1_is_refused_at_once(address, data):
 
 
 @pytest.mark.parametrize(("method", "length"), [("GET", 3), ("HEAD", 3), ("OPTIONS", 0)])
-def test_headers(address, method, length):
+def test_a_response_has_the_expected_headers(address, method, length):
     with send(address, request(f"{method} /role/a")) as connection:
         status, date, *headers = receive_all(connection).partition("\r\n\r\n")[0].split("\r\n")
     assert status == "HTTP/1.1 200 OK"
@@ -141,7 +141,7 @@ def test_a_slow_reader_gets_everything(address):
         assert len(receive_all(connection)) > 30_000_000
 
 
-def test_heads_that_are_too_long_are_refused(address):
+def test_oversized_request_headers_are_refused(address):
     for head in (request("GET /", "X: " + "x" * 9000), b"GET / HTTP/1.1\r\n" + b"X: y\r\n" * 2000):
         assert ask(address, head)[0] == 431
 
@@ -156,7 +156,7 @@ def test_a_new_client_replaces_the_oldest(address, monkeypatch):
             assert receive_all(client).endswith("sick")
 
 
-def test_idle_clients_displace_no_check_that_waits(monkeypatch):
+def test_idle_clients_do_not_displace_a_waiting_health_check(monkeypatch):
     monkeypatch.setattr(server, "_MAX_CLIENTS", 3)
     started, release = threading.Event(), threading.Event()
     waits = blocking_route(lambda: (started.set(), release.wait(30), HttpResponse(200, body=b"held"))[-1])
@@ -179,7 +179,7 @@ def test_clients_leave_most_descriptors_to_the_voter(address, monkeypatch):
         assert len(os.listdir("/proc/self/fd")) - before - 100 <= 8 + 1
 
 
-def test_a_flood_gets_a_third_of_the_time(monkeypatch):
+def test_a_request_flood_is_limited_to_a_third_of_the_time(monkeypatch):
     clock = SimpleNamespace(worked_s=0.0, slept_s=0.0)
 
     def sleep(seconds):

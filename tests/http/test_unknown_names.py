@@ -1,4 +1,4 @@
-"""Questions about invented names cost the voters little, and the real roles nothing."""
+"""Requests for nonexistent roles cost the voters little, and do not affect real roles."""
 
 import asyncio
 import json
@@ -70,7 +70,7 @@ def test_after_a_recent_failure_no_client_waits(unknown):
     assert asyncio.run(asyncio.wait_for(unknown.exists("web"), 5)) is None
 
 
-def test_invented_names_cause_few_queries_and_never_reach_the_reader(unknown):
+def test_nonexistent_roles_cause_few_queries_and_never_reach_the_reader(unknown):
     reader = RoleReader(None, None)
     roles = RoleRoute(reader, unknown, SimpleNamespace(node="n1", names=set()))
     roles.started.set()

@@ -31,7 +31,7 @@ def url():
 
 
 @pytest.mark.release
-def test_of_many_roles_the_page_shows_some_and_finds_the_others(url, tmp_path):
+def test_with_many_roles_the_page_shows_some_and_can_search_the_rest(url, tmp_path):
     assert differences(STATUS, HTTP["GET /status"]) == []
     with Browser(tmp_path / "profile") as browser:
         browser.open(url, width=390, height=844)
@@ -155,7 +155,7 @@ def test_a_voter_that_cannot_write_does_not_count_and_a_missing_report_shows(sho
 
 
 @pytest.mark.slow
-def test_the_page_says_once_that_the_next_failure_stops_all_work(show):
+def test_the_page_warns_once_that_the_next_failure_stops_everything(show):
     work = Work(list(evaluate_voters(VoterHealth(3, 0, "start n3")))).data()
     browser = show(work=work, electorate=STATUS["electorate"] | {"may_fail": 0})
     assert texts(browser, "#detail") == ["n3 is not responding."]
@@ -189,7 +189,7 @@ def test_the_legend_explains_each_mark_and_no_two_look_alike(show):
 
 
 @pytest.mark.slow
-def test_a_change_is_a_sentence(show):
+def test_each_change_is_described_in_a_sentence(show):
     change = {"role": "web", "term": 3, "at": AT, "reason": "", "transferred": False}
     pairs = ((None, "n1"), ("n1", "n2"), ("n2", "n2"), ("n2", None))
     browser = show(changes=[change | {"previous_holder": old, "holder": new} for old, new in pairs])

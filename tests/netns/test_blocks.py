@@ -8,7 +8,7 @@ from tests.netns.blocks_storm import FAULTS, Overlap, Step, blocks_storm, evalua
 
 
 @pytest.mark.slow
-def test_no_two_blocks_work_at_once_during_faults(networks, tmp_path):
+def test_no_two_holds_are_active_at_once_during_faults(networks, tmp_path):
     with blocks_storm(tmp_path) as storm:
         for fault in random.Random(1).sample(FAULTS, len(FAULTS)):
             storm.inject(fault)
@@ -17,14 +17,14 @@ def test_no_two_blocks_work_at_once_during_faults(networks, tmp_path):
 
 
 @pytest.mark.slow
-def test_the_judge_finds_a_successor_that_does_not_wait(networks, tmp_path):
+def test_the_checker_finds_a_successor_that_does_not_wait(networks, tmp_path):
     with blocks_storm(tmp_path, "--bug", "no wait for the earlier block", "--lease", "30") as storm:
         storm.transfer_unnoticed()
     with pytest.raises(Overlap, match="comes after"):
         evaluate(storm.steps())
 
 
-def test_the_judge_excuses_only_a_block_without_kill_that_has_had_its_time_to_stop():
+def test_the_checker_allows_overlap_only_for_a_hold_without_kill_that_had_time_to_stop():
     first, successor = Step(10, 1, "a", 1, 0, 1, 0), Step(12, 3, "b", 2, 0, 1, 0)
     late = first._replace(at_s=13, is_valid=0)
     assert (evaluate([first, successor]), evaluate([first, successor, late])) == (0, 1)

@@ -1,4 +1,4 @@
-"""The networks of these tests: cuts and losses work, and a killed test run leaves nothing behind."""
+"""The test networks: partitions and packet loss work, and a killed test run leaves nothing behind."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_faults_replace_all_earlier_rules() -> None:
             one_way(["n1"], ["n2"], percent)
 
 
-def test_obstacle_names_missing_root_or_tools(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_root_privileges_or_tools_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     assert obstacle() == "network namespaces need root"
     monkeypatch.setattr(os, "geteuid", lambda: 0)
@@ -91,7 +91,7 @@ class Wire:
             arrived += 1
 
 
-def test_cuts_drop_all_packets_and_losses_some(wire: Wire) -> None:
+def test_partitions_drop_all_packets_and_packet_loss_drops_some(wire: Wire) -> None:
     assert wire.passed("n1", "n2", 20) == wire.passed("n2", "n1", 20) == wire.passed("n3", "n1", 20) == 20
     wire.cluster.isolate("n1")
     assert wire.passed("n1", "n2", 20) == wire.passed("n2", "n1", 20) == 0

@@ -57,7 +57,7 @@ def test_one_of_five_candidates_wins(field, fault):
     assert (named, term) == ({holder}, 1), describe(answers)
 
 
-def test_doctor_names_the_port_that_a_firewall_closes(field):
+def test_doctor_reports_the_port_that_a_firewall_blocks(field):
     it = field(5)
     it.cluster.block_port(DEFAULT_PORT, ALL, ("n5",))
     blocked = wait_for(lambda: (found := finding(it, "n1"))["level"] == "warn" and found, 60, "a warning")

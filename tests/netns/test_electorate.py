@@ -1,4 +1,4 @@
-"""The electorate changes from three voters to seven and to three others, while cron jobs elect and recall."""
+"""The voter set changes from three nodes to seven and to three others, during elections and recalls."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Failover during a cut: the majority takes over roles of the minority, and no command runs twice."""
+"""Failover during a partition: the majority takes over the minority's roles, and nothing runs twice."""
 
 from __future__ import annotations
 

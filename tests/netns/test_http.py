@@ -1,4 +1,4 @@
-"""A holder that is cut off says so to load balancers before another node says that it holds the role."""
+"""A partitioned holder fails its load balancer check before another node reports holding the role."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Checks(threading.Thread):
 
 
 @pytest.mark.slow
-def test_a_holder_that_is_cut_off_says_503_before_another_says_200(networks, tmp_path):
+def test_a_partitioned_holder_returns_503_before_another_node_returns_200(networks, tmp_path):
     config = tmp_path / "polity.toml"
     config.write_text('[http]\nlisten = "0.0.0.0:7380"\n')
     with NetCluster(3, env={"POLITY_CONFIG": str(config)}) as cluster:
@@ -58,7 +58,7 @@ def test_a_holder_that_is_cut_off_says_503_before_another_says_200(networks, tmp
 
 
 @pytest.mark.release
-def test_haproxy_leaves_a_holder_that_is_paused_or_cut_off(networks, tmp_path):
+def test_haproxy_stops_using_a_paused_or_partitioned_holder(networks, tmp_path):
     config = tmp_path / "polity.toml"
     config.write_text('[http]\nlisten = "0.0.0.0:7380"\n')
     with NetCluster(3, env={"POLITY_CONFIG": str(config)}) as cluster, ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""Cuts before, during and after an election: only a majority decides."""
+"""Partitions before, during and after an election: only a majority decides."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def decides_nothing(answer: Answer, beyond: list[str]) -> None:
 
 
 @pytest.mark.parametrize("split", ["3|2", pytest.param("4|3", marks=pytest.mark.release)])
-def test_cut_before_an_election(field: RecordedClusters, split: str) -> None:
+def test_only_the_majority_side_of_a_partition_can_elect(field: RecordedClusters, split: str) -> None:
     size, few_count = SPLITS[split]
     it = field(size)
     few, many = sides(it, few_count)
@@ -54,7 +54,9 @@ def test_cut_before_an_election(field: RecordedClusters, split: str) -> None:
 
 @pytest.mark.parametrize("split", ["3|2", pytest.param("4|3", marks=pytest.mark.release)])
 @pytest.mark.slow
-def test_cut_during_an_election_between_its_two_phases(field: RecordedClusters, split: str) -> None:
+def test_a_partition_between_the_two_phases_of_an_election_leaves_one_holder(
+    field: RecordedClusters, split: str
+) -> None:
     size, few_count = SPLITS[split]
     it = field(size)
     few, many = sides(it, few_count)
@@ -84,9 +86,7 @@ def test_cut_during_an_election_between_its_two_phases(field: RecordedClusters, 
 
 @pytest.mark.release
 @pytest.mark.parametrize("split", ["3|2", pytest.param("4|3", marks=pytest.mark.release)])
-def test_cut_after_an_election_with_the_holder_on_the_smaller_side(
-    field: RecordedClusters, split: str
-) -> None:
+def test_the_majority_can_replace_a_holder_on_the_minority_side(field: RecordedClusters, split: str) -> None:
     size, few_count = SPLITS[split]
     it = field(size)
     few, many = sides(it, few_count)
@@ -115,7 +115,7 @@ def test_cut_after_an_election_with_the_holder_on_the_smaller_side(
 
 
 @pytest.mark.release
-def test_two_halves_decide_nothing_and_agree_after_the_cut(field: RecordedClusters) -> None:
+def test_an_even_split_decides_nothing_and_agrees_after_the_partition_heals(field: RecordedClusters) -> None:
     it = field(6)
     left, right = sides(it, 3)
     role, held = it.role(), it.role("held")

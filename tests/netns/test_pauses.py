@@ -29,7 +29,7 @@ BUSY_S = 1.5
 
 @pytest.mark.release
 @pytest.mark.alone
-def test_no_command_of_a_paused_node_runs_beside_another(networks: None, tmp_path: Path) -> None:
+def test_the_command_of_a_paused_node_never_overlaps_with_another(networks: None, tmp_path: Path) -> None:
     nodes_of = {role: (name,) if role == "watchdog" else (name, "n2") for role, name in HOLDERS.items()}
     env = config(tmp_path, nodes_of, TAKEOVER_S)
     # Three of seven voters are paused, so the others are just a quorum.

@@ -32,7 +32,7 @@ def test_no_two_commands_run_at_once_during_random_faults(networks: None, tmp_pa
 @pytest.mark.release
 @pytest.mark.alone
 @pytest.mark.timeout(600)
-def test_no_two_commands_run_at_once_while_runs_take_over_beside_an_earlier_release(
+def test_no_two_commands_run_at_once_during_failovers_with_an_earlier_release(
     networks: None, tmp_path: Path
 ) -> None:
     reports: list[str] = []

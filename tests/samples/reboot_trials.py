@@ -112,7 +112,9 @@ def test_the_playbook_reboots_all_nodes(site_of: Callable[[int], Site]) -> None:
         assert (drained(site["db1"]), power.most_down) == ({}, 1)
 
 
-def test_the_playbook_halts_at_a_silent_voter_and_at_a_sick_node(site_of: Callable[[int], Site]) -> None:
+def test_the_playbook_halts_at_an_unresponsive_voter_and_at_an_unhealthy_node(
+    site_of: Callable[[int], Site],
+) -> None:
     site = site_of(3)
     set_up(site)
     db1, db2, db3 = site.hosts

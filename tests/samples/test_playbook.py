@@ -110,7 +110,7 @@ def first(site: Site) -> Play:
     return Play(site, release="2026.9")
 
 
-def test_the_playbook_founds_a_polity_migrates_once_and_is_idempotent(site: Site, first: Play) -> None:
+def test_the_playbook_bootstraps_a_cluster_migrates_once_and_is_idempotent(site: Site, first: Play) -> None:
     assert first.code == 0, first.said
     assert [line.split()[1:] for line in ran(site)] == [["2026.9"]], first.said
     tasks = {"Initialize the first node": 1, "Join the other nodes": 2, "Run the migration": 1}

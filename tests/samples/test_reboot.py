@@ -1,4 +1,4 @@
-"""The rolling reboot of samples.md on three hosts with nginx, a floating address and a job each minute.
+"""The rolling reboot of samples.md on three hosts with nginx, a virtual IP and a job each minute.
 
 `reboot_trials.py` has the cases that take too long for CI.
 """
@@ -88,7 +88,7 @@ def test_three_seats_and_a_dead_voter_never_cost_the_quorum(site_of: Callable[[i
         assert (turns(site), power.most_down) == (ALL, 1)
 
 
-def test_one_command_reboots_all_nodes_and_the_work_goes_on(site: Site, power: Power) -> None:
+def test_one_command_reboots_all_nodes_while_services_and_jobs_continue(site: Site, power: Power) -> None:
     steady_holder(site, "web")
     wait_for(lambda: is_served(site), 30, "nginx to answer")
     wait_for(lambda: time.time() % 60 > 30, 60, "a slot to be near")
@@ -112,7 +112,7 @@ def test_one_command_reboots_all_nodes_and_the_work_goes_on(site: Site, power: P
     assert [ticks.read_text().count(it) for it in slots] == [1] * len(slots)
 
 
-def test_the_reboots_halt_at_a_sick_node_and_leave_an_operators_drain(site: Site, power: Power) -> None:
+def test_the_reboots_halt_at_an_unhealthy_node_and_keep_an_operators_drain(site: Site, power: Power) -> None:
     db1, db2 = site["db1"], site["db2"]
     steady_holder(site, "web")
     db1.install(BROKEN, "[Unit]\nConditionPathExists=/nowhere\n")

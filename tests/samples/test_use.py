@@ -172,7 +172,7 @@ def test_one_node_handles_an_event(agents: Site) -> None:
     assert deployed == [[name, name] for name in ("2026.9", "2026.48", "2027.1")]
 
 
-def test_a_unit_tied_to_a_role_runs_on_one_node_and_moves_when_stopped(agents: Site) -> None:
+def test_a_managed_unit_runs_on_one_node_and_moves_when_stopped(agents: Site) -> None:
     for host in agents.hosts:
         host.install("/usr/local/bin/run-web", WEB, mode=0o755)
         host.install("/usr/local/bin/check-web", "#!/bin/sh\necho $POLITY_TERM >/run/checked\n", mode=0o755)

@@ -43,7 +43,7 @@ def test_a_wrong_token_is_an_auth_error_that_names_the_settings():
     assert "SERF_RPC_AUTH" in caught.value.hint
 
 
-def test_a_refused_handshake_raises_the_agent_s_text():
+def test_a_refused_handshake_raises_serfs_error_message():
     def script(peer):
         peer.answer(peer.expect("handshake")[0], error="Unsupported IPC version")
 

@@ -77,7 +77,7 @@ def agent(tmp_path):
 
 @pytest.mark.serf
 @pytest.mark.parametrize(("files", "options"), CASES.values(), ids=CASES)
-def test_a_running_serf_agrees(agent, tmp_path, files, options):
+def test_the_parsed_configuration_matches_a_running_serf(agent, tmp_path, files, options):
     command, rpc_addr = agent
 
     def stats():
@@ -106,7 +106,7 @@ def test_a_running_serf_agrees(agent, tmp_path, files, options):
     "text",
     ["", "[]", "\ufeff{}", '{"tags": {"a": 1}}', '{"tags": "a"}', '{"retry_join": "a"}', '{"node_name": 1}'],
 )
-def test_a_file_that_stops_serf_is_unreadable(agent, tmp_path, text):
+def test_a_file_that_serf_rejects_is_reported_as_unreadable(agent, tmp_path, text):
     write(tmp_path, {"conf/a.json": text})
     done = subprocess.run(agent[0], cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert "Error decoding" in done.stdout + done.stderr

@@ -185,7 +185,7 @@ def test_endless_data_is_refused_before_it_fills_the_memory():
     assert sent < 64 << 20
 
 
-def test_a_silent_server_is_a_time_out_that_names_the_command():
+def test_an_unresponsive_server_causes_a_timeout_that_names_the_command():
     with (
         server(Peer.until_closed, handshakes=False) as addr,
         pytest.raises(SerfTimeout, match=rf"{addr} .* \(asked for: handshake\)"),
@@ -193,7 +193,7 @@ def test_a_silent_server_is_a_time_out_that_names_the_command():
         SerfClient.connect(addr, connect_timeout_s=0.1)
 
 
-def test_a_client_that_was_kept_from_running_still_waits_for_the_handshake(monkeypatch):
+def test_a_client_that_was_suspended_still_waits_for_the_handshake(monkeypatch):
     def script(peer):
         seq = peer.expect("handshake")[0]
         time.sleep(0.1)

@@ -29,7 +29,9 @@ def test_later_changes_extend_the_window_up_to_a_limit(joins, updates, end_s):
     ],
     ids=["boot", "late join", "another node joins", "restart as another node joins", "joined earlier"],
 )
-def test_which_changes_wait(monkeypatch, joined, second, is_urgent, waits):
+def test_a_tag_change_waits_for_the_join_window_only_when_needed(
+    monkeypatch, joined, second, is_urgent, waits
+):
     lines = [f"2027/01/01 12:00:{second} [INFO] serf: EventMemberJoin: {node} 127.0.0.1" for node in joined]
     lines.append("2027/01/01 12:00:30 [INFO] agent.ipc: Accepted client: 127.0.0.1:4000")
     clock = SimpleNamespace(now_s=0.0, monotonic=lambda: clock.now_s, time=lambda: 0.5)

@@ -8,7 +8,7 @@ from polity_cli.serf.lamport import LamportWindow
 times = st.lists(st.integers(0, 2**64))
 
 
-def test_an_empty_window():
+def test_an_empty_window_contains_no_time():
     window = LamportWindow()
     assert 0 not in window
     assert not window.before(0)
@@ -35,6 +35,6 @@ def test_a_window_reaches_from_the_lowest_to_the_highest_time(seen):
     assert (window.first, window.last) == (min(seen), max(seen))
 
 
-def test_a_window_shows_its_ends():
+def test_a_window_shows_its_first_and_last_time():
     assert repr(LamportWindow()) == "LamportWindow()"
     assert repr(LamportWindow(4, 2)) == "LamportWindow(2, 4)"

@@ -105,7 +105,7 @@ def test_serf_may_run_as_the_clients_user(monkeypatch):
 
 
 @pytest.mark.parametrize("rpc_user", ["ann", "1000"])
-def test_rpc_user_takes_the_place_of_all_services(rpc_user):
+def test_with_rpc_user_set_only_that_user_and_root_get_the_token(rpc_user):
     assert [uid for uid in (*USERS.values(), 10001) if gets_token(uid, rpc_user)] == [0, 1000]
 
 

@@ -32,7 +32,7 @@ def test_the_error_of_a_join_may_have_a_body():
         assert client.stats() == {}
 
 
-def test_an_unsupported_command_raises_the_agent_s_text():
+def test_an_unsupported_command_raises_serfs_error_message():
     def script(peer):
         peer.answer(peer.expect("get-coordinate")[0], error="Unsupported command")
 
@@ -215,7 +215,7 @@ def test_late_answers_of_a_stopped_query_are_dropped():
         assert list(client.query("q")) == [Response("n1", b"new"), Done()]
 
 
-def test_a_query_without_its_end_is_a_time_out():
+def test_a_query_that_never_completes_times_out():
     def script(peer):
         peer.answer(peer.expect("query")[0])
         peer.until_closed()

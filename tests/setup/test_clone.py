@@ -1,4 +1,4 @@
-"""What `polity init` and `polity join` make of a copied disk. `tests/hosts/test_identity.py` boots one."""
+"""How `polity init` and `join` handle a cloned disk. `tests/hosts/test_identity.py` boots one."""
 
 import json
 from pathlib import Path
@@ -58,7 +58,9 @@ def contents(folder):
     ("change", "has_record", "words"),
     [(COPY, True, "is a copy"), ({"host": "db4"}, True, "may be a copy"), (COPY, False, "may be a copy")],
 )
-def test_a_copy_is_refused_and_becomes_a_new_node(join, hardware, tmp_path, change, has_record, words, how):
+def test_a_clone_is_refused_and_can_become_a_new_node(
+    join, hardware, tmp_path, change, has_record, words, how
+):
     if not has_record:
         (tmp_path / "state/polity@db3.machine").unlink()
     hardware(**change)
@@ -117,14 +119,14 @@ def test_a_new_node_needs_a_name_and_an_address_of_its_own(join, hardware, tmp_p
     assert contents(tmp_path) == before
 
 
-def test_a_copy_that_has_kept_its_host_name_does_not_take_another_address_unasked(join, hardware):
+def test_a_clone_with_the_same_host_name_does_not_silently_take_a_new_address(join, hardware):
     hardware(**NEW_INTERFACE)
     with pytest.raises(Unfit, match="may be a copy of db3: it has different network interfaces") as refusal:
         join()
     assert "--new-node --name NAME`" in refusal.value.hint
 
 
-def test_a_copy_without_any_sign_becomes_a_new_node_by_its_name(join, tmp_path):
+def test_an_undetectable_clone_becomes_a_new_node_when_given_a_new_name(join, tmp_path):
     (tmp_path / "a.json").write_text(json.dumps({"tags_file": str(tmp_path / "tags")}))
     (tmp_path / "tags").write_text('{"polity": "voter", "primary": "yes"}')
     assert join(new_node=True, name="db4") == "db4"

@@ -152,7 +152,7 @@ def run(text, recorder, shell="/bin/sh"):
 @pytest.mark.slow
 @settings(max_examples=settings().max_examples // 4)
 @given(lines=st.tuples(service_lines(1), service_lines(2), job_lines(1), job_lines(2)))
-def test_an_export_changes_nothing_here_and_gives_a_fresh_node_the_same_units(
+def test_an_export_changes_nothing_locally_and_gives_a_new_node_the_same_units(
     lines, recorder, tmp_path_factory
 ):
     with paper_node(tmp_path_factory.mktemp("node")) as node:
@@ -170,7 +170,7 @@ def test_an_export_changes_nothing_here_and_gives_a_fresh_node_the_same_units(
         assert node.options() == compared
 
 
-def test_the_generated_lines_have_each_option():
+def test_the_generated_commands_include_every_option():
     with open(__file__, encoding="utf-8") as file:
         generators = file.read().partition("@pytest.fixture")[0]
     names = {name for command in (service_add, job_add) for param in command.params for name in param.opts}
@@ -182,7 +182,7 @@ def test_the_generated_lines_have_each_option():
 @pytest.mark.parametrize("shell", SHELLS)
 @settings(max_examples=settings().max_examples // 4)
 @given(words=st.lists(TEXT | TEXT.map("--x={}".format), min_size=8, max_size=12), role=TEXT, note=TEXT)
-def test_text_stays_text(shell, recorder, words, role, note):
+def test_arbitrary_text_is_quoted_safely_in_the_script(shell, recorder, words, role, note):
     text = script([AddCommand(role, ["polity", *words])], [f"{note}\npolity from a comment \\"])
     assert text.replace("\n", "").isprintable()
     done, calls = run(text.encode(), recorder, shell)
@@ -194,7 +194,7 @@ def lines_for(*roles):
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-def test_a_line_that_fails_or_reads_stdin_keeps_no_other_from_running(recorder, shell):
+def test_a_command_that_fails_or_reads_stdin_does_not_stop_the_others(recorder, shell):
     done, calls = run(script(lines_for("a", "broken", "c"), []).encode(), recorder, shell)
     assert (done.returncode, len(calls)) == (1, 3)
     assert b"has failed for: broken\n" in done.stderr
@@ -214,7 +214,7 @@ def test_shellcheck_accepts_the_script():
     subprocess.run(["shellcheck", "--severity=warning", "-"], input=text, text=True, check=True)
 
 
-def test_what_is_not_carried_is_named_and_not_quoted(node, tmp_path, monkeypatch):
+def test_settings_that_are_not_exported_are_listed_without_their_values(node, tmp_path, monkeypatch):
     config = tmp_path / "polity.toml"
     config.write_text('[notify]\nurl = "http://127.0.0.1/secret"\n[roles.web]\nonly_if = "secret"\n')
     node.add("service", "add", "web", "--ip=192.0.2.9", "--interface=eth1", f"--config={config}")
@@ -257,7 +257,7 @@ def test_what_is_not_carried_is_named_and_not_quoted(node, tmp_path, monkeypatch
     assert not mismatches(answer)
 
 
-def test_a_node_without_work_says_so(node, recorder):
+def test_a_node_without_services_or_jobs_says_so(node, recorder):
     code, stdout, stderr = node.polity("export")
     done, calls = run(stdout, recorder)
     assert (code, done.returncode, calls) == (0, 0, [])

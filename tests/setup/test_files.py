@@ -81,7 +81,7 @@ def test_the_operators_settings_stay(set_up, tmp_path):
     assert set_up(has_http=True).files == []
 
 
-def test_a_file_with_only_handlers_is_no_node(set_up, tmp_path):
+def test_a_serf_file_with_only_handlers_does_not_count_as_an_existing_node(set_up, tmp_path):
     (tmp_path / "deploy.json").write_text('{"event_handlers": ["user:x=true"], "log_level": "info"}')
     set_up(name="n1")
     assert read(tmp_path / "lib/keyring") == [KEY]
@@ -102,7 +102,7 @@ def test_a_file_of_the_operator_that_has_the_key_is_secret(set_up, tmp_path):
     assert [file.is_secret for file in set_up(votes=True).files if KEY in file.text] == [True]
 
 
-def test_no_tag_is_written_beside_a_tags_file(set_up, tmp_path):
+def test_no_tag_is_written_if_serf_uses_a_tags_file(set_up, tmp_path):
     (tmp_path / "a.json").write_text(json.dumps({"node_name": "n1", "tags_file": str(tmp_path / "tags")}))
     assert set_up().tags == {"polity": "voter", "polity-expect": "3"}
     assert read(tmp_path / "polity.json") == read(tmp_path / "polity-node.json") == {}
@@ -134,12 +134,12 @@ def test_a_conflict_is_refused_before_a_file_is_written(set_up, tmp_path, file, 
 
 
 @pytest.mark.parametrize("text", ["{}\n", "  {}\r\n", '"{}"', '[\n  "{}"\n]', "\ufeff{}"])
-def test_a_key_is_read_as_people_paste_it(text):
+def test_a_key_is_accepted_in_commonly_pasted_forms(text):
     assert parse_keys(text.format(KEY).encode()) == [KEY]
 
 
 @pytest.mark.parametrize("text", [KEY[:-5], f"{KEY} {KEY}", "[]", "[1]", f'["{KEY}"', "é" * 44])
-def test_what_is_no_key_is_refused_and_not_quoted(text):
+def test_an_invalid_key_is_rejected_without_being_shown(text):
     with pytest.raises(BadInput, match="not a valid Serf encryption key") as raised:
         parse_keys(text.encode())
     assert KEY[:10] not in f"{raised.value} {raised.value.hint}"
@@ -182,7 +182,7 @@ def access(path):
     [((0, 0, 0o644), (0, 0, 0o600)), ((0, 100, 0o664), (0, 100, 0o600)), ((7, 8, 0o640), (7, 8, 0o640))],
     ids=["public", "public with a group", "closed by the operator"],
 )
-def test_a_file_that_receives_a_secret_is_closed_to_others(set_up, token, tmp_path, before, after):
+def test_a_file_that_receives_a_secret_is_made_private(set_up, token, tmp_path, before, after):
     set_up(name="n1")
     file = tmp_path / "polity-node.json"
     os.chown(file, *before[:2])
@@ -194,7 +194,7 @@ def test_a_file_that_receives_a_secret_is_closed_to_others(set_up, token, tmp_pa
 
 
 @pytest.mark.parametrize("name", ["polity-node.json", "lib/keyring"])
-def test_a_secret_that_was_left_open_is_closed_without_a_restart(set_up, token, tmp_path, name):
+def test_a_world_readable_secret_is_made_private_without_a_restart(set_up, token, tmp_path, name):
     token()
     set_up(name="n1")
     (tmp_path / name).chmod(0o644)
@@ -204,7 +204,7 @@ def test_a_secret_that_was_left_open_is_closed_without_a_restart(set_up, token, 
 
 
 @pytest.mark.parametrize("sign", ["unit", "process", "keyring"])
-def test_serf_can_read_the_file_that_is_closed(set_up, token, tmp_path, monkeypatch, sign):
+def test_serf_can_read_the_private_file(set_up, token, tmp_path, monkeypatch, sign):
     set_up(name="n1")
     token()
     if sign == "unit":

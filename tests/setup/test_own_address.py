@@ -86,7 +86,9 @@ def test_the_kernels_addresses_are_read():
         ([FLOATING], None, FLOATING, ""),
     ],
 )
-def test_the_routes_choose_a_lasting_address_and_a_doubt_is_told(machine, addresses, routed, chosen, words):
+def test_routes_select_a_stable_address_and_an_uncertain_choice_is_reported(
+    machine, addresses, routed, chosen, words
+):
     machine(addresses, routed)
     assert own_address.by_routes(None) == chosen.host
     note = own_address.note(chosen.host, is_guess=True)
@@ -94,7 +96,7 @@ def test_the_routes_choose_a_lasting_address_and_a_doubt_is_told(machine, addres
     assert ("--address" in note) == bool(words)
 
 
-def test_two_cards_without_a_default_route_need_the_option(machine):
+def test_two_interfaces_without_a_default_route_need_the_address_option(machine):
     machine([NAT, INTERFACE, FLOATING])
     with pytest.raises(BadInput, match=r"addresses are: 10.0.2.15 \(nat0\), 10.0.0.1 \(card0\)$"):
         own_address.by_routes(None)
@@ -123,7 +125,7 @@ def test_the_option_takes_an_address_an_interface_or_a_subnet(machine, text, add
     assert str(own_address.by_option(text, None, None)) == address
 
 
-def test_of_several_addresses_the_current_one_stays_and_else_the_seed_decides(machine):
+def test_of_several_addresses_the_current_one_is_kept_or_else_the_seed_decides(machine):
     machine(ALL)
     assert (
         own_address.by_option("10.0.0.0/16", GossipAddress(ALIAS.host), GossipAddress("10.0.0.2")).host
@@ -149,7 +151,7 @@ def test_of_several_addresses_the_current_one_stays_and_else_the_seed_decides(ma
         ("", "not an address"),
     ],
 )
-def test_an_option_that_fits_nothing_is_refused(machine, text, words):
+def test_an_address_option_that_matches_nothing_is_refused(machine, text, words):
     machine(ALL)
     with pytest.raises(BadInput, match=words):
         own_address.by_option(text, None, None)
@@ -180,7 +182,7 @@ def test_doctor_suggests_no_address_of_another_network(machine):
     assert findings(GossipAddress("10.0.0.9"))[0][1].endswith("--address 10.0.0.100`")
 
 
-def test_doctor_warns_of_a_temporary_address_and_of_a_card_where_nobody_joins(machine):
+def test_doctor_warns_about_a_temporary_address_and_an_interface_without_peers(machine):
     machine([NAT, INTERFACE, TEMPORARY, STABLE])
     assert findings(GossipAddress(NAT.host)) == []
     assert findings(GossipAddress(TEMPORARY.host)) == [("warn", "run `polity init --address fd00::1`")]

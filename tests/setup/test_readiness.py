@@ -1,4 +1,4 @@
-"""What `polity join` says about the polity in which it has enrolled its node."""
+"""What `polity join` reports about the cluster that its node has joined."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""Under gevent, polity's threads stay behind at a fork as real threads do, and it sees a hang-up."""
+"""Under gevent, polity's threads do not survive a fork, like real threads, and hang-ups are detected."""
 
 import subprocess
 import sys
@@ -23,7 +23,7 @@ def output(body):
 
 
 @pytest.mark.parametrize("switches", range(4))
-def test_a_thread_does_not_run_in_a_forked_child_however_far_it_has_come(switches):
+def test_a_thread_in_any_state_does_not_run_in_a_forked_child(switches):
     body = f"""
 parent = os.getpid()
 def work():

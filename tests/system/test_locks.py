@@ -52,7 +52,7 @@ def test_a_child_that_inherits_the_descriptor_keeps_the_lock_until_it_is_release
     child.communicate(b"\n")
 
 
-def test_a_file_that_was_removed_while_waiting_is_not_taken_for_the_lock(path):
+def test_a_file_removed_during_the_wait_is_not_used_as_the_lock(path):
     held = locks.acquire(path)
 
     def remove(fd):

@@ -37,7 +37,7 @@ def messages(lines):
     return [line.partition("polity agent: ")[2] for line in lines]
 
 
-def test_a_repeating_message_is_logged_ever_more_rarely_except_at_level_debug(log_of):
+def test_a_repeated_message_is_logged_with_backoff_except_at_debug_level(log_of):
     assert messages(log_of(REPEATS)) == ["1", "2", "4", "8", "16", "32", "64"]
     assert len(log_of(REPEATS, level="debug")) == 99
 

@@ -1,4 +1,4 @@
-"""What a machine lacks is named, wherever an operation fails for want of it."""
+"""Resource exhaustion is reported wherever it makes an operation fail."""
 
 import errno
 import os
@@ -24,7 +24,7 @@ from tests.support.ledgers import open_ledger
         (ImportError("x.so: cannot open shared object file: Too many open files"), "too many open files"),
     ],
 )
-def test_a_shortage_is_named_with_what_to_do(error, lack):
+def test_resource_exhaustion_is_reported_with_a_hint(error, lack):
     found = shortage(error)
     assert lack in str(found)
     assert found.hint
@@ -34,12 +34,12 @@ def test_a_shortage_is_named_with_what_to_do(error, lack):
 
 
 @pytest.mark.parametrize("error", [OSError(errno.ENOENT, ""), RuntimeError("x"), KeyError("memory")])
-def test_other_errors_are_none(error):
+def test_other_errors_are_not_reported_as_resource_exhaustion(error):
     assert shortage(error) is None
 
 
 @pytest.mark.parametrize("files", [4, 5])
-def test_few_descriptors_are_no_bug(tmp_path, files):
+def test_running_out_of_descriptors_is_not_reported_as_a_bug(tmp_path, files):
     """SQLite, imports and polity itself fail in different ways."""
     open_ledger(tmp_path / "polity@n1.ledger", "n1").close()
     done = subprocess.run(

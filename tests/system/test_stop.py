@@ -12,7 +12,7 @@ from tests.support.delays import ends_although_delayed
 
 
 @pytest.mark.parametrize("timeout_s", [-1.0, 0.0, 0.01])
-def test_a_wait_ends_with_its_time(timeout_s):
+def test_a_wait_ends_at_its_timeout(timeout_s):
     assert not Stop().wait(timeout_s)
 
 
@@ -38,7 +38,7 @@ def test_a_child_does_not_stop_its_parent():
     assert not parent.is_set()
 
 
-def test_a_wait_ends_with_its_future():
+def test_a_wait_ends_when_its_future_completes():
     future = Future()
     threading.Timer(0.01, future.set_result, [None]).start()
     assert not Stop().wait(until=future)

@@ -23,7 +23,7 @@ def test_a_hanging_call_cannot_be_cancelled_and_does_not_keep_the_process_from_e
     subprocess.run([sys.executable, "-c", program], timeout=30, check=True)
 
 
-def test_the_interpreter_does_not_end_below_a_thread_that_has_not_begun():
+def test_the_interpreter_does_not_shut_down_before_a_new_thread_has_started():
     program = (
         "import atexit, threading\n"
         "atexit.register(lambda: print(threading.active_count()))\n"

@@ -17,13 +17,13 @@ def alarm():
 
 
 @pytest.mark.parametrize("after_s", [-1.0, 0.05])
-def test_an_alarm_rings_no_earlier_than_its_time(alarm, after_s):
+def test_an_alarm_never_fires_early(alarm, after_s):
     alarm.set(at_s := boottime_s() + after_s)
     alarm.wait()
     assert boottime_s() >= at_s
 
 
-def test_a_new_setting_silences_an_alarm_and_reaches_the_thread_that_waits(alarm):
+def test_resetting_an_alarm_clears_it_and_affects_the_waiting_thread(alarm):
     alarm.set(boottime_s())
     alarm.wait()
     alarm.set(boottime_s() + 1000)

@@ -39,7 +39,7 @@ with FakeCluster() as cluster, Polity.connect() as polity:
 
 
 @pytest.mark.slow
-def test_the_fake_runs_without_what_only_linux_has():
+def test_the_fake_runs_without_linux_specific_features():
     assert subprocess.check_output([sys.executable, "-c", PROGRAM], text=True, timeout=60) == "n2 job\n"
 
 

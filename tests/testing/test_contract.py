@@ -21,7 +21,7 @@ def nodes(request):
         yield made
 
 
-def test_elections_transfers_recalls_and_the_log(nodes):
+def test_elections_transfers_and_recalls_appear_in_the_log(nodes):
     n1, n2 = nodes.connect(), nodes.connect("n2")
     assert n1.run_election("a", reason="first").result().term == 1
     with pytest.raises(lib.LostElection, match=r"^n1 holds a \(term 1\)$"):
@@ -48,7 +48,7 @@ def test_a_program_that_connects_by_itself_is_on_n1(nodes):
         assert "wait=True" in busy.value.hint
 
 
-def test_a_waiter_starts_only_when_the_block_that_lost_has_ended(nodes):
+def test_a_waiter_starts_only_after_the_lost_hold_has_exited(nodes):
     n1, n2 = nodes.connect(), nodes.connect("n2")
     first = n1.hold("c").acquire()
     with ThreadPoolExecutor() as pool, n2:
@@ -65,7 +65,7 @@ def test_a_waiter_starts_only_when_the_block_that_lost_has_ended(nodes):
 
 
 @pytest.mark.usefixtures("unhurried_holds")
-def test_a_grant_cancels_an_async_block_and_a_wait_has_its_limit(nodes):
+def test_a_grant_cancels_an_async_hold_and_a_wait_times_out(nodes):
     polity = nodes.connect()
 
     async def work():
@@ -82,7 +82,7 @@ def test_a_grant_cancels_an_async_block_and_a_wait_has_its_limit(nodes):
         assert held.term == 7
 
 
-def test_seats(nodes):
+def test_holds_fill_the_seats_and_another_one_is_refused(nodes):
     n1, n2, n3 = map(nodes.connect, nodes.nodes)
     with n1.hold("e", max=2) as first, n2.hold("e", max=2) as second:
         assert {first.role, second.role} == {"e", "e#2"}
@@ -90,7 +90,7 @@ def test_seats(nodes):
             n3.hold("e", max=2, wait=False).acquire()
 
 
-def test_slots_and_the_status(nodes):
+def test_a_slot_runs_once_and_its_result_shows_in_the_status(nodes):
     polity = nodes.connect()
     with pytest.raises(KeyError), polity.hold("f", slot="2"):
         raise KeyError
@@ -111,7 +111,7 @@ def test_a_watch_reports_each_change(nodes):
         assert [(it.term, it.holder) for it in (next(watch), next(watch))] == [(2, None), (3, "n3")]
 
 
-def test_a_pause_waits_for_a_block_or_stops_it_and_keeps_others_out(nodes):
+def test_a_pause_waits_for_a_hold_or_stops_it_and_keeps_others_out(nodes):
     polity = nodes.connect()
     with pytest.raises(lib.RoleUnfilled):
         polity.pause("p")
@@ -132,7 +132,7 @@ def test_a_pause_waits_for_a_block_or_stops_it_and_keeps_others_out(nodes):
     polity.hold("p").acquire().release()
 
 
-def test_a_transfer_to_a_node_that_does_not_stand_by(nodes, caplog):
+def test_a_transfer_to_a_node_without_a_standby_is_refused_unless_forced(nodes, caplog):
     n1 = nodes.connect()
     held = n1.hold("lonely").acquire()
     with pytest.raises(lib.BadInput, match="n2 is not a standby for lonely") as caught:
@@ -145,7 +145,7 @@ def test_a_transfer_to_a_node_that_does_not_stand_by(nodes, caplog):
     nodes.revoke("lonely")
 
 
-def test_a_drain_moves_a_block_to_its_waiter(nodes):
+def test_a_drain_moves_a_hold_to_its_waiter(nodes):
     n1, n2 = nodes.connect(), nodes.connect("n2")
     held = n1.hold("q").acquire()
     held.on_loss(held.release)
@@ -169,7 +169,7 @@ def test_a_drain_moves_a_block_to_its_waiter(nodes):
     n1.hold("r").acquire().release()
 
 
-def test_without_a_quorum_a_block_is_lost_and_queries_fail(nodes):
+def test_without_a_quorum_a_hold_is_lost_and_queries_fail(nodes):
     polity = nodes.connect()
     held = polity.hold("h", lease_s=4).acquire()
     nodes.lose_quorum()

@@ -30,7 +30,7 @@ def in_thread(function):
         return pool.submit(function).result()
 
 
-def test_a_release_by_another_thread_is_a_loss_and_the_block_keeps_the_role(polity):
+def test_a_release_by_another_thread_is_a_loss_and_the_with_block_keeps_the_role(polity):
     def work():
         with polity.hold("job") as held:
             in_thread(held.release)
@@ -41,7 +41,7 @@ def test_a_release_by_another_thread_is_a_loss_and_the_block_keeps_the_role(poli
     assert polity.query_role("job") is None
 
 
-def test_a_release_by_another_task_cancels_the_block(polity):
+def test_a_release_by_another_task_cancels_the_with_block(polity):
     async def work():
         async with polity.hold("job") as held:
             asyncio.get_running_loop().call_soon(held.release)
@@ -55,7 +55,7 @@ def test_a_release_by_another_task_cancels_the_block(polity):
     assert polity.query_role("job") is None
 
 
-def test_the_block_itself_may_release_and_any_thread_what_was_acquired(polity):
+def test_a_with_block_may_release_itself_and_any_thread_may_release_after_acquire(polity):
     with polity.hold("job") as held:
         held.release()
         assert polity.query_role("job") is None
@@ -63,7 +63,7 @@ def test_the_block_itself_may_release_and_any_thread_what_was_acquired(polity):
     assert polity.query_role("job") is None
 
 
-def test_a_release_just_after_the_win_spares_the_slot(nodes, polity, monkeypatch):
+def test_a_release_just_after_winning_does_not_use_up_the_slot(nodes, polity, monkeypatch):
     hold, acquire, endings = polity.hold("job", slot="1"), FakeHold._acquire, []
 
     def win_and_be_released(self):
@@ -106,7 +106,7 @@ def test_no_thread_waits_for_its_own_hold(polity, way):
         in_thread(nest)
 
 
-def test_the_loop_of_a_pool_may_wait_for_what_it_has_entered_for_other_work(polity):
+def test_a_pool_worker_may_wait_for_a_role_that_it_acquired_for_another_task(polity):
     managers = [wrapped(polity.hold("job", wait=False)) for _ in range(2)]
 
     def serve():
@@ -138,7 +138,7 @@ def test_release_returns_although_its_own_thread_blocks_the_end(nodes, polity, m
 
 
 @pytest.mark.parametrize("enter", [lambda it: it.acquire(), lambda it: asyncio.run(it.__aenter__())])
-def test_a_wait_ends_at_its_limit_and_a_late_win_is_given_back(nodes, polity, monkeypatch, enter):
+def test_a_wait_ends_at_its_timeout_and_a_late_win_is_released(nodes, polity, monkeypatch, enter):
     answer, acquire = threading.Event(), FakeRun.acquire
     monkeypatch.setattr(holds, "OVERTIME_S", 0.01)
     monkeypatch.setattr(FakeRun, "acquire", lambda run: (acquire(run), answer.wait(10))[0])
@@ -159,7 +159,7 @@ def test_a_short_wait_still_gets_a_free_role_from_slow_hooks(polity, monkeypatch
         assert held.valid
 
 
-def test_the_limit_also_ends_the_wait_for_a_recalled_block(nodes, polity):
+def test_the_timeout_also_applies_to_waiting_for_a_recalled_hold(nodes, polity):
     old = polity.hold("job").acquire()
     nodes.revoke("job")
     with pytest.raises(Busy, match=r"previous holder .* may still be running"):

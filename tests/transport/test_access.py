@@ -60,7 +60,7 @@ def test_a_known_agent_is_reached_while_serf_is_down(serf, address, tmp_path):
         assert not direct.is_served(AgentAddress(address.path, "another cluster", fail))
 
 
-def test_a_wrong_proof_gets_no_byte(serf, token, tmp_path):
+def test_a_client_with_a_wrong_proof_of_the_token_gets_no_data(serf, token, tmp_path):
     with agents(serf, tmp_path, "n1"), socket.socket(socket.AF_UNIX) as sock:
         sock.connect(shared_name(token()))
         sock.sendall(proof("a guess", MESSAGES))
@@ -90,7 +90,7 @@ def test_an_impostor_learns_nothing_and_locks_nobody_out(
             assert is_answered(address)
 
 
-def test_a_lent_lock_outlasts_the_agent(serf, address, tmp_path):
+def test_a_lock_obtained_from_the_agent_outlives_the_agent(serf, address, tmp_path):
     place = str(tmp_path / "n1"), "polity", "n1"
     with agents(serf, tmp_path, "n1", lender=RunFileService(*place)):
         lock = lock_run("/dev/null/none", *place[1:], "job", agent=place[0], lender=RunFiles(address))
@@ -102,7 +102,7 @@ def test_a_lent_lock_outlasts_the_agent(serf, address, tmp_path):
     assert [found[:2] for found in orphans(*place)] == [("job", 7)]
 
 
-def test_a_run_without_a_directory_outlasts_a_restart_but_needs_an_agent(serf, address, tmp_path):
+def test_a_run_without_a_state_directory_survives_a_restart_but_needs_an_agent(serf, address, tmp_path):
     def lock():
         return lock_run(
             "/dev/null/none", "polity", "n1", "job", agent=str(tmp_path), lender=RunFiles(address)

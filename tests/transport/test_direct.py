@@ -48,7 +48,7 @@ def network(link, serf, clock, monkeypatch):
     return DirectNetwork(link, serf, clock=lambda: clock.now_s)
 
 
-def test_an_answer_of_the_agent_is_heard_without_a_query(network, link, serf, clock):
+def test_an_answer_from_the_agent_needs_no_serf_query(network, link, serf, clock):
     network.ask(READ, again=False)
     clock.now_s += 0.01
     assert link.asked == [(READ, [])]
@@ -78,7 +78,7 @@ def test_the_answer_time_is_that_of_serf_unless_most_voters_answer_directly(netw
     assert network.answer_s == 0
 
 
-def test_work_that_can_wait_sends_no_query(network, serf):
+def test_a_non_urgent_request_sends_no_serf_query(network, serf):
     network.avoids_serf = True
     for again in (False, True):
         network.ask(READ, again=again)
@@ -86,14 +86,14 @@ def test_work_that_can_wait_sends_no_query(network, serf):
     assert serf.asked == []
 
 
-def test_no_query_follows_after_the_operation_has_ended(network, serf):
+def test_no_serf_query_is_sent_after_the_operation_has_ended(network, serf):
     network.ask(READ, again=False)
     network.forget()
     assert network.listen(2 * QUERY_AFTER_S) is None
     assert serf.asked == []
 
 
-def test_a_query_follows_if_a_voter_is_silent(network, link, serf):
+def test_a_serf_query_is_sent_if_a_voter_does_not_answer(network, link, serf):
     network.ask(READ, again=False)
     link.answers.append((1, "n1", codec.encode(answer("n1"))))
     assert network.listen(1.0).node == "n1"
@@ -106,7 +106,7 @@ def test_a_query_follows_if_a_voter_is_silent(network, link, serf):
     assert network.listen(1.0).node == "n2"
 
 
-def test_a_query_follows_at_once_without_a_majority(network, link, serf):
+def test_a_serf_query_is_sent_immediately_without_a_direct_majority(network, link, serf):
     network.ask(READ, again=False)
     link.answers += [(1, "n2", None)]
     network.listen(0)
@@ -117,7 +117,7 @@ def test_a_query_follows_at_once_without_a_majority(network, link, serf):
 
 
 @pytest.mark.parametrize("last", [None, b""], ids=["unreachable", "not understood"])
-def test_a_query_follows_as_soon_as_no_direct_answer_can_come(network, link, serf, last):
+def test_a_serf_query_is_sent_as_soon_as_no_direct_answer_can_come(network, link, serf, last):
     network.ask(READ, again=False)
     link.answers += [(1, node, codec.encode(answer(node))) for node in ("n1", "n2")] + [(1, "n3", last)]
     for node in ("n1", "n2"):
@@ -147,7 +147,7 @@ def test_a_repeat_that_is_answered_directly_needs_no_query(network, link, serf):
     [("n1 n2", "", [{"n3"}]), ("n1 n2", "n3", []), ("n1", "n2 n3", [set()])],
     ids=["only the missing voter", "not a stopped agent", "all nodes without a quorum"],
 )
-def test_the_recipients_of_a_query(network, link, serf, answering, absent, filters):
+def test_a_serf_query_goes_to_the_expected_recipients(network, link, serf, answering, absent, filters):
     network.ask(READ, again=False)
     link.answers += [(NOTICE, node, direct.ABSENT) for node in absent.split()]
     for node in ("n1", "n2", "n3"):
@@ -163,7 +163,7 @@ def test_a_repeat_includes_listed_voters_without_the_tag(network, link, serf):
     assert link.asked == [(READ, ["n1", "n2", "n3", "n4"])]
 
 
-def test_a_repeat_takes_both_ways_at_once_if_serf_shows_no_quorum(network, link, serf):
+def test_a_repeat_uses_both_transports_at_once_if_serf_shows_no_quorum(network, link, serf):
     network.is_quorum = lambda nodes: False
     network.ask(READ, again=True)
     network.listen(0)
@@ -189,7 +189,7 @@ def test_each_of_several_messages_gets_a_query(network, serf):
     assert serf.asked == [(READ, False), (other, False)]
 
 
-def test_voters_that_fell_silent_no_longer_set_the_pace(network, link, serf):
+def test_unresponsive_voters_no_longer_affect_the_answer_time_estimate(network, link, serf):
     for answered in (("n1", "n2"), ("n1",)):
         network.forget()
         network.ask(READ, again=False)
@@ -207,7 +207,7 @@ def test_without_the_agent_everything_goes_by_serf(network, link, serf):
     assert (link.asked, serf.asked, serf.announced) == ([], [(READ, False)], [news])
 
 
-def test_a_question_to_one_node_goes_to_that_node(network, link):
+def test_a_request_for_one_node_goes_to_that_node(network, link):
     question = m.AskEnd(b"attempt1", "n2", "leader")
     network.ask(question, again=False)
     assert link.asked == [(question, ["n2"])]
@@ -261,7 +261,7 @@ def test_an_agent_that_hangs_does_not_stop_commands(tmp_path):
         assert {network.has_agent for network in networks} == {True, False}
 
 
-def test_no_query_joins_a_long_queue(network, serf):
+def test_no_serf_query_is_added_to_a_long_queue(network, serf):
     serf.has_room = lambda: False
     network.ask(READ, again=False)
     network.listen(30)
@@ -280,7 +280,7 @@ def test_slow_voters_get_neither_a_repeat_nor_a_query(network, link, serf, messa
     assert (link.asked, serf.asked) == ([(message, [])], [])
 
 
-def test_a_repeat_goes_to_the_voters_that_owe_no_answer(network, link, serf):
+def test_a_message_is_resent_only_to_voters_with_no_answer_pending(network, link, serf):
     network.ask(READ, again=False)
     link.answers += [(1, "n2", None), (1, "n1", codec.encode(answer("n1")))]
     network.listen(0)
@@ -291,7 +291,7 @@ def test_a_repeat_goes_to_the_voters_that_owe_no_answer(network, link, serf):
 
 
 @pytest.mark.parametrize(("is_holder", "queries"), [(True, 1), (False, 0)])
-def test_only_a_holder_takes_a_slow_agent_for_hanging(network, serf, is_holder, queries):
+def test_only_a_holder_treats_a_slow_agent_as_hung(network, serf, is_holder, queries):
     network._wait_limit_s = direct.AGENT_WAIT_LIMIT_S
     serf.is_for_holder = is_holder
     network.ask(READ, again=False)
@@ -299,7 +299,7 @@ def test_only_a_holder_takes_a_slow_agent_for_hanging(network, serf, is_holder, 
     assert len(serf.asked) == queries
 
 
-def test_a_question_that_is_asked_only_once_gets_past_an_agent_that_hangs(network, serf, clock):
+def test_a_request_that_is_sent_only_once_bypasses_a_hung_agent(network, serf, clock):
     network._wait_limit_s = direct.AGENT_WAIT_LIMIT_S
     voters = Broadcaster(network, clock=lambda: clock.now_s)
     list(voters.answers(READ, Deadline(5, voters.clock), lambda asks: asks >= 1))

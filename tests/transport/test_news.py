@@ -106,13 +106,13 @@ def test_the_first_waiter_and_all_observers_are_woken(news, agent):
 
 
 @pytest.mark.parametrize(("holder", "term"), [(None, 7), ("n 2", 7), ("n1", MAX_TERM)])
-def test_a_waiter_hears_the_term_unless_its_own_node_holds_the_role(news, agent, holder, term):
+def test_a_waiter_is_notified_of_the_term_unless_its_own_node_holds_the_role(news, agent, holder, term):
     waiter, observer = served(news, "job", FIRST), served(news, "job")
     agent.notify(news_of("job", Tenure(7, holder, b"")))
     assert [news.wait(it, LIMIT_S, Stop()) for it in (waiter, observer)] == [{"job": term}, {"job": MAX_TERM}]
 
 
-def test_a_waiter_of_an_earlier_version_gets_the_news_that_it_knows():
+def test_a_waiter_of_an_earlier_version_gets_notifications_that_it_understands():
     subscribers, replies = Subscribers(), []
     with subscribers.subscribed(b"news of " + key_of("job").encode() + b"0" * 36, replies.append):
         subscribers.notify(news_of("job", Tenure(7, "n2", b"")).encode())
@@ -138,7 +138,7 @@ def test_an_old_agent_learns_of_a_cancel_by_a_new_connection(news, address, old_
     assert heard(news, second) == {"job"}
 
 
-def test_each_of_many_threads_gets_its_own_news_whichever_thread_reads(news, address, agent):
+def test_each_thread_gets_its_own_notifications_whichever_thread_reads(news, address, agent):
     def follow(role):
         for _ in range(5):
             subscription = served(news, role)
@@ -153,7 +153,7 @@ def test_each_of_many_threads_gets_its_own_news_whichever_thread_reads(news, add
     assert len(address.made) == 1
 
 
-def test_a_stop_wakes_the_reader_or_another_thread_and_the_last_one_reads_on(news, agent):
+def test_a_stop_wakes_the_reader_or_another_thread_and_the_remaining_one_keeps_reading(news, agent):
     stops = Stop(), Stop(), Stop()
     waits = [waiting(news, served(news, f"job{n}"), stop) for n, stop in enumerate(stops)]
     for n in (1, 0):
@@ -163,7 +163,7 @@ def test_a_stop_wakes_the_reader_or_another_thread_and_the_last_one_reads_on(new
     assert waits[2].result(LIMIT_S) == {"job2"}
 
 
-def test_a_thread_that_fell_asleep_while_another_one_connected_holds_up_no_news(news, address, agent):
+def test_a_thread_that_slept_while_another_connected_delays_no_notification(news, address, agent):
     connect, is_connecting, may_connect = address.connect, threading.Event(), threading.Event()
     address.connect = lambda: (is_connecting.set(), may_connect.wait(LIMIT_S), connect())[-1]
     connecting = waiting(news, subscribe(news, "job"))
@@ -173,7 +173,7 @@ def test_a_thread_that_fell_asleep_while_another_one_connected_holds_up_no_news(
     assert connecting.result(LIMIT_S) == {"job"}
 
 
-def test_the_end_of_the_agent_is_news_also_for_a_thread_that_waits_only_later(news, tmp_path):
+def test_the_agents_exit_is_also_reported_to_a_thread_that_waits_later(news, tmp_path):
     with agents(FakeSerf("n1"), tmp_path, "n1"):
         early, late = served(news, "job"), served(news, "other")
         reader = waiting(news, early)
@@ -183,7 +183,7 @@ def test_the_end_of_the_agent_is_news_also_for_a_thread_that_waits_only_later(ne
         wait_for(lambda: heard(news, late, 0.1) and late.served, LIMIT_S, "a new subscription")
 
 
-def test_a_child_does_not_keep_the_place_of_its_parent(news, address, agent):
+def test_a_forked_child_closes_its_inherited_connection_without_breaking_the_parents(news, address, agent):
     first = served(news, "job", FIRST)
     inherited = os.dup(address.made[0].fileno())
     news.close_inherited()
@@ -193,7 +193,7 @@ def test_a_child_does_not_keep_the_place_of_its_parent(news, address, agent):
     os.close(inherited)
 
 
-def test_without_an_agent_a_wait_just_ends_and_looks_for_one_less_and_less_often(news, address, monkeypatch):
+def test_without_an_agent_a_wait_times_out_and_reconnects_with_backoff(news, address, monkeypatch):
     subscription, started_s = subscribe(news, "job"), monotonic()
     assert (heard(news, subscription, 0.01), subscription.served) == (set(), set())
     for second in range(60):

@@ -1,4 +1,4 @@
-"""What operations rely on, whichever way their messages take."""
+"""What operations rely on, whichever transport carries their messages."""
 
 import pytest
 
@@ -64,7 +64,7 @@ def reply_to(message):
     return m.State(message.attempt, b"voter-n2", POLITY, 1, ZERO, ZERO, VACANT, ZERO, VACANT)
 
 
-def test_an_answer_to_any_message_is_heard_once_with_its_node(network, cluster):
+def test_an_answer_to_any_message_is_delivered_once_with_its_node(network, cluster):
     for message in (FIRST, SECOND):
         network.ask(message, again=False)
     for message, node in ((SECOND, "n3"), (FIRST, "n2")):
@@ -82,12 +82,12 @@ def test_an_answer_that_cannot_be_decoded_is_counted_once_and_hides_no_other(net
     assert network.undecodable == 1
 
 
-def test_before_any_answer_the_pace_is_unknown_and_messages_must_fit_into_a_query(network):
+def test_before_any_answer_the_latency_is_unknown_and_messages_must_fit_into_a_query(network):
     network.ask(FIRST, again=False)
     assert (network.answer_s, network.message_bytes) == (0, codec.QUERY_BYTES)
 
 
-def test_an_announcement_is_sent_once_and_is_no_query(network, cluster):
+def test_an_announcement_is_sent_once_and_not_as_a_query(network, cluster):
     news = m.Announce(POLITY, 1, "leader", ZERO, VACANT)
     network.announce(news)
     assert network.listen(0) is None

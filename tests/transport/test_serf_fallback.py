@@ -26,7 +26,7 @@ def failing(call, *, has_agent, is_for_holder=True):
 
 
 @pytest.mark.parametrize("call", CALLS)
-def test_only_a_holder_does_without_serf(call):
+def test_only_a_holder_continues_without_serf(call):
     with pytest.raises(SerfTimeout):
         CALLS[call](failing(call, has_agent=True, is_for_holder=False)[1])
 

@@ -35,7 +35,7 @@ def asked_of(agent: Agent) -> list[tuple[str, ...]]:
     return [query.nodes for query in agent.asked]
 
 
-def test_a_stand_reaches_the_candidate_s_own_voter_after_another_one_has_answered() -> None:
+def test_a_stand_message_reaches_the_local_voter_after_another_voter_has_answered() -> None:
     agent, network = network_of("n1", "n2", "n3")
     network.ask(STAND, again=False)
     assert asked_of(agent) == [("n2", "n3")]
@@ -51,7 +51,7 @@ def test_a_stand_reaches_the_candidate_s_own_voter_after_another_one_has_answere
     assert agent.asked[1].payload == agent.asked[0].payload == codec.encode(STAND)
 
 
-def test_an_undecodable_answer_counts_as_the_first_answer_to_a_stand() -> None:
+def test_an_undecodable_answer_counts_as_the_first_answer_to_a_stand_message() -> None:
     agent, network = network_of("n1", "n2")
     network.ask(STAND, again=False)
     agent.asked[0].answer("n2", b"nonsense")
@@ -60,7 +60,7 @@ def test_an_undecodable_answer_counts_as_the_first_answer_to_a_stand() -> None:
     assert asked_of(agent)[1:] == [("n1",)]
 
 
-def test_an_answer_to_an_earlier_message_is_no_answer_to_the_stand() -> None:
+def test_an_answer_to_an_earlier_message_does_not_count_for_the_stand_message() -> None:
     agent, network = network_of("n1", "n2")
     network.ask(PREPARE, again=False)
     network.ask(STAND, again=False)
@@ -69,7 +69,7 @@ def test_an_answer_to_an_earlier_message_is_no_answer_to_the_stand() -> None:
     assert asked_of(agent) == [EVERYBODY, ("n2",)]
 
 
-def test_a_repeated_stand_goes_to_all_nodes() -> None:
+def test_a_repeated_stand_message_goes_to_all_nodes() -> None:
     agent, network = network_of("n1", "n2", "n3")
     network.ask(STAND, again=False)
     network.ask(STAND, again=True)

@@ -88,7 +88,7 @@ def test_events_arrive_through_a_restart_of_the_agent_and_during_the_disconnect(
     assert len(second.asked) == 1
 
 
-def test_a_client_that_does_not_vote_leaves_an_agent_without_scripts_at_once():
+def test_a_non_voting_client_disconnects_immediately_from_an_agent_without_scripts():
     agent = Agent([query(b"1")], scripts=False)
     assert received([agent], stop_after=1, votes=False) == [b"1"]
     assert agent.is_closed
@@ -112,7 +112,7 @@ def test_probes_do_not_pile_up_behind_a_handler_that_is_not_a_hook(now):
     assert len(agent.asked) == 1
 
 
-def test_a_hanging_agent_is_left_at_once():
+def test_a_client_disconnects_immediately_from_a_hung_agent():
     agent = Agent([query(b"1")])
     agent.hangs = True
     assert received([agent], stop_after=1) == [b"1"]
@@ -120,7 +120,7 @@ def test_a_hanging_agent_is_left_at_once():
     assert not agent.asked
 
 
-def test_a_client_before_the_scripts_disconnects_when_its_query_arrives(now):
+def test_a_client_ordered_before_the_scripts_disconnects_when_its_query_arrives(now):
     agent = Agent()
     disconnect = SafeDisconnect(agent, "polity", "n1")
     assert not disconnect.is_safe(None)
@@ -128,7 +128,7 @@ def test_a_client_before_the_scripts_disconnects_when_its_query_arrives(now):
     assert disconnect.is_safe(query(agent.asked[0]))
 
 
-def test_a_client_after_the_scripts_reshuffles_the_handlers_and_probes_again(now):
+def test_a_client_ordered_after_the_scripts_reshuffles_the_handlers_and_probes_again(now):
     agent = Agent()
     agent.scripts_come_first = True
     disconnect = SafeDisconnect(agent, "polity", "n1")

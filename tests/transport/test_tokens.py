@@ -1,4 +1,4 @@
-"""After Serf has given up a key, only agents that can still read its tags keep their connections."""
+"""After a Serf key is removed, only agents that can still read its tags keep their connections."""
 
 import asyncio
 from contextlib import closing
@@ -64,7 +64,7 @@ def test_a_node_that_is_shut_out_is_no_longer_asked(tmp_path):
         wait_for(lambda: ask_n2(link) is None, 10, "the link to close")
 
 
-def test_a_change_of_the_key_that_is_only_assumed_keeps_the_links(tmp_path):
+def test_an_unconfirmed_key_change_keeps_the_links(tmp_path):
     """A non-voter assumes one whenever its Serf restarts, and Serf then lists no other node for a while."""
     serf = FakeSerf("n1", "n2")
     with (

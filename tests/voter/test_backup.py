@@ -90,7 +90,7 @@ def test_without_a_copy_the_voter_is_not_replaced(path):
     ledger.close()
 
 
-def test_a_voter_that_has_changed_its_polity_is_not_replaced(path):
+def test_a_voter_that_has_changed_its_cluster_is_not_replaced(path):
     ledger = founded(path)
     before = ledger.me()
     with refused("has joined a different cluster"):

@@ -1,4 +1,4 @@
-"""How a voter receives a record of the electorate, enters it, and passes it on."""
+"""How a voter receives, adopts and serves a voter record."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class OnlyReminded(Untouchable):
         m.Delta(ATTEMPT, b"b" * 16, b"", b"x", False),
     ],
 )
-def test_impossible_pages_and_deltas_are_garbled(offer):
+def test_impossible_pages_and_deltas_are_rejected(offer):
     with pytest.raises(codec.Garbled, match=r"page|delta"):
         handler.answer(OnlyReminded(), codec.encode(offer))
 
@@ -167,13 +167,13 @@ def test_a_bootstrap_is_accepted_once_its_record_is_complete(ledger):
     assert (state.accepted, state.epoch) == (ballot(1), 0)
 
 
-def test_a_record_is_not_entered_before_it_is_chosen(ledger):
+def test_a_record_is_not_adopted_before_it_is_chosen(ledger):
     holding = offer_all(ledger, offers(record(me=ledger.me().voter)))
     assert (holding.complete, holding.epoch, holding.digest) == (True, 0, b"")
     assert ledger.me().polity == NO_POLITY
 
 
-def test_a_chosen_record_is_entered_when_it_is_complete(ledger):
+def test_a_chosen_record_is_adopted_when_it_is_complete(ledger):
     data = record(me=ledger.me().voter)
     for message in offers(data, chosen=True)[:-1]:
         assert ask(ledger, message)[3:-1] == (0, b"", False)
@@ -188,7 +188,7 @@ def test_any_page_can_say_that_a_complete_record_was_chosen(ledger):
     assert holding[2:-1] == (POLITY, 1, electorate_codec.digest(data), True)
 
 
-def test_after_accepting_another_bootstrap_a_voter_enters_only_a_record_with_itself(
+def test_after_accepting_another_bootstrap_a_voter_adopts_only_a_record_that_lists_it(
     ledger,
 ):
     """The other bootstrap may already be decided, if only this voter's reply is missing."""
@@ -204,7 +204,7 @@ def test_after_accepting_another_bootstrap_a_voter_enters_only_a_record_with_its
     ("polity", "epoch", "enters"),
     [(POLITY, 7, True), (POLITY, 9, True), (POLITY, 5, False), (POLITY, 3, False), (b"polity-2", 7, False)],
 )
-def test_a_voter_enters_only_newer_records_of_its_polity(ledger, polity, epoch, enters):
+def test_a_voter_adopts_only_newer_records_of_its_cluster(ledger, polity, epoch, enters):
     first = record(epoch=5)
     offer_all(ledger, offers(first, chosen=True))
     other = record(polity=polity, epoch=epoch, size=13)
@@ -219,7 +219,7 @@ def test_a_voter_enters_only_newer_records_of_its_polity(ledger, polity, epoch, 
     assert tuple(ledger.me()[1:4]) == now
 
 
-def test_a_record_can_be_fetched_by_digest_or_as_the_entered_one(ledger):
+def test_a_record_can_be_fetched_by_digest_or_as_the_current_one(ledger):
     data = found(ledger)
     other = record(epoch=3, size=20)
     offer_all(ledger, offers(other))

@@ -46,9 +46,7 @@ def test_only_events_of_the_namespace_are_handled_and_only_queries_answered(ledg
 
 
 @pytest.mark.parametrize("name", ["polity", "a-program"])
-def test_malformed_messages_and_a_failing_ledger_are_counted_and_logged_ever_more_rarely(
-    ledger, caplog, name
-):
+def test_malformed_messages_and_ledger_failures_are_counted_and_logged_with_backoff(ledger, caplog, name):
     voter = Voter(ledger, "polity", logger=logging.getLogger(name))
     ledger.close()
     assert replies(voter, *[QUERY._replace(payload=b"nonsense")] * 3, *[QUERY] * 4) == []
@@ -86,7 +84,7 @@ def prepare(role, number=5):
     return codec.encode(m.Prepare(ATTEMPT, POLITY, 1, role, ballot(number)))
 
 
-def test_a_group_of_messages_takes_one_commit_and_is_answered_as_one_by_one(ledger, path):
+def test_a_batch_takes_one_commit_and_gets_the_same_answers_as_single_messages(ledger, path):
     statements, changed, before = [], [], ledger.me().serial
     ledger._db._connection.set_trace_callback(statements.append)
     voter = Voter(ledger, "polity", on_change=lambda key: changed.append(statements.count("COMMIT")))
@@ -110,7 +108,7 @@ def test_a_group_whose_commit_fails_gets_no_answer_and_changes_nothing(ledger):
     assert ledger.roles() == []
 
 
-def test_a_malformed_message_costs_the_others_in_its_group_nothing(ledger):
+def test_a_malformed_message_does_not_affect_the_rest_of_its_batch(ledger):
     answers = Voter(ledger, "polity").answer_all([prepare("a"), b"noise", prepare("b")], 650)
     assert ([answer is not None for answer in answers], ledger.roles()) == ([True, False, True], ["a", "b"])
 

@@ -176,7 +176,7 @@ def test_an_announcement_is_saved_without_a_reply(ledger):
     assert ledger.register("leader") == Register(ballot(5), ballot(5), FILLED, ballot(5), FILLED)
 
 
-def test_an_announcement_of_another_polity_is_ignored(ledger):
+def test_an_announcement_from_another_cluster_is_ignored(ledger):
     found(ledger)
     news = m.Announce(b"polity-2", 1, "leader", ballot(5), FILLED)
     assert handler.answer(ledger, codec.encode(news)) is None
@@ -194,7 +194,7 @@ def test_an_announcement_of_another_polity_is_ignored(ledger):
     ],
     ids=["another polity", "an older epoch", "a newer epoch", "a bootstrap", "an absurd round"],
 )
-def test_a_refusal_has_the_reason_and_the_voter_s_electorate(ledger, message, reason):
+def test_a_refusal_includes_the_reason_and_the_current_voter_set(ledger, message, reason):
     digest = electorate_codec.digest(found(ledger))
     me = ledger.me()
     refusal = m.Refusal(ATTEMPT, me.voter, POLITY, 1, digest, reason, me.serial)
@@ -263,7 +263,7 @@ def test_a_message_about_several_roles_is_refused_in_another_epoch(ledger):
     assert ledger.roles() == []
 
 
-def test_a_message_about_several_roles_has_at_least_one_and_never_the_electorate(ledger):
+def test_a_batch_message_has_at_least_one_role_and_never_the_voter_record(ledger):
     found(ledger)
     for roles in ((), (ELECTORATE,), ("a", ELECTORATE)):
         for message in prepare_and_accept(roles):
@@ -288,7 +288,7 @@ def test_replies_do_not_reach_the_ledger(reply):
 
 
 @given(some.messages)
-def test_any_message_gets_a_reply_of_its_attempt_or_is_garbled(message):
+def test_any_message_gets_a_reply_for_its_attempt_or_is_rejected_as_garbled(message):
     twin = MemoryLedger(b"voter--1")
     found(twin)
     try:
@@ -369,7 +369,7 @@ def test_roles_outside_ascii_are_listed_in_byte_order(ledger):
         (NO_POLITY, 0, m.FOUNDED),
     ],
 )
-def test_roles_are_listed_only_for_the_voter_s_own_epoch(ledger, polity, epoch, reason, kind):
+def test_roles_are_listed_only_for_the_voters_own_epoch(ledger, polity, epoch, reason, kind):
     """A reconfiguration needs the lists of voters that have entered the joint epoch."""
     found(ledger)
     promise(ledger, "leader", 1)
@@ -378,7 +378,7 @@ def test_roles_are_listed_only_for_the_voter_s_own_epoch(ledger, polity, epoch, 
     assert refusal.reason == reason
 
 
-def test_ballots_are_listed_with_leases_and_the_promise_for_the_electorate(ledger):
+def test_ballots_are_listed_with_leases_and_the_promise_for_the_voter_record(ledger):
     found(ledger)
     promise(ledger, ELECTORATE, 9)
     ask(ledger, m.Renew(ATTEMPT, POLITY, 1, "r05", "n1", 1, 60))
@@ -411,7 +411,7 @@ def test_before_the_bootstrap_a_voter_refuses_to_vote(ledger):
 # Histories and leases
 
 
-def test_the_reason_of_a_stand_belongs_to_the_vote_and_not_to_the_vacancy(ledger):
+def test_the_reason_in_a_stand_message_belongs_to_the_vote_and_not_to_the_vacancy(ledger):
     found(ledger)
     vacancy = VACANT.filled_by("n1", b"claim--1").emptied(b"claim--2")
     tenure = vacancy.filled_by("n2", b"claim--3")
@@ -437,7 +437,7 @@ def test_the_history_is_sent_over_several_replies(ledger):
     assert 4 < len(pages) < 40
 
 
-def test_the_history_is_sent_only_for_the_voter_s_own_polity(ledger):
+def test_the_history_is_sent_only_for_the_voters_own_cluster(ledger):
     found(ledger)
     refusal = ask(ledger, m.ListTenures(ATTEMPT, b"polity-2", 1, "leader", 9))
     assert isinstance(refusal, m.Refusal)

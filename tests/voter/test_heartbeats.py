@@ -1,4 +1,4 @@
-"""An agent keeps beats in its memory, and its ledger covers them for every other process."""
+"""An agent keeps heartbeats in memory, and its ledger stores an upper bound for other processes."""
 
 import json
 import subprocess
@@ -73,7 +73,7 @@ def hand_on(ledger, lasts_s, epoch=2):
 # What is kept
 
 
-def test_a_beat_is_kept_only_once_the_ledger_covers_it(agent, hook):
+def test_a_heartbeat_is_accepted_only_once_the_ledger_covers_it(agent, hook):
     assert agent.heartbeat(JOB, OTHER) == [False, False]
     agent.save_due()
     assert agent.heartbeat(JOB, JOB._replace(role="new"), OTHER) == [True, False, True]
@@ -81,7 +81,7 @@ def test_a_beat_is_kept_only_once_the_ledger_covers_it(agent, hook):
     assert (hook.has_heartbeats("job"), hook.has_heartbeats("new")) == (True, False)
 
 
-def test_beats_write_only_to_raise_the_bound(agent, machine, path):
+def test_heartbeats_write_to_the_ledger_only_to_raise_the_bound(agent, machine, path):
     agent.keep(JOB)
     writes = 0
     for _ in range(40):
@@ -93,7 +93,7 @@ def test_beats_write_only_to_raise_the_bound(agent, machine, path):
     assert writes == 3
 
 
-def test_beats_outlast_a_disk_that_hangs_but_not_the_bound(agent, machine):
+def test_heartbeats_continue_on_a_hung_disk_until_the_bound_expires(agent, machine):
     agent.keep(JOB)
     kept_s = 0
     while agent.heartbeat(JOB) == [True] and kept_s < 100:
@@ -113,7 +113,7 @@ def test_beats_outlast_a_disk_that_hangs_but_not_the_bound(agent, machine):
     ],
 )
 @pytest.mark.parametrize("field", ["tenure", "confirmed"])
-def test_a_beat_sees_a_later_tenure_that_another_process_has_saved(agent, hook, field, tenure, is_kept):
+def test_a_heartbeat_sees_a_later_tenure_that_another_process_has_saved(agent, hook, field, tenure, is_kept):
     agent.keep(JOB)
     with hook.transaction("job") as transaction:
         transaction.save(m.Register(ballot(1), ballot(1))._replace(**{field: tenure}))
@@ -130,13 +130,13 @@ def test_a_beat_sees_a_later_tenure_that_another_process_has_saved(agent, hook, 
         JOB._replace(role="\x02job"),
     ],
 )
-def test_an_unusual_lease_is_never_kept(agent, hook, lease):
+def test_an_unusual_lease_is_never_kept_in_memory(agent, hook, lease):
     agent.heartbeat(lease)
     agent.save_due()
     assert (agent.heartbeat(lease), hook.noted_leases()) == ([False], ([], 0))
 
 
-def test_no_beat_is_kept_in_another_epoch_or_a_joint_one(agent, hook):
+def test_no_heartbeat_is_accepted_in_another_epoch_or_a_joint_one(agent, hook):
     agent.keep(JOB)
     assert agent.heartbeat(JOB, epoch=3) == [False]
     enter(hook, 2)
@@ -145,14 +145,14 @@ def test_no_beat_is_kept_in_another_epoch_or_a_joint_one(agent, hook):
     assert agent.heartbeat(JOB, epoch=3) == [True]
 
 
-def test_a_note_that_was_wanted_before_a_change_is_not_written_in_it(agent, hook):
+def test_a_lease_note_requested_before_a_voter_change_is_not_written_during_it(agent, hook):
     agent.heartbeat(JOB)
     enter(hook, 2)
     agent.save_due()
     assert hook.noted_leases() == ([], 0)
 
 
-def test_a_ledger_that_was_rolled_back_keeps_nothing(agent, hook):
+def test_a_rolled_back_ledger_accepts_no_heartbeat(agent, hook):
     agent.keep(JOB)
     heartbeat = m.Beat(ATTEMPT, POLITY, 1, (JOB,))
     for entries in [serial_entries(hook, hook.me().serial + 1)], []:
@@ -161,14 +161,14 @@ def test_a_ledger_that_was_rolled_back_keeps_nothing(agent, hook):
         )
 
 
-def test_other_bytes_get_no_answer(agent):
+def test_a_message_that_is_not_a_heartbeat_gets_no_answer(agent):
     assert agent.voter.answer(b"nonsense") == agent.voter.answer(codec.encode(renew("n1", 3, 10))) == b""
 
 
 # What each process shows
 
 
-def test_the_agent_counts_from_the_last_beat_and_a_hook_from_now(agent, hook, machine):
+def test_the_agent_counts_a_lease_from_the_last_heartbeat_and_a_hook_from_now(agent, hook, machine):
     agent.keep(JOB)
     machine.now_s += 8
     agent.heartbeat(JOB)
@@ -188,7 +188,7 @@ def test_without_the_agent_a_lease_ends_with_the_bound(agent, hook, machine):
     assert (hook.lease("job"), hook.running_leases()) == (("n1", 3, 0, 0), [])
 
 
-def test_a_note_hides_no_renewal(agent, hook, machine):
+def test_a_lease_note_does_not_hide_a_renewal(agent, hook, machine):
     agent.keep(JOB)
     machine.now_s += 8
     ask(hook, renew("n1", 3, 10))
@@ -200,7 +200,7 @@ def test_a_note_hides_no_renewal(agent, hook, machine):
 # How a lease ends
 
 
-def test_a_lease_that_runs_out_becomes_a_row_and_the_last_one_takes_the_bound_along(agent, hook, machine):
+def test_an_expired_lease_is_stored_as_a_row_and_the_last_one_removes_the_bound(agent, hook, machine):
     agent.keep(JOB, OTHER)
     machine.now_s += 3.5
     assert (agent.save_due(), agent.ended) == (0.5, [])
@@ -230,13 +230,13 @@ def test_a_recalled_role_keeps_its_lease(agent, hook):
     assert agent.ledger.running_leases() == [JOB]
 
 
-def test_the_late_beat_of_an_earlier_holder_hides_no_lease(agent, hook):
+def test_a_late_heartbeat_of_an_earlier_holder_hides_no_lease(agent, hook):
     agent.keep(JOB)
     agent.keep(JOB._replace(node="n0", term=1, left_ms=1000))
     assert agent.ledger.lease("job") == hook.lease("job") == ("n1", 3, 10, 0)
 
 
-def test_an_agent_that_stops_leaves_plain_rows(agent, hook, machine):
+def test_a_stopping_agent_stores_its_leases_as_ordinary_rows(agent, hook, machine):
     agent.keep(JOB)
     machine.now_s += 4
     agent.save_due(is_last=True)
@@ -244,7 +244,7 @@ def test_an_agent_that_stops_leaves_plain_rows(agent, hook, machine):
     assert agent.heartbeat(JOB) == [False]
 
 
-def test_no_beat_is_kept_while_its_note_is_being_deleted(agent, machine, monkeypatch):
+def test_no_heartbeat_is_accepted_while_its_note_is_being_deleted(agent, machine, monkeypatch):
     agent.keep(JOB)
     machine.now_s += 10
     change_notes, during = agent.writer.change_notes, []
@@ -255,7 +255,7 @@ def test_no_beat_is_kept_while_its_note_is_being_deleted(agent, machine, monkeyp
     assert during == [False]
 
 
-def test_a_beat_during_a_slow_commit_counts_from_its_own_time(agent, machine, monkeypatch):
+def test_a_heartbeat_during_a_slow_commit_counts_from_its_own_time(agent, machine, monkeypatch):
     agent.keep(JOB)
     change_notes = agent.writer.change_notes
 
@@ -272,7 +272,7 @@ def test_a_beat_during_a_slow_commit_counts_from_its_own_time(agent, machine, mo
     assert agent.ledger.lease("job").left_s == 7
 
 
-def test_a_failed_commit_is_made_up_for(agent, hook, machine, monkeypatch):
+def test_a_failed_commit_is_retried(agent, hook, machine, monkeypatch):
     agent.keep(JOB)
     machine.now_s += 10
     with monkeypatch.context() as patch:
@@ -313,7 +313,7 @@ def test_after_a_reboot_a_lease_counts_as_just_renewed(agent, start_agent, hook,
     assert again.heartbeat(JOB) == [True]
 
 
-def test_crashes_of_the_agent_give_a_silent_holder_its_lease_only_once(agent, start_agent, machine):
+def test_repeated_agent_crashes_extend_an_unresponsive_holders_lease_only_once(agent, start_agent, machine):
     agent.keep(JOB)
     left_s = []
     for _ in range(4):
@@ -335,14 +335,14 @@ def test_aging_keeps_the_note_and_the_real_lease_under_the_bound(agent, hook, ma
 # Changes of the voters
 
 
-def test_the_lease_of_a_change_replaces_the_bound(agent, hook):
+def test_a_lease_carried_over_by_a_voter_change_replaces_the_bound(agent, hook):
     agent.keep(JOB)
     enter(hook, 2)
     hand_on(hook, 12)
     assert (agent.ledger.lease("other").older_s, bound_s(hook)) == (12, 12)
 
 
-def test_the_lease_of_a_change_outlasts_a_bound_that_comes_and_goes(agent, hook, machine):
+def test_a_lease_carried_over_by_a_voter_change_survives_a_temporary_bound(agent, hook, machine):
     enter(hook, 2)
     hand_on(hook, 30)
     enter(hook, 3)
@@ -395,7 +395,7 @@ def await_kept(voter):
     wait_for(lambda: verdicts(voter, JOB) == [True], 30, "a beat to be kept")
 
 
-def test_a_second_agent_keeps_beats_only_after_the_first(run_agent):
+def test_a_second_agent_accepts_heartbeats_only_after_the_first_has_stopped(run_agent):
     first, stop, thread = run_agent()
     await_kept(first)
     second, _, _ = run_agent()
@@ -440,7 +440,7 @@ print(json.dumps([*shown, sys.modules["polity_cli"].__file__]))
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", BEFORE_STATUS)
-def test_an_earlier_version_shows_the_bound_and_spares_the_notes(
+def test_an_earlier_version_reports_the_bound_and_preserves_the_notes(
     start_agent, hook, path, tmp_path, monkeypatch, release
 ):
     """The reboot makes each version rewrite the rows in its own way."""

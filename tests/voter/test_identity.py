@@ -1,4 +1,4 @@
-"""Which changes of a machine make it a copy, and that a copy does not act as its original."""
+"""Which changes identify a machine as a clone, and that a clone does not act as its original."""
 
 import os
 
@@ -24,7 +24,9 @@ def db3(tmp_path, hardware):
 @pytest.mark.parametrize(
     ("change", "words"), [(NEW_ID, "a different machine ID"), (NEW_INTERFACE, "different network interfaces")]
 )
-def test_another_host_name_and_one_more_mark_make_a_copy_until_it_is_claimed(db3, hardware, change, words):
+def test_a_new_host_name_and_one_more_changed_identifier_mean_a_clone_until_claimed(
+    db3, hardware, change, words
+):
     hardware(host="db4", **change)
     for _ in range(2):
         with pytest.raises(Unfit, match=f"a copy of db3: it is called db4, and has {words}"):
@@ -46,7 +48,7 @@ def test_another_host_name_and_one_more_mark_make_a_copy_until_it_is_claimed(db3
         pytest.param([{"host": "new", **NEW_INTERFACE, "is_random": True}], id="random MAC address"),
     ],
 )
-def test_a_machine_that_changes_stays_its_node(db3, hardware, boots):
+def test_a_machine_keeps_its_identity_through_ordinary_changes(db3, hardware, boots):
     for change in boots:
         hardware(**change)
         db3.follow()
@@ -54,14 +56,14 @@ def test_a_machine_that_changes_stays_its_node(db3, hardware, boots):
 
 
 @pytest.mark.parametrize("mounted", ["hostname", "machine-id"])
-def test_what_a_container_gets_for_one_start_is_no_mark(db3, hardware, mounted):
+def test_temporary_container_identifiers_are_ignored(db3, hardware, mounted):
     hardware(host="3f2a9c", **NEW_ID)
     assert db3.copy_error() is not None
     hardware(mounted=mounted)
     assert db3.copy_error() is None
 
 
-def test_a_damaged_record_is_written_anew(db3, hardware):
+def test_a_damaged_record_is_rewritten(db3, hardware):
     with open(db3.path, "wb") as file:
         file.write(b"host=\xff\n\0")
     db3.follow()
@@ -69,7 +71,7 @@ def test_a_damaged_record_is_written_anew(db3, hardware):
     assert db3.copy_error() is not None
 
 
-def test_no_session_opens_on_a_copy(cluster, hardware):
+def test_no_session_opens_on_a_clone(cluster, hardware):
     (n1,) = cluster(1, voters="none").nodes
     n1.state_dir.mkdir(exist_ok=True)
     Identity(str(n1.state_dir), "polity", "n1").follow()

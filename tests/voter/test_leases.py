@@ -61,7 +61,7 @@ def test_the_lease_of_the_highest_term_counts_down(ledger, uptime):
     assert lease_of(ledger, m.AskLease(ATTEMPT, POLITY, 1, "another")) == (None, 0, 0, 0)
 
 
-def test_a_role_list_has_the_time_until_all_leases_are_over(ledger, uptime):
+def test_a_role_list_has_the_time_until_all_leases_expire(ledger, uptime):
     found(ledger)
     listing = m.ListRoles(ATTEMPT, POLITY, 1, "")
     for message, leased_s in ((None, 0), (renew("n1", 3, 41), 41), (renew("n2", 1, 20, "another"), 41)):
@@ -91,7 +91,7 @@ def test_the_lease_of_a_released_role_does_not_count(ledger, uptime):
     assert ledger.leased_s() == 50, "a later run has a lease again"
 
 
-def test_leases_are_listed_and_handed_on_to_the_millisecond(ledger, uptime):
+def test_leases_are_listed_and_carried_over_to_the_millisecond(ledger, uptime):
     found(ledger)
     ask(ledger, renew("n1", 3, 9))
     ask(ledger, renew("n1", 1, 1, "over"))
@@ -104,7 +104,7 @@ def test_leases_are_listed_and_handed_on_to_the_millisecond(ledger, uptime):
 
 
 @pytest.mark.parametrize("epoch", [0, 2])
-def test_leases_are_neither_listed_nor_handed_on_in_another_epoch(ledger, epoch):
+def test_leases_are_neither_listed_nor_carried_over_in_another_epoch(ledger, epoch):
     found(ledger)
     handed = (m.RunningLease("job", "n2", 1, 3000),)
     for query in (m.ListLeases(ATTEMPT, POLITY, epoch), m.RenewMany(ATTEMPT, POLITY, epoch, handed)):
@@ -112,7 +112,7 @@ def test_leases_are_neither_listed_nor_handed_on_in_another_epoch(ledger, epoch)
     assert ledger.leased_s() == 0
 
 
-def test_a_late_lease_of_another_polity_is_ignored(ledger):
+def test_a_late_lease_from_another_cluster_is_ignored(ledger):
     found(ledger)
     ledger.give_lease(renew("n1", 99, 41)._replace(polity=b"polity-2"))
     assert ledger.lease("job") == m.Leased()
@@ -209,7 +209,7 @@ def test_a_lease_resumes_with_what_was_left_at_the_last_renewal_of_any_role(
 
 
 @pytest.mark.parametrize("shows_boot", [True, False])
-def test_a_quiet_voter_records_that_a_lease_is_over(machine, shows_boot):
+def test_an_idle_voter_records_that_a_lease_has_expired(machine, shows_boot):
     machine.shows_boot = shows_boot
     machine.uptime_s += 50
     machine.ledger.age_leases()
@@ -239,7 +239,7 @@ def test_times_without_a_boot_id_shorten_no_lease(machine):
     assert machine.left_s() == (41, 50)
 
 
-def test_a_renewal_that_comes_first_is_not_aged(machine, monkeypatch):
+def test_aging_does_not_expire_a_lease_that_was_renewed_concurrently(machine, monkeypatch):
     """Another process renews a lease after `age` has found it over, and before `age` has the write lock."""
     transaction = machine.ledger._db.transaction
 
@@ -268,7 +268,7 @@ def test_recording_does_not_wait_for_another_writer_but_a_renewal_does(machine):
     assert machine.left_s() == (41, 5)
 
 
-def test_leases_that_run_or_are_recorded_cost_no_commit(machine, monkeypatch):
+def test_active_or_already_recorded_leases_need_no_commit(machine, monkeypatch):
     machine.uptime_s += 45
     machine.ledger.age_leases()
     machine.uptime_s += 1
@@ -277,7 +277,7 @@ def test_leases_that_run_or_are_recorded_cost_no_commit(machine, monkeypatch):
 
 
 @pytest.mark.parametrize(("released", "left_s"), [(True, 0), (False, 41)])
-def test_a_release_ends_the_lease_for_good(machine, released, left_s):
+def test_a_release_ends_the_lease_permanently(machine, released, left_s):
     vacant = Tenure(3, "n1", b"claim--3").emptied(b"claim--4", released=released)
     taken = vacant.filled_by("n2", b"claim--5").transferred("n3", b"claim--7")
     for number, tenure in enumerate((vacant, taken), 9):
@@ -306,7 +306,7 @@ def take(ledger, place, lasts_s=30):
     ask(ledger, m.Renew(ATTEMPT, POLITY, 1, place.name("job"), place.node, term, lasts_s))
 
 
-def test_places_are_served_by_priority_and_ticket_until_they_are_left_or_lapse(ledger, uptime):
+def test_queue_entries_are_served_by_priority_and_ticket_until_removed_or_expired(ledger, uptime):
     found(ledger)
     late, early, modest = Place("n1", 0, 8, 0), Place("n2", 0, 6, 0), Place("n1", 1, 2, 1)
     for place in (late, early, modest):
@@ -321,7 +321,7 @@ def test_places_are_served_by_priority_and_ticket_until_they_are_left_or_lapse(l
     assert ledger.queue("job").next_ticket(0) == 10
 
 
-def test_an_excerpt_has_the_nearest_places_ahead_and_those_of_the_own_node(ledger):
+def test_a_queue_excerpt_has_the_nearest_entries_ahead_and_those_of_the_same_node(ledger):
     found(ledger)
     queue = [Place("own" if n in (1, 20, 25) else f"n{n}", 0, 2 * n + 2, n) for n in range(30)]
     for place in queue:
@@ -330,7 +330,7 @@ def test_an_excerpt_has_the_nearest_places_ahead_and_those_of_the_own_node(ledge
     assert (reply.queue.places, reply.skipped) == ((queue[1], *queue[12:21], queue[25]), 11)
 
 
-def test_a_long_queue_is_cut_to_what_serf_carries(ledger):
+def test_a_long_queue_is_truncated_to_fit_a_serf_message(ledger):
     found(ledger)
     for number in range(40):
         take(ledger, Place("n" * 50, 0, 2 * number + 2, number))

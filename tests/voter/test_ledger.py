@@ -152,7 +152,7 @@ def test_roles_are_listed_in_byte_order(roles, limit):
             ledger.close()
 
 
-def test_the_entered_electorate_is_saved(ledger):
+def test_the_adopted_voter_record_is_saved(ledger):
     voter = ledger.me().voter
     with ledger.transaction(ELECTORATE) as transaction:
         transaction.enter(transaction.me._replace(polity=POLITY, epoch=7, digest=DIGEST))
@@ -246,7 +246,7 @@ TestBothLedgers = BothLedgers.TestCase
 TestBothLedgers.settings = settings(max_examples=25, stateful_step_count=12)
 
 
-def test_a_vote_for_a_forgotten_role_goes_with_it() -> None:
+def test_a_vote_for_a_forgotten_role_is_deleted_with_the_role() -> None:
     """A random schedule found that the role stayed in the ledger, without its holder."""
     nothing = {"saved": [], "saved_electorates": [], "pages": [], "true_pages": [], "fails": False}
     both = BothLedgers()

@@ -61,21 +61,21 @@ def test_a_message_for_the_voters_is_neither_saved_nor_answered(node, message):
     assert node.answers(message, has_tag=True)
 
 
-def test_a_founding_and_a_question_about_the_own_commands_are_answered(node):
+def test_a_bootstrap_and_a_query_about_local_commands_are_answered(node):
     node.answers_offer(OTHERS)
     assert node.answers(m.Prepare(ATTEMPT, m.NO_POLITY, 0, ELECTORATE, ballot(5)))
     assert node.answers(m.AskEnd(ATTEMPT, "n1", "leader"))
     assert not node.behind
 
 
-def test_a_node_that_lacks_the_record_answers_because_it_may_be_enrolled(node):
+def test_a_node_that_lacks_the_record_answers_because_it_may_be_a_voter(node):
     assert node.answers(PREPARE)
     node.answers_offer(OTHERS)
     assert node.answers(PREPARE._replace(epoch=2))
     assert len(node.behind) == 2
 
 
-def test_an_enrolled_node_votes_without_the_tag(node):
+def test_a_node_in_the_voter_set_votes_without_the_tag(node):
     assert node.answers_offer([*OTHERS, Enrolled(node.ledger.me().voter, "n1")])
     assert node.answers(PREPARE)
 

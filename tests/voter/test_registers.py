@@ -60,7 +60,7 @@ def prepare_to_end(ledger):
     return Tenure(3, offer(ledger, JOINT.completed(), chosen=False), b"a change", horizon.packed(ABOVE))
 
 
-def test_registers_below_the_horizon_read_as_a_vacancy_and_go_when_the_record_is_entered(ledger):
+def test_registers_below_the_horizon_read_as_vacant_and_are_deleted_with_the_next_record(ledger):
     last = prepare_to_end(ledger)
     state = accept_in(ledger, 2, ELECTORATE, 30, last)
     assert (state.accepted, state.confirmed_ballot) == (ballot(30), ABOVE)
@@ -138,7 +138,7 @@ def test_the_history_of_a_role_has_four_hundred_terms(tmp_path):
     ledger.close()
 
 
-def test_the_latest_slots_outlast_the_four_hundred_terms_and_so_do_their_ends(tmp_path):
+def test_the_latest_slots_and_their_results_are_kept_beyond_four_hundred_terms(tmp_path):
     ledger = open_ledger(tmp_path / "x.ledger")
     found(ledger)
     for number in range(1, 17):  # every ten terms a slot, its end, and a tenure without a slot

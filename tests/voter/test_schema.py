@@ -272,7 +272,7 @@ def overwrite(path, at, data):
         file.write(data)
 
 
-def test_an_overwritten_header_is_damage(full_path):
+def test_an_overwritten_header_is_reported_as_damage(full_path):
     overwrite(full_path, 0, b"\0" * 100)
     before = Path(full_path).read_bytes()
     with refused("is damaged"):
@@ -281,7 +281,7 @@ def test_an_overwritten_header_is_damage(full_path):
 
 
 @pytest.mark.parametrize("junk", [b"\0" * 4096, b"\xff" * 4096, bytes(random.Random(3).randbytes(4096))])
-def test_an_overwritten_page_is_damage(full_path, junk):
+def test_an_overwritten_page_is_reported_as_damage(full_path, junk):
     whole = Path(full_path).read_bytes()
     truth = read_all(full_path)
     pages = len(whole) // 4096
@@ -316,7 +316,7 @@ def test_a_transaction_that_finds_damage_ends(full_path):
 
 
 @pytest.mark.parametrize("size", [1, 99, 100, 4096, 9000, -4096])
-def test_a_truncated_ledger_is_damage(full_path, size):
+def test_a_truncated_ledger_is_reported_as_damage(full_path, size):
     os.truncate(full_path, size if size > 0 else os.stat(full_path).st_size + size)
     with refused("is damaged"):
         read_all(full_path)
@@ -351,7 +351,7 @@ WRONG_ROWS = {
 
 
 @pytest.mark.parametrize("what", WRONG_ROWS)
-def test_impossible_values_are_damage(path, what):
+def test_impossible_values_are_reported_as_damage(path, what):
     ledger = open_ledger(path)
     with ledger.transaction("leader") as transaction:
         transaction.save(Register(ballot(3), ballot(2), Tenure(1, "node-2", b"claim--1")))

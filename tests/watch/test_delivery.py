@@ -135,7 +135,7 @@ def test_pauses_between_retries_double_up_to_a_limit(monkeypatch) -> None:
     assert worker._retries == {}
 
 
-def test_a_receiver_that_asks_for_a_pause_gets_no_change_of_any_role_before() -> None:
+def test_a_pause_requested_by_the_receiver_applies_to_all_roles() -> None:
     now = [0.0]
 
     class Busy(FakeSink):

@@ -1,4 +1,4 @@
-"""`Polity.watch` and its neighbours, on real agents."""
+"""`Polity.watch` and related methods, on real agents."""
 
 import asyncio
 import json
@@ -109,7 +109,7 @@ def test_since_continues_with_every_later_term_and_the_holders_address(polity):
     assert [(c.address, c.tags) for c in changes] == [(me.addr, {"polity": "voter"}), (None, {})] * 2
 
 
-def test_the_command_names_the_address_too(nodes, polity):
+def test_the_watch_command_also_reports_the_address(nodes, polity):
     polity.run_election("printed").result()
     with nodes["n2"].popen("watch", "printed", "--json", "--no-events") as watch:
         change = json.loads(watch.stdout.readline())

@@ -59,7 +59,7 @@ def test_only_newer_terms_are_added_each_with_the_term_before(path: Path) -> Non
     assert [outbox.last_term(POLITY, role) for role in ("backup", "primary")] == [7, 1]
 
 
-def test_since_counts_only_for_roles_that_the_file_does_not_know(path: Path) -> None:
+def test_the_since_option_applies_only_to_roles_that_are_not_in_the_file(path: Path) -> None:
     outbox = Outbox(str(path), ("a",), {"backup": 4})
     assert not add(outbox, "backup", 4)
     assert add(outbox, "backup", 5)
@@ -72,7 +72,7 @@ def test_since_counts_only_for_roles_that_the_file_does_not_know(path: Path) -> 
     assert terms(outbox, "a") == [("primary", 2, 3)]
 
 
-def test_since_counts_in_whatever_form_an_earlier_version_has_stored_the_name(path: Path) -> None:
+def test_the_since_option_matches_any_form_of_a_name_stored_by_an_earlier_version(path: Path) -> None:
     stored = ("cafe\u0301", "web\u200b")
     outbox = Outbox(str(path), ("a",), {"café": 4, "web": 4, "new": 4})
     for role in stored:
@@ -99,7 +99,7 @@ def test_a_new_sink_starts_with_the_present_state_and_a_returning_one_continues(
     assert terms(outbox, "b") == [("backup", 0, 2)]
 
 
-def test_in_another_polity_terms_restart_and_pending_changes_are_kept(path: Path) -> None:
+def test_in_a_new_cluster_terms_restart_and_pending_changes_are_kept(path: Path) -> None:
     outbox = Outbox(str(path), ("a",))
     add(outbox, "backup", 7)
     outbox.mark_delivered("a", outbox.pending("a")[0])
@@ -113,7 +113,7 @@ def test_in_another_polity_terms_restart_and_pending_changes_are_kept(path: Path
     assert add(outbox, "backup", 2, polity="beef")
 
 
-def test_in_another_polity_terms_restart_for_unused_sinks_too(path: Path) -> None:
+def test_in_a_new_cluster_terms_restart_for_unused_sinks_too(path: Path) -> None:
     outbox = Outbox(str(path), ("a", "b"))
     add(outbox, "backup", 57)
     for sink in ("a", "b"):
@@ -244,7 +244,7 @@ def test_an_error_names_a_folder_that_cannot_be_used(tmp_path: Path) -> None:
         Outbox(str(tmp_path / "file" / "state"), ("a",))
 
 
-def test_of_too_many_pending_changes_those_with_a_newer_one_are_dropped(
+def test_superseded_changes_are_dropped_when_too_many_are_pending(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(outbox_module, "MAX_PENDING", 3)
@@ -318,7 +318,7 @@ def test_a_relative_path_in_a_removed_folder_is_an_error(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES)
-def test_addresses_outlast_a_restart_and_earlier_versions_can_use_the_file(tmp_path, release):
+def test_addresses_survive_a_restart_and_earlier_versions_can_use_the_file(tmp_path, release):
     path, contact = str(tmp_path / "state"), Contact("192.0.2.1", {"port": "5432"})
     with closing(Outbox(path, ["exec"])) as outbox:
         outbox.add(POLITY, "backup", 2, None, seen="now", node="n9")

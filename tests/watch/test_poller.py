@@ -64,7 +64,7 @@ def found_again(cluster):
 # Queries.
 
 
-def test_it_starts_with_all_roles_and_asks_about_the_role_of_an_event(roles) -> None:
+def test_the_poller_first_queries_all_roles_and_then_the_role_of_each_event(roles) -> None:
     roles.move(backup=3, primary=2)
     roles.cluster.session("n1").recall("vain")
     with polling(roles.ask) as made:
@@ -86,7 +86,7 @@ def test_the_first_report_has_the_newest_term_and_later_ones_leave_none_out(role
     assert made.seen() == [("backup", term) for term in (3, 4, 5, 6, 7)]
 
 
-def test_in_another_polity_without_roles_yet_no_term_is_left_out(roles, caplog):
+def test_in_a_new_cluster_without_roles_no_term_is_left_out(roles, caplog):
     roles.move(backup=7)
     made = set_up(roles.ask)
     assert made.poller.poll()
@@ -99,7 +99,7 @@ def test_in_another_polity_without_roles_yet_no_term_is_left_out(roles, caplog):
     assert made.seen() == [("backup", 7), ("backup", 1), ("backup", 2)]
 
 
-def test_a_polity_is_reported_only_after_an_operation_in_it_succeeded(simulated):
+def test_a_cluster_is_reported_only_after_an_operation_in_it_succeeded(simulated):
     """If two polities are in one cluster, either may answer first, and the outbox would forget the other."""
     cluster = simulated(3, 4)
     cluster.found_another("n4")
@@ -134,7 +134,7 @@ def test_a_change_without_an_event_is_found_by_the_next_poll(roles) -> None:
     assert set(roles.asked) == {None}
 
 
-def test_only_a_quorum_s_answer_is_reported(roles) -> None:
+def test_only_a_quorums_answer_is_reported(roles) -> None:
     """Events may be forged, early, repeated or old."""
     roles.move(backup=3)
     with polling(roles.ask) as made:
@@ -183,7 +183,7 @@ def test_only_watched_roles_are_asked_about(roles) -> None:
     assert roles.asked == [frozenset({"backup", "unborn"}), frozenset({"unborn"})]
 
 
-def test_a_watched_role_that_no_node_has_held_is_named_once(roles, caplog) -> None:
+def test_a_watched_role_that_was_never_held_is_logged_once(roles, caplog) -> None:
     roles.move(backup=1)
     made = set_up(roles.ask, roles=("backup", "bakcup"))
     assert made.poller.poll()
@@ -196,7 +196,7 @@ def test_an_event_is_about_a_watched_role_in_whatever_form_its_name_was_typed() 
     assert [poller._is_new(role, 1) for role in ("café", "cafe\u0301", "cafe")] == [True, True, False]
 
 
-def test_after_lost_events_it_asks_about_all_roles(roles) -> None:
+def test_after_lost_events_all_roles_are_queried(roles) -> None:
     roles.move(backup=1)
     with polling(roles.ask) as made:
         until(lambda: made.seen() == [("backup", 1)], "the first report")
@@ -205,7 +205,7 @@ def test_after_lost_events_it_asks_about_all_roles(roles) -> None:
         until(lambda: made.seen()[1:] == [("backup", 2)], "the change")
 
 
-def test_invented_roles_do_not_fill_the_memory() -> None:
+def test_nonexistent_roles_do_not_exhaust_memory() -> None:
     wake_up = WakeUp()
     for number in range(5000):
         wake_up.wake(f"role-{number}", 1)
@@ -218,7 +218,7 @@ def test_invented_roles_do_not_fill_the_memory() -> None:
 # Errors.
 
 
-def test_a_missing_quorum_is_logged_and_asked_again(roles, caplog) -> None:
+def test_a_missing_quorum_is_logged_and_the_query_is_retried(roles, caplog) -> None:
     roles.move(backup=1)
     roles.cluster.kill("n1", "n3")
     with polling(roles.ask, every_s=0.3) as made:
@@ -231,7 +231,7 @@ def test_a_missing_quorum_is_logged_and_asked_again(roles, caplog) -> None:
     assert caplog.messages[1] == f"cannot determine the role holders (2 failures in a row): {why}"
 
 
-def test_repeated_errors_are_logged_ever_more_rarely(roles, caplog) -> None:
+def test_repeated_errors_are_logged_with_backoff(roles, caplog) -> None:
     roles.cluster.kill("n1", "n3")
     made = set_up(roles.ask)
     for _ in range(64):
@@ -239,7 +239,7 @@ def test_repeated_errors_are_logged_ever_more_rarely(roles, caplog) -> None:
     assert len(caplog.messages) == 7
 
 
-def test_a_founding_is_not_logged_as_a_recovery(simulated, caplog):
+def test_a_bootstrap_is_not_logged_as_a_recovery(simulated, caplog):
     cluster = simulated(0, 3)
     made = set_up(partial(module.ask_quorum, cluster.client("n2"), Stop()))
     assert not made.poller.poll()
@@ -252,7 +252,7 @@ def test_a_founding_is_not_logged_as_a_recovery(simulated, caplog):
     assert "run `polity found`" in line
 
 
-def test_after_an_error_it_asks_about_all_roles(roles, caplog) -> None:
+def test_after_an_error_all_roles_are_queried(roles, caplog) -> None:
     roles.move(backup=1, primary=1)
     with polling(roles.ask) as made:
         until(lambda: len(made.seen()) == 2, "the first report")
@@ -275,7 +275,7 @@ def test_readings_before_an_error_count(roles):
     assert made.seen()[2:] == [("backup", 2)]
 
 
-def test_another_polity_is_logged_and_its_roles_are_reported(roles, caplog):
+def test_a_new_cluster_is_logged_and_its_roles_are_reported(roles, caplog):
     roles.move(backup=7)
     made = set_up(roles.ask)
     made.poller.poll()

@@ -149,7 +149,7 @@ def test_the_children_of_a_command_have_time_to_end_too(commands: Commands, tmp_
     assert (tmp_path / "output").read_text() == "tidied\n"
 
 
-def test_stopping_the_watcher_ends_a_running_command(commands: Commands, tmp_path: Path) -> None:
+def test_stopping_the_watcher_terminates_a_running_command(commands: Commands, tmp_path: Path) -> None:
     sink = commands.sink(
         f"trap 'echo ended >>{tmp_path}/output; exit 0' TERM; touch {tmp_path}/up; sleep 60 & wait"
     )
@@ -219,7 +219,7 @@ def test_without_a_lock_file_nothing_is_delivered(tmp_path: Path) -> None:
         sink.deliver(change())
 
 
-def test_a_name_that_no_environment_can_have_is_an_error(commands: Commands) -> None:
+def test_a_name_that_is_invalid_in_the_environment_is_an_error(commands: Commands) -> None:
     with pytest.raises(DeliveryFailed, match="null byte"):
         commands.sink("exit 0").deliver(change(holder="n\0"))
 

@@ -1,4 +1,4 @@
-"""A whole watcher: several sinks, the end, and a restart after a kill."""
+"""A complete watcher: several sinks, shutdown, and a restart after a kill."""
 
 from __future__ import annotations
 
@@ -182,7 +182,7 @@ def test_a_poller_that_ended_is_a_failure(tmp_path: Path, monkeypatch: pytest.Mo
         assert "poller" in str(watcher.failure)
 
 
-def test_an_agent_s_watcher_waits_for_serf_and_logs_that_once(roles, tmp_path, monkeypatch, caplog):
+def test_an_agents_watcher_waits_for_serf_and_logs_that_once(roles, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr("polity_cli.watch.watcher._RESTART_S", 0.0)
     roles.move(backup=1)
     roles.cluster.serf_errors += [SerfUnreachable("no Serf agent answers", hint="start it")] * 3
@@ -198,7 +198,7 @@ def test_an_agent_s_watcher_waits_for_serf_and_logs_that_once(roles, tmp_path, m
         thread.join()
 
 
-def test_an_agent_s_watcher_imports_requests_before_serf_answers(roles, monkeypatch, caplog):
+def test_an_agents_watcher_imports_requests_before_serf_answers(roles, monkeypatch, caplog):
     """An upgrade may replace the library's files while the watcher waits."""
     imports = []
     monkeypatch.setattr("polity_cli.watch.watcher.import_requests", lambda: imports.append("requests"))

@@ -66,7 +66,7 @@ def test_a_change_is_sent_as_signed_json(tmp_path: Path) -> None:
     assert headers["X-Polity-Signature"] == request.signature()
 
 
-def test_the_receiver_among_the_samples_takes_each_signed_change_once(
+def test_the_sample_receiver_accepts_each_signed_change_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     secret = secret_file(tmp_path)
@@ -111,7 +111,7 @@ def test_any_2xx_confirms_the_delivery(tmp_path: Path, code: int) -> None:
 
 
 @pytest.mark.parametrize("code", [301, 302, 303, 307, 400, 401, 404, 408, 410, 425, 429, 500, 502, 503])
-def test_any_other_answer_does_not(tmp_path: Path, code: int) -> None:
+def test_a_non_2xx_answer_does_not_confirm_the_delivery(tmp_path: Path, code: int) -> None:
     with receiver(lambda request: code) as server, pytest.raises(DeliveryFailed, match=str(code)) as caught:
         sink_of(server, tmp_path).deliver(change())
     assert len(server.requests) == 1, "a redirection was followed"
@@ -211,7 +211,7 @@ def test_a_long_answer_is_not_read(tmp_path: Path) -> None:
         over.set()
 
 
-def test_an_answer_that_arrives_byte_by_byte_is_given_up(
+def test_an_answer_that_arrives_byte_by_byte_times_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(webhook, "CONNECT_TIMEOUT_S", 0.2)
@@ -339,7 +339,7 @@ def test_the_secret_can_be_replaced_at_any_time(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("read", [bytes.strip, lambda data: data.strip().strip(b'"')])
-def test_a_secret_in_quotes_may_have_them_at_the_receiver_or_not(
+def test_a_quoted_secret_works_with_or_without_quotes_at_the_receiver(
     tmp_path: Path, read: Callable[[bytes], bytes]
 ) -> None:
     path = tmp_path / "secret"

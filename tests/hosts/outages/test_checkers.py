@@ -1,4 +1,4 @@
-"""Each judge of the random operator objects to a doctored observation, and accepts the true one."""
+"""Each checker of the random outage test rejects a falsified observation and accepts the true one."""
 
 import json
 import random
@@ -51,7 +51,7 @@ PAUSED = seen(on=None, state="paused", paused="web")
 MOVE = command("transfer", target="db2")
 
 
-def test_a_member_on_two_nodes_is_told_from_one_that_moves_during_a_look():
+def test_a_resource_on_two_nodes_is_distinguished_from_one_that_moves_while_observed():
     both = {"db1": {WEB: 7}, "db2": {WEB: 8}}
     assert claims(checkers.on_two_nodes(both, both)) == "O1"
     assert claims(checkers.on_two_nodes(both, both | {"db1": {}})) == ""
@@ -84,7 +84,7 @@ def test_a_member_on_two_nodes_is_told_from_one_that_moves_during_a_look():
         ({Action("cut", "db3"): 0}, seen(pid=8), "O2"),
     ],
 )
-def test_a_step_is_judged_by_its_contracts(exit_codes, after, expected):
+def test_a_step_is_checked_against_its_contracts(exit_codes, after, expected):
     results = [Result(action, code, "", 1, after.machines) for action, code in exit_codes.items()]
     assert claims(checkers.check_step(results, seen(), after)) == expected
 
@@ -115,7 +115,7 @@ RELOADED = OLD._replace(supervisors=frozenset([("web", "new")]))
         (command("transfer", "--force", target="db3"), seen(on="db2", pid=8), seen()),
     ],
 )
-def test_a_promise_is_compared_with_the_cluster(action, kept, broken):
+def test_a_promised_result_is_compared_with_the_cluster_state(action, kept, broken):
     result = Result(action, 0, "", 1, seen().machines)
     assert keeps_promise(result, seen(), kept)
     assert not keeps_promise(result, seen(), broken)
@@ -130,7 +130,7 @@ def test_a_promise_is_compared_with_the_cluster(action, kept, broken):
         (command("dissolve --yes"), OLD._replace(state_files=frozenset(["ledger.dissolved-1"])), OLD),
     ],
 )
-def test_a_promise_is_compared_with_the_processes_and_files(action, kept, broken):
+def test_a_promised_result_is_compared_with_the_processes_and_files(action, kept, broken):
     result = Result(action, 0, "", 1, seen().machines, at_start=OLD)
     assert keeps_promise(result._replace(at_exit=kept), seen(), seen())
     assert not keeps_promise(result._replace(at_exit=broken), seen(), seen())
@@ -175,7 +175,7 @@ def test_the_status_is_compared_with_the_machines(view, expected):
     assert claims(checkers.unrest(view)) == expected
 
 
-def test_a_healing_follows_the_hint_and_misses_the_work():
+def test_recovery_follows_the_hint_and_a_missing_service_is_reported():
     down = seen(on=None, state="down", problems=[DOWN])
     assert [str(action) for action in remedies(down)] == ["db2: systemctl start web"]
     assert (claims(checkers.missing_work(down)), claims(checkers.missing_work(seen()))) == ("O6", "")

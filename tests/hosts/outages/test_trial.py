@@ -1,4 +1,4 @@
-"""The random operator finds faults that are planted on real hosts."""
+"""The random outage test detects bugs that are injected on real hosts."""
 
 import re
 from contextlib import closing

@@ -40,7 +40,7 @@ def claims(checker, history):
         ([BACKUP._replace(disk="db1"), SUCCESSOR._replace(disk="db2"), BACKUP._replace(disk="db1")], []),
     ],
 )
-def test_the_order_of_writes_is_checked_at_once_or_in_portions(history, expected):
+def test_the_order_of_writes_is_checked_in_one_pass_or_incrementally(history, expected):
     assert claims(WriteChecker(), history) == expected
     checker = WriteChecker()
     assert [claim for write in history for claim in claims(checker, [write])] == expected

@@ -1,4 +1,4 @@
-"""The end of the wait for a connection."""
+"""Stopping the wait for an incoming connection."""
 
 import asyncio
 import socket

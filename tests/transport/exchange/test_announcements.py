@@ -109,7 +109,7 @@ def test_older_agents_hooks_and_tagged_nodes_get_events(traffic):
     assert traffic(LINKED._replace(wants_events=True)) == (2, 0)
 
 
-def test_a_booting_node_is_taken_for_a_hook_only_after_a_while(traffic, monkeypatch):
+def test_a_booting_node_is_treated_as_a_hook_only_after_a_while(traffic, monkeypatch):
     assert traffic(UNLINKED._replace(unlisted=N2)) == (0, 0)
     assert traffic(LINKED, UNLINKED) == (0, 0)
     monkeypatch.setattr(reachability, "_BOOT_S", 0)

@@ -79,7 +79,7 @@ def test_long_messages_do_not_pile_up_while_the_disk_hangs():
     asyncio.run(check())
 
 
-def test_after_a_long_wait_questions_are_dropped_but_votes_are_not(monkeypatch):
+def test_after_a_long_wait_queries_are_dropped_but_votes_are_not(monkeypatch):
     async def check():
         voter = Voter()
         thread = VoterThread("voter", lambda: voter, per_commit=10, most_queued=10)

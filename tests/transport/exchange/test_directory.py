@@ -60,12 +60,12 @@ def test_other_agents_are_found():
     assert poll(serf).down == {"n6", "n7", "n8"}
 
 
-def test_without_its_own_member_there_is_nothing_to_see():
+def test_a_poll_returns_nothing_if_serf_does_not_list_the_local_node():
     assert poll(Serf(member("n2", endpoint=OTHER))) is None
 
 
 @pytest.mark.parametrize(("listed_voters", "non_voters"), [({"n1", "n2"}, {"n3"}), (None, {"n2", "n3"})])
-def test_an_agent_without_the_tag_is_a_non_voter_unless_it_is_enrolled(listed_voters, non_voters):
+def test_an_untagged_agent_is_a_non_voter_unless_it_is_in_the_voter_set(listed_voters, non_voters):
     untagged = [member(name, endpoint=OTHER, votes=False) for name in ("n2", "n3")]
     serf = Serf(member("n1", endpoint=OWN), *untagged)
     assert Directory(serf.connect, "polity", "n1", lambda: listed_voters).poll().non_voters == non_voters

@@ -103,7 +103,7 @@ def test_a_host_with_many_connections_loses_its_own_unused_ones(endpoint, socket
 
 
 @pytest.mark.parametrize("is_local", [False, True], ids=["direct port", "local socket"])
-def test_half_frames_take_limited_memory(endpoint, sockets, tmp_path, is_local):
+def test_partial_frames_use_limited_memory(endpoint, sockets, tmp_path, is_local):
     ordinary = peer_with_token(sockets, endpoint)
     halves = [
         process(sockets, tmp_path / "n1" / "socket") if is_local else peer_with_token(sockets, endpoint)

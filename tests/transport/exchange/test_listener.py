@@ -25,7 +25,7 @@ def test_several_agents_share_an_address():
             assert other != port
 
 
-def test_an_ipv6_address():
+def test_an_agent_can_listen_on_an_ipv6_address():
     with listen("", 7374, "::1") as listener:
         port = listener.getsockname()[1]
         socket.create_connection(("::1", port)).close()

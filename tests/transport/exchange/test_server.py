@@ -34,7 +34,7 @@ def logged_bugs(caplog):
     return [record.exc_info[0] for record in caplog.records if record.exc_info]
 
 
-def test_a_bug_leaves_the_voters_to_serf_and_is_logged(fast, tmp_path, monkeypatch, caplog):
+def test_a_bug_is_logged_and_messages_fall_back_to_serf(fast, tmp_path, monkeypatch, caplog):
     with agents(FakeSerf("n1"), tmp_path, "n1") as (agent,):
         monkeypatch.setattr(agent, "_update_links", lambda view: 1 // 0)
         wait_for(lambda: logged_bugs(caplog), 20, "the log line")
@@ -45,7 +45,7 @@ def test_a_bug_leaves_the_voters_to_serf_and_is_logged(fast, tmp_path, monkeypat
 
 
 @pytest.mark.parametrize("message", [b"hello", MANY], ids=["on the loop", "in a thread"])
-def test_a_shortage_reaches_the_hook_that_stops_the_agent(fast, tmp_path, monkeypatch, message):
+def test_resource_exhaustion_reaches_the_callback_that_stops_the_agent(fast, tmp_path, monkeypatch, message):
     def answer(*_):
         raise MemoryError
 
@@ -367,7 +367,7 @@ def test_a_closed_port_is_reported_at_once(fast, tmp_path, closed_port):
             assert answers(link, 2, link._number) == {"n1": b"n1:hello", "n2": None}
 
 
-def test_an_agent_whose_answer_is_overdue_is_not_waited_for_but_still_heard(fast, tmp_path, monkeypatch):
+def test_an_overdue_agent_is_not_awaited_but_its_answer_is_still_accepted(fast, tmp_path, monkeypatch):
     monkeypatch.setattr("polity_cli.transport.exchange.link._LOST_AFTER_S", 0.05)
     monkeypatch.setattr("polity_cli.transport.exchange.silence.HUNG_S", 0.05)
     resume, shipped = threading.Event(), Voter.answer
@@ -405,7 +405,7 @@ def test_a_second_agent_of_a_node_takes_over_when_the_first_stops(fast, tmp_path
         assert answers(link, 1) == {"n1": b"n1:hello"}
 
 
-def test_the_own_voter_comes_last_while_the_others_do_not_answer(fast, tmp_path, closed_port):
+def test_the_local_voter_is_asked_last_while_the_others_do_not_answer(fast, tmp_path, closed_port):
     serf = FakeSerf("n1", "n2", "n3")
     with agents(serf, tmp_path, "n1") as (first,):
         for node in ("n2", "n3"):

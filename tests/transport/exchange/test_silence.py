@@ -1,4 +1,4 @@
-"""The agent tells a slow voter from a silent one, and its processes ask by Serf accordingly."""
+"""The agent distinguishes slow voters from unreachable ones, which decides when Serf is used."""
 
 import threading
 import time
@@ -28,7 +28,7 @@ def clock(monkeypatch):
     return clock
 
 
-def test_a_voter_that_works_through_a_long_queue_never_hangs(clock):
+def test_a_voter_working_through_a_long_queue_is_not_considered_hung(clock):
     voter = ReplyTimer()
     *queue, last = [voter.timed(bool) for _ in range(100)]
     for finish in queue:
@@ -86,7 +86,7 @@ def test_tcp_shows_whether_a_path_is_broken(clock, monkeypatch, info, is_broken)
     assert bool(way.fault()) == is_broken
 
 
-def test_a_lost_packet_puts_the_path_in_doubt_for_a_while(clock, monkeypatch):
+def test_a_lost_packet_marks_the_path_as_suspect_for_a_while(clock, monkeypatch):
     way = path_with(SOUND._replace(total_retrans=1), monkeypatch)
     for expected in ("packets were lost", "packets were lost", ""):
         assert way.fault() == expected
@@ -107,7 +107,7 @@ def held_up_voters(tmp_path, monkeypatch, wait_limit_s):
                 resume.set()
 
 
-def test_no_query_follows_while_the_agent_expects_the_answers(fast, tmp_path, monkeypatch):
+def test_no_serf_query_is_sent_while_the_agent_expects_the_answers(fast, tmp_path, monkeypatch):
     with held_up_voters(tmp_path, monkeypatch, wait_limit_s=0.6) as (network, serf):
         for again in (False, True):
             network.ask(READ, again=again)
@@ -115,7 +115,7 @@ def test_no_query_follows_while_the_agent_expects_the_answers(fast, tmp_path, mo
         assert serf.asked == []
 
 
-def test_a_query_follows_when_the_agent_finds_the_answers_overdue(fast, tmp_path, monkeypatch):
+def test_a_serf_query_is_sent_when_the_answers_are_overdue(fast, tmp_path, monkeypatch):
     monkeypatch.setattr(silence, "HUNG_S", 0.2)
     with held_up_voters(tmp_path, monkeypatch, wait_limit_s=60) as (network, serf):
         network.ask(READ, again=False)
@@ -126,7 +126,7 @@ def test_a_query_follows_when_the_agent_finds_the_answers_overdue(fast, tmp_path
     ("message", "after_s"),
     [(READ, QUERY_AFTER_S), (m.Renew(b"attempt1", b"polity-1", 1, "leader", "n1", 1, 2), 0.12)],
 )
-def test_a_silent_agent_is_waited_for_once_however_often_a_message_is_repeated(clock, message, after_s):
+def test_an_unresponsive_agent_is_awaited_once_however_often_a_message_is_repeated(clock, message, after_s):
     serf = Serf("n1", "n2", "n3")
     network = DirectNetwork(Link(), serf, clock=lambda: clock.now_s)
     for again in (False, True):
@@ -140,7 +140,7 @@ def test_a_silent_agent_is_waited_for_once_however_often_a_message_is_repeated(c
     assert len(serf.asked) == 2
 
 
-def test_a_query_follows_for_a_voter_that_the_agent_does_not_know(fast, tmp_path):
+def test_a_serf_query_is_sent_for_a_voter_that_the_agent_does_not_know(fast, tmp_path):
     serf = Serf("n1", "n2")
     with agents(FakeSerf("n1"), tmp_path, "n1"), closing(AgentLink(str(tmp_path / "n1" / "socket"))) as link:
         network = DirectNetwork(link, serf, wait_limit_s=60)

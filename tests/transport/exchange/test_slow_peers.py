@@ -1,4 +1,4 @@
-"""Beats and questions for an agent that is slow, hangs, or is out of reach."""
+"""Heartbeats and requests to an agent that is slow, hung or unreachable."""
 
 import asyncio
 import socket
@@ -43,7 +43,7 @@ def test_a_holder_gets_heartbeats_until_the_path_breaks(process, monkeypatch):
 
 
 @pytest.mark.parametrize("message", [HEARTBEAT, READ, question("report", {})], ids=["beat", "read", "report"])
-def test_questions_do_not_pile_up_at_an_agent_that_hangs(process, monkeypatch, message):
+def test_requests_do_not_pile_up_at_a_hung_agent(process, monkeypatch, message):
     monkeypatch.setattr(silence, "HUNG_S", 0.01)
     monkeypatch.setattr(link, "_LOST_AFTER_S", 600)
     process.ask(message, ["n2"])
@@ -52,14 +52,14 @@ def test_questions_do_not_pile_up_at_an_agent_that_hangs(process, monkeypatch, m
 
 
 @pytest.mark.slow
-def test_a_slow_node_gets_the_whole_time_and_so_no_second_connection(process, tmp_path):
+def test_a_slow_node_gets_the_full_timeout_and_no_second_connection(process, tmp_path):
     deadline = Deadline(2)
     agent = AgentAddress(str(tmp_path / "n1" / "socket"))
     assert list(questions.ask(agent, dict, ["n2"], question("report", {}), deadline)) == []
     assert deadline.left_s() == 0
 
 
-def test_the_loop_is_free_between_questions_and_abandoned_ones_are_dropped():
+def test_the_event_loop_is_free_between_requests_and_abandoned_ones_are_dropped():
     done = []
 
     def report(body):

@@ -19,7 +19,7 @@ def certificate_of(server, client):
     return ends[0].getpeercert(binary_form=True)
 
 
-def test_each_start_has_its_own_certificate_which_its_fingerprint_names():
+def test_each_start_creates_a_new_certificate_identified_by_its_fingerprint():
     (first, named), (second, _) = server_context(), server_context()
     assert fingerprint(certificate_of(first, client_context())) == named
     assert fingerprint(certificate_of(second, client_context())) != named
@@ -32,7 +32,7 @@ def test_a_client_with_an_older_version_of_tls_is_refused():
         certificate_of(server_context()[0], client)
 
 
-def test_an_openssl_that_fails_is_quoted(tmp_path, monkeypatch):
+def test_an_openssl_failure_is_reported_with_its_output(tmp_path, monkeypatch):
     program = tmp_path / "openssl"
     program.write_text("#!/bin/sh\necho unknown curve >&2; exit 1\n")
     program.chmod(0o755)
