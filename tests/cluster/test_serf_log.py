@@ -37,6 +37,9 @@ def test_commands_with_agents_leave_no_error(cluster, monkeypatch):
         wait_for(is_quiet, WAIT_LIMIT_S, f"a log without {text!r} {words}", seen=node.log_tail)
 
     logs_no("[ERR]", doctor)
-    assert "event: query" in node.serf_log.read_text()
+    with node.serf() as serf:
+        list(serf.query("control", timeout_s=0.1))
+    wait_for(lambda: "event: query: control" in node.serf_log.read_text(), PATIENCE_S, "Serf to log a query")
+    logs_no("event: query", doctor)
     for words in (("elect", "web"), ("who", "web"), ("roles",), ("voters",)):
         logs_no("event: query", command, *words)

@@ -76,3 +76,15 @@ def test_a_voter_needs_no_serf_to_answer(field, verb):
     assert it.ask("n5", "elect", role).code == SERF, "a command needs Serf to know the cluster"
     it.cluster.heal()
     assert it.agree(role) == (None, 2)
+
+
+@pytest.mark.slow
+def test_a_watcher_behind_a_blocked_port_is_notified_through_serf(field):
+    it = connected(field)
+    role = it.role()
+    assert it.ask("n1", "elect", role).code == OK
+    with it.cluster["n5"].popen("watch", role, "--every", "600") as watcher:
+        assert "n1" in watcher.stdout.readline()
+        it.cluster.block_port(DEFAULT_PORT, ALL, ("n5",))
+        assert it.ask("n1", "transfer", role, "--to", "n2").code == OK
+        assert "n2" in watcher.stdout.readline()
