@@ -7,6 +7,6 @@ Besides the usual Paxos terms, the code uses these names:
 - `claim`: the random ID of the operation that created a tenure.
 - `Stand`: the message with which a candidate requests votes in a fast round.
 - `Electorate`: the membership record, which lists the voters. Its version number is the epoch.
-- `roll`: one voter set in that record. During a membership change, the record has two.
+- `VoterSet`: one set of voters in that record. During a membership change, the record has two.
 - `polity`: the cluster's random ID, which is chosen at bootstrap.
 """

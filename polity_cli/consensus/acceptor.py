@@ -143,7 +143,7 @@ def receive(
 
 
 def is_no(reply: State | Register, base: Ballot, ballot: Ballot) -> bool:
-    """True if a voter in this state replies NO to a stand on `base` with `ballot` (rule 2)."""
+    """Return whether a voter in this state replies NO to a stand on `base` with `ballot` (rule 2)."""
     return (
         not reply.confirmed.is_vacant
         and base < reply.confirmed_ballot < ballot
@@ -154,7 +154,7 @@ def is_no(reply: State | Register, base: Ballot, ballot: Ballot) -> bool:
 def _refusal(
     identity: VoterIdentity, register: Register, message: RoleQuery | Announce, held: Collection[bytes]
 ) -> int:
-    """The reason to refuse the message, or 0."""
+    """Return the reason to refuse the message, or 0."""
     if message.polity != identity.polity:
         if identity.polity == NO_POLITY:
             return UNFOUNDED
@@ -223,10 +223,10 @@ def _announce(register: Register, message: Announce) -> Register:
 
 
 def on_entering(identity: VoterIdentity, epoch: int, register: Register) -> Register:
-    """The register of a role after the voter has entered the record of `epoch`.
+    """Return the register of a role after the voter has entered the record of `epoch`.
 
     A fast vote counts in the epoch in which it was cast, and in the joint epoch that follows, where the old
-    voter set still judges it. The joint epoch carries over everything that such votes decided, at a higher
+    voter set still evaluates it. The joint epoch carries over everything that such votes decided, at a higher
     ballot. In any other epoch the voter withdraws the vote, and the register shows again the vacancy that the
     vote was to fill. Otherwise the vote might complete a fast quorum of a different set of voters.
     """
@@ -237,7 +237,7 @@ def on_entering(identity: VoterIdentity, epoch: int, register: Register) -> Regi
 
 
 def may_enter(identity: VoterIdentity, founding: Register, record: Electorate) -> bool:
-    """True if the voter may enter the chosen `record`. `founding` is the voter's membership register.
+    """Return whether the voter may enter the chosen `record`. `founding` is the voter's membership register.
 
     A voter that has accepted a bootstrap record may be the last voter that this bootstrap needs. So until it
     belongs to a cluster, such a voter enters only a record that lists it.

@@ -29,7 +29,7 @@ A voter that missed this round must still accept the rounds that follow. So the 
 
 
 class Ballot(NamedTuple):
-    """`proposer` is the id of an attempt, and `kind` is CLASSIC or FAST."""
+    """A proposal number. `proposer` is the id of an attempt, and `kind` is CLASSIC or FAST."""
 
     round: int
     proposer: bytes
@@ -58,5 +58,8 @@ ZERO = Ballot(0, b"")
 
 
 def round_of_time(time_s: float) -> int:
-    """The lowest round of a new ballot at this time of day. A wrong clock only costs attempts."""
+    """Return the lowest round of a new ballot at this time of day.
+
+    A wrong clock only causes extra attempts.
+    """
     return max(0, min(int(time_s * 1000), MAX_TIME_ROUND))

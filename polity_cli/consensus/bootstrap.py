@@ -41,7 +41,7 @@ ENTER_ASKS = 3
 
 
 class BootstrapPhase(Enum):
-    """The values are shown to the operator as progress."""
+    """The phases of a bootstrap. The values are shown to the operator as progress."""
 
     ROLL_CALL = "roll call"
     LEARN = "learning of an earlier founding"
@@ -203,7 +203,7 @@ def wake(
         return _roll_call(state, now_s, rng)
     if state.phase is BootstrapPhase.ENTER and state.asks >= ENTER_ASKS:
         return _done(state, BootstrapVerdict.FOUNDED, record=state.record)
-    # Wait longer each time, because more requests only make slow voters slower. ENTER is not worth a longer
+    # Wait longer each time, because more requests only make slow voters slower. ENTER does not need a longer
     # wait: voters that miss the record get it from the next operation.
     factor = 1 if state.phase is BootstrapPhase.ENTER else min(state.asks, LONGEST_WAIT)
     state = state._replace(asks=state.asks + 1, wake_at_s=now_s + state.wait_s * factor)

@@ -31,13 +31,19 @@ from polity_cli.consensus.reconfiguration_state import Reconfiguration, Register
 from polity_cli.consensus.tenure import Tenure
 
 AT_ONCE = 1
-"""The most batches in flight. Elections queue behind them, and a hook takes long for each batch."""
+"""The maximum number of batches in flight.
+
+Elections queue behind them, and a voter that runs as a hook is slow to handle each batch.
+"""
 ROLES_AT_ONCE = 64
-"""The most roles in one message. Elections wait some milliseconds while a voter saves their registers."""
+"""The maximum number of roles in one message.
+
+Elections wait for a few milliseconds while a voter saves these registers.
+"""
 _PAUSE_SHARE = 0.25
 """After each batch, pause for this share of the batch's duration, so that elections find the agents idle."""
 ASKS = 5
-"""If a quorum is still silent after this many requests, its voters are probably too old to know batches."""
+"""The number of unanswered requests after which the voters are assumed to be too old for batches."""
 
 _LONGEST_WAIT = 8
 _HEAD_BYTES = 64
@@ -126,7 +132,10 @@ def wake(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfi
 
 
 def messages(change: Reconfiguration, carry: RoleCopyBatch) -> tuple[m.Query, ...]:
-    """The messages of a batch: only one, unless the size limit has dropped since the batch started."""
+    """Return the messages of a batch.
+
+    There is only one, unless the size limit has dropped since the batch started.
+    """
     head = (carry.attempt, change.electorate.polity, change.electorate.epoch)
     roles, tenures, ballot = carry.roles, carry.tenures, carry.ballot
     if not change.message_bytes:
@@ -158,13 +167,16 @@ def _prepare(change: Reconfiguration, carry: RoleCopyBatch, now_s: float, rng: R
 
 
 def _asked(change: Reconfiguration, carry: RoleCopyBatch, now_s: float) -> RoleCopyBatch:
-    """The batch after its messages were sent. The wait grows: more requests only make slow voters slower."""
+    """Return the state of the batch after its messages were sent.
+
+    The wait grows each time, because more requests only make slow voters slower.
+    """
     asks = carry.asks + 1
     return carry._replace(asks=asks, wake_at_s=now_s + change.wait_s * min(asks, _LONGEST_WAIT))
 
 
 def _decided(change: Reconfiguration, carry: RoleCopyBatch) -> frozenset[str]:
-    """The roles for which quorums of the old and of the new voters agree."""
+    """Return the roles for which quorums of the old and of the new voters agree."""
     deciding = change.deciding
     if not deciding.is_quorum([v for v, agreed in carry.agreed if agreed]):  # a late promise adds no role
         return frozenset()
@@ -226,13 +238,16 @@ def _with_wake_time(change: Reconfiguration) -> Reconfiguration:
 
 
 def _size(role: str, tenure: Tenure | None = None) -> int:
-    """Estimate the bytes that a role adds to a request and its reply. Never too low for the request."""
+    """Estimate the bytes that a role adds to a request and its reply.
+
+    The estimate is never too low for the request.
+    """
     texts = [role] if tenure is None else [role, tenure.holder or "", tenure.slot, tenure.after_slot]
     return _REGISTER_BYTES + sum(len(text.encode()) for text in texts)
 
 
 def _batch_size(roles: Waiting, most_bytes: int) -> int:
-    """How many of the first roles fit into one request and its reply."""
+    """Return how many of the first roles fit into one request and its reply."""
     room = most_bytes - _HEAD_BYTES
     for count, (_, role) in enumerate(roles[:ROLES_AT_ONCE]):
         room -= _size(role)

@@ -17,7 +17,7 @@ def _listed(texts: Sequence[str]) -> str:
 
 
 def describe(message: m.Message | m.Reply) -> str:
-    """Return a message in one line."""
+    """Return a one-line description of a message."""
     match message:
         case m.Read(role=role):
             return f"read({_name(role)})"

@@ -14,7 +14,11 @@ PREFIX = "polity:drained:"
 
 
 def mark_of(node: str) -> str:
-    """The name is ASCII, because other names cost further queries. No node's name starts with a blank."""
+    """Return the name of a node's drain mark.
+
+    The name is ASCII, because resolving other names takes extra queries. A hashed name cannot collide with a
+    plain one, because no node name starts with a space.
+    """
     name = PREFIX + node
     if name.isascii() and len(name) <= MAX_ROLE_BYTES:
         return name
@@ -26,16 +30,16 @@ def is_mark(name: str) -> bool:
 
 
 def is_reserved(name: str) -> bool:
-    """Whether a role is polity's own, and so is left out of users' lists."""
+    """Return whether a role is internal to polity, and therefore hidden from users."""
     return is_mark(name) or is_lock(name)
 
 
 def drained_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
-    """The drained nodes in a list of registers, each with the tenure of its mark."""
+    """Return the drained nodes in a list of registers, each with the tenure of its mark."""
     held = ((name, tenure.holder, tenure) for name, tenure in tenures.items() if is_mark(name))
     return {node: tenure for name, node, tenure in held if node is not None and name == mark_of(node)}
 
 
 def roles_in(tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
-    """The users' roles in a list of registers."""
+    """Return the users' roles in a list of registers."""
     return {name: tenure for name, tenure in tenures.items() if not (tenure.is_unused or is_reserved(name))}

@@ -39,7 +39,10 @@ class VoterSet(NamedTuple):
 
     @property
     def may_fail(self) -> int:
-        """How many voters a quorum can do without; negative if the rule asks for more than there are."""
+        """The number of voters that may fail without losing the quorum.
+
+        It is negative if the rule requires more voters than there are.
+        """
         return self.n - self.rule(self.n)
 
     @property
@@ -72,23 +75,22 @@ class Electorate(NamedTuple):
         return len(self.voter_sets) > 1
 
     def joint_with(self, voter_set: VoterSet) -> "Electorate":
-        """The joint record that follows this stable record in a change to the voters of `voter_set`."""
+        """Return the joint record that follows this stable record in a change to `voter_set`."""
         return Electorate(self.polity, self.epoch + 1, (self.current, voter_set))
 
     def completed(self) -> "Electorate":
-        """The record of the new voters alone: the only possible successor of this joint record."""
+        """Return the only possible successor of this joint record, which has just the new voters."""
         return Electorate(self.polity, self.epoch + 1, self.voter_sets[1:])
 
     def is_followed_by(self, record: "Electorate") -> bool:
-        """True if `record` can be the next record. Stable and joint records alternate."""
+        """Return whether `record` can be the next record. Stable and joint records alternate."""
         if self.is_joint:
             return record == self.completed()
         return record.is_joint and record == self.joint_with(record.voter_sets[-1])
 
     @property
     def current(self) -> VoterSet:
-        """The only voter set, or in a joint record the old voter set, whose voters may still have fast
-        votes."""
+        """The only voter set, or the old one in a joint record. Its voters may still have fast votes."""
         return self.voter_sets[0]
 
     @property
@@ -108,14 +110,14 @@ class Electorate(NamedTuple):
         return None if self.is_joint else self.current.f
 
     def node_of(self, voter: bytes) -> str | None:
-        """The node name of a voter; None if it is not enrolled."""
+        """Return the node name of a voter, or None if the record does not list it."""
         for voter_set in self.voter_sets:
             if (node := voter_set.node_of(voter)) is not None:
                 return node
         return None
 
     def is_quorum(self, ids: Collection[bytes], *, at_least: int = 0) -> bool:
-        """True if `ids` include a classic quorum of each voter set.
+        """Return whether `ids` include a classic quorum of each voter set.
 
         `at_least` raises the number of voters needed from each voter set, up to the size of that voter set.
         """
@@ -126,14 +128,17 @@ class Electorate(NamedTuple):
         return True
 
     def is_fast_quorum(self, ids: Collection[bytes], *, at_least: int = 0) -> bool:
-        """True if `ids` include a fast quorum. Always False in a joint record, which has no fast round."""
+        """Return whether `ids` include a fast quorum. A joint record never has one."""
         return not self.is_joint and self.current.count(ids) >= max(
             self.current.f, min(at_least, self.current.n)
         )
 
 
 def first_record(polity: bytes, voters: Collection[Enrolled], rule: QuorumRule) -> Electorate:
-    """The first record of a cluster. Raises BadInput if the rule is unsafe for this number of voters."""
+    """Return the first record of a cluster.
+
+    Raises BadInput if the rule is unsafe for this number of voters.
+    """
     voter_set = VoterSet(tuple(sorted(voters)), rule)
     classic_quorum(voter_set.n, rule)
     return Electorate(polity, 1, (voter_set,))

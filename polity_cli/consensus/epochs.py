@@ -18,7 +18,7 @@ from polity_cli.consensus.machine import Codec, Randomness, Running, Step
 
 
 class FollowsEpochs(Running, Protocol):
-    """The fields that this module uses of a `Proposer` or a `Survey`."""
+    """The fields of a `Proposer` or a `Survey` that this module uses."""
 
     @property
     def has_offered(self) -> bool: ...
@@ -40,7 +40,10 @@ FETCHES = 4
 
 
 def offers(attempt: bytes, record: Electorate, codec: Codec, *, chosen: bool) -> tuple[m.Offer, ...]:
-    """The messages that offer a record to all voters. Set `chosen` only for a record known to be chosen."""
+    """Return the messages that offer a record to all voters.
+
+    Set `chosen` only for a record known to be chosen.
+    """
     data = codec.encode_record(record)
     digest, pages = codec.digest(data), codec.pages(data)
     return tuple(m.Offer(attempt, digest, at, len(pages), page, chosen) for at, page in enumerate(pages))
@@ -49,9 +52,9 @@ def offers(attempt: bytes, record: Electorate, codec: Codec, *, chosen: bool) ->
 def delta(
     attempt: bytes, base: Electorate, record: Electorate, codec: Codec, *, chosen: bool
 ) -> m.Delta | None:
-    """The message that offers a record to voters that hold `base`.
+    """Return the message that offers a record to voters that hold `base`.
 
-    None if the record fits in one page anyway, or differs too much for one message.
+    Returns None if the record fits in one page anyway, or differs too much for one message.
     """
     new = codec.encode_record(record)
     if len(codec.pages(new)) == 1:
@@ -139,7 +142,9 @@ def on_reply(
 
 
 def fetch_again(state: FollowerT, until_s: float) -> Step[FollowerT] | None:
-    """Request the current page of a newer record again; None if there is no fetch, or it has taken too long.
+    """Request the current page of a newer record again.
+
+    Returns None if no fetch is in progress, or if it has taken too long.
 
     The operation waits for the page until `until_s`, because the nodes that are silent in its old epoch may
     no longer be voters.

@@ -4,7 +4,7 @@ A voter records each tenure that it accepts or learns to be chosen, with the tim
 reason that came with the tenure. The rules of the protocol do not use these entries. Some recorded tenures
 were never chosen, and a voter that was down has missed others. At least one voter of every quorum accepted
 each chosen tenure. So the entries of a quorum are complete, except for entries that its voters have deleted
-and tenures that were decided before these voters were enrolled.
+and tenures that were decided before these voters were added.
 
 An entry is known to be chosen if it was announced, or if a later chosen tenure names it as a predecessor. The
 current tenure is known from a query.
@@ -21,13 +21,13 @@ from polity_cli.consensus.tenure import Tenure
 MAX_AT = 2**37
 """The latest time that can be saved, in the year 6325. A wrong clock may show anything."""
 UNHEALTHY = "unhealthy: "
-"""The start of the reason of a run whose command has failed its health checks."""
+"""The prefix of the reason that `polity run` logs when its command fails its health checks."""
 HOLDER_GONE = "the holder was gone"
-"""The start of the reason with which the failover takes or recalls a role."""
+"""The prefix of the reason that is logged when automatic failover takes or recalls a role."""
 ELECTED_BY_AGENT = "succession"
-"""The reason with which the failover fills a vacant role."""
+"""The reason that is logged when automatic failover fills a vacant role."""
 _RECOVERED_S = 3600
-"""A service that was not unhealthy for so long has recovered. Even slow checks fail sooner."""
+"""A service counts as recovered after this long without a failure. Even slow checks fail sooner."""
 
 
 class HistoryEntry(NamedTuple):
@@ -69,35 +69,39 @@ class HistoryEntry(NamedTuple):
 
 
 def entry_of(tenure: Tenure, at: int, *, is_chosen: bool, reason: str = "") -> HistoryEntry:
-    """The entry of a tenure that a voter sees now. The time is limited to the range that can be saved."""
+    """Return the entry of a tenure that a voter sees now.
+
+    The time is limited to the range that can be saved.
+    """
     at = max(0, min(at, MAX_AT))
     slot = "" if tenure.is_vacant or tenure.slot == tenure.after_slot else tenure.slot
     return HistoryEntry(tenure.term, tenure.holder, tenure.claim, tenure.after, slot, at, is_chosen, reason)
 
 
 def complete_terms(page: Sequence[HistoryEntry], more: bool) -> Sequence[HistoryEntry]:
-    """The part of a page with complete terms. The last term may continue on the next page."""
+    """Return the part of a page with complete terms. The last term may continue on the next page."""
     if not more or not page or page[0].term == page[-1].term:
         return page
     return [entry for entry in page if entry.term > page[-1].term]
 
 
 def cut_of(pages: Iterable[tuple[Sequence[HistoryEntry], bool]]) -> int:
-    """The lowest term down to which all these pages are complete; 0 if no page continues."""
+    """Return the lowest term down to which all these pages are complete, or 0 if no page continues."""
     return max((page[-1].term for page, more in pages if more and page), default=0)
 
 
 def merged(
     pages: Iterable[Sequence[HistoryEntry]], current: Tenure | None = None, *, earliest: bool = False
 ) -> list[HistoryEntry]:
-    """The chosen tenures on these pages, newest first. `current` is known to be chosen.
+    """Return the chosen tenures on these pages, newest first. `current` is known to be chosen.
 
     The time of a tenure is the median of the times at which voters learned that it was chosen, or else
     accepted it. So one wrong clock does no harm. If the tenure used a slot later, the time of that use
     counts.
 
-    A voter that was away or not enrolled logs a tenure when it catches up. With `earliest`, the first time
-    counts, which is right however many voters were late, but needs clocks that agree.
+    A voter that was unreachable or not yet in the voter list logs a tenure when it catches up. With
+    `earliest`, the first time counts, which is right however many voters were late, but needs clocks that
+    agree.
     """
     result: dict[tuple[int, bytes], list[HistoryEntry]] = defaultdict(list)
     for page in pages:
@@ -120,7 +124,7 @@ def merged(
 
 
 def _follows(later: HistoryEntry, term: int, claim: bytes) -> bool:
-    """True if the chosen tenure `later` names this term and claim as one of its two predecessors."""
+    """Return whether the chosen tenure `later` names this term and claim as one of its two predecessors."""
     before = later.after[:ID_BYTES], later.after[ID_BYTES:]
     return later.term - 2 <= term < later.term and before[later.term - term - 1] == claim
 
@@ -145,12 +149,12 @@ def unhealthy_streak(entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
 
 
 def lacks_start(entries: Sequence[HistoryEntry], limit: int) -> bool:
-    """Whether a log, newest first, ends before its `limit` although the role had earlier terms."""
+    """Return whether a log, newest first, ends before its `limit` although the role had earlier terms."""
     return 0 < len(entries) < limit and entries[-1].term > 1
 
 
 def missing(entries: Sequence[HistoryEntry]) -> list[int]:
-    """The terms that are missing between these tenures, newest first.
+    """Return the terms that are missing between these tenures, newest first.
 
     A term that was skipped is not missing, as it never existed.
     """

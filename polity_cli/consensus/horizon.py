@@ -10,7 +10,7 @@ Today's coordinators never raise a horizon. But they cannot rule one out: an old
 when only one voter had accepted its horizon, and that voter may be absent. So for every horizon that was ever
 *sent*, this must stay true:
 
-    Each role in use is decided above the horizon, and a quorum of each later electorate has promised at
+    Each role in use is decided above the horizon, and a quorum of each later voter set has promised at
     least the horizon for each unused role.
 
 The old coordinator made that true before it sent the horizon. Voters and readers maintain this invariant as
@@ -18,20 +18,23 @@ follows:
 
 - A role that a voter lacks, or for which it has promised less than its horizon, reads as the horizon's
   vacancy (`applied`). That also outbids an old holder that a returning voter remembers.
-- For an unused role a voter promises what it has promised for the electorate, also when a late announcement
-  names a holder (`acceptor.py`). The electorate's ballots only grow from one voter set to the next.
+- For an unused role a voter promises what it has promised in the membership register, even when a late
+  announcement names a holder (`acceptor.py`). That register's ballots only grow from one voter set to the
+  next.
 - A voter refuses a last record with a lower horizon than its own, or with a horizon between its accepted and
-  its promised ballot for any role. It accepts any other: it cannot tell a raised horizon from an inherited.
+  its promised ballot for any role. It accepts any other: it cannot tell a raised horizon from an inherited
+  one.
 - A horizon confirms nothing about a single role, because the record may have been chosen without it. Readers
-  take its vacancy for settled only if a quorum shows it (`tally.confirmed`), and lists do not count a voter
+  treat its vacancy as settled only if a quorum shows it (`tally.confirmed`), and lists do not count a voter
   with a horizon for a role that it lacks (`listing.py`).
 
 Coordinators maintain it as follows:
 
-- A voter that missed the forgetting still shows a holder, and so makes no promise for the role. Therefore a
-  tombstone is settled only if every new voter has listed (`may_skip_tombstones`). Otherwise it is decided
-  again, above all horizons. Without this rule two nodes can win one term.
-- The only trace of a deleted role may be the horizon of the voter that deleted it. So a change hands the
+- A voter that missed the operation that forgot a role still shows a holder, and so makes no promise for the
+  role. Therefore a tombstone is settled only if every new voter has sent its list of roles
+  (`may_skip_tombstones`). Otherwise it is decided again, above all horizons. Without this rule two nodes can
+  win one term.
+- The only trace of a deleted role may be the horizon of the voter that deleted it. So a change passes the
   horizon on to a quorum of the new voters (`NextHorizon`), and the role's terms continue above it.
 
 What users can notice:
@@ -39,8 +42,8 @@ What users can notice:
 - After the first membership change, the first election for an unused name takes two round trips.
 - With a horizon, new names start above its term. If two old coordinators left different horizons, the term
   shown for an unused name can fall until a change has merged them. No holder's term repeats.
-- Voters that are older than horizons do not count for a last record that has a horizon, and refuse a ledger
-  that has one.
+- Voters that predate horizons do not count for a last record that has a horizon, and refuse a ledger that has
+  one.
 """
 
 from collections.abc import Collection
@@ -56,7 +59,7 @@ NO_CLAIM = bytes(ID_BYTES)
 
 
 def at(number: int, term: int) -> Ballot:
-    """The horizon at the start of round `number`, whose vacancy has this term."""
+    """Return the horizon at the start of round `number`, whose vacancy has this term."""
     return Ballot(number, term.to_bytes(ID_BYTES, "big"))
 
 
@@ -65,7 +68,7 @@ def term_of(horizon: Ballot) -> int:
 
 
 def merged(one: Ballot, other: Ballot) -> Ballot:
-    """The lowest horizon that covers the roles of both horizons."""
+    """Return the lowest horizon that covers the roles of both horizons."""
     if ZERO in (one, other):
         return max(one, other)
     return at(max(one.round, other.round), max(term_of(one), term_of(other)))
@@ -76,18 +79,21 @@ def vacancy(horizon: Ballot) -> Tenure:
 
 
 def accepted(electorate: Register) -> Ballot:
-    """The horizon that a voter has accepted, from its membership register."""
+    """Return the horizon that a voter has accepted, from its membership register."""
     return max(electorate.confirmed_ballot, unpacked(electorate.tenure.after))
 
 
 def entered(electorate: Register) -> Register:
-    """The membership register after the voter has entered the record that came with the horizon."""
+    """Return the membership register after the voter has entered the record that carried the horizon."""
     horizon = accepted(electorate)
     return electorate._replace(confirmed_ballot=horizon, confirmed=vacancy(horizon))
 
 
 def applied(register: Register | None, confirmed: Ballot, accepted: Ballot) -> Register:
-    """The register of a role with these horizons applied. None is a role that the voter does not know."""
+    """Return the register of a role with these horizons applied.
+
+    `register` is None if the voter does not know the role.
+    """
     if register is None:
         register = Register(confirmed, confirmed, vacancy(confirmed), confirmed, vacancy(confirmed))
     if register.promised >= accepted:
@@ -101,17 +107,17 @@ def packed(horizon: Ballot) -> bytes:
 
 
 def unpacked(after: bytes) -> Ballot:
-    """The inverse of `packed`. Voters refuse an `after` field of any other length."""
+    """Decode the result of `packed`. Voters refuse an `after` field of any other length."""
     return Ballot(int.from_bytes(after[:ID_BYTES], "big"), after[ID_BYTES:]) if after else ZERO
 
 
 def may_skip_tombstones(joint: Electorate, listing: Collection[bytes]) -> bool:
-    """True if these voters' lists are enough to show that a tombstone is settled, in the joint epoch."""
+    """Return whether these voters' lists suffice to show that a tombstone is settled in the joint epoch."""
     return joint.goal.count(listing) == joint.goal.n
 
 
 class NextHorizon(NamedTuple):
-    """The horizon that a membership change hands on.
+    """The horizon that a membership change passes on to the new voters.
 
     `ballot` covers the horizons of all voters that replied to a prepare. `unheard` are the old voters whose
     lists were used, and that have not shown their horizons since: they do not list what they have deleted.
@@ -138,17 +144,17 @@ class NextHorizon(NamedTuple):
         return NextHorizon(merged(self.ballot, state.confirmed_ballot), self.unheard - {state.voter})
 
     def sent_in(self, electorate: Electorate) -> Ballot:
-        """The horizon that goes with the successor of this record. Only a last record carries one."""
+        """Return the horizon to send with the next record. Only the final record of a change carries one."""
         return self.ballot if electorate.is_joint else ZERO
 
     def is_shown_by(self, state: State, electorate: Electorate) -> bool:
-        """True if this voter's acceptance counts. Voters that are older than horizons show none."""
+        """Return whether this voter's acceptance counts. Voters that predate horizons report none."""
         return state.confirmed_ballot >= self.sent_in(electorate)
 
     def needs_new_lists(self, electorate: Electorate) -> bool:
-        """True if another prepare may not be enough after a back-off.
+        """Return whether another prepare may not be enough after a back-off.
 
-        A voter refuses the horizon until the roles for which it has a bare promise are carried over. And the
-        list of a voter that does not show its horizon is useless.
+        A voter refuses the horizon until the roles for which it has a promise without an acceptance are
+        carried over. And the list of a voter that does not show its horizon is useless.
         """
         return electorate.is_joint and (self.exists or bool(self.unheard))

@@ -34,7 +34,7 @@ class InventoryPage(NamedTuple):
 def read(
     answers: Mapping[bytes, RoleList | BallotList], electorate: Electorate, is_ahead: bool
 ) -> InventoryPage | None:
-    """Merge these replies into a page; None while too few voters have replied.
+    """Merge these replies into a page. Returns None while too few voters have replied.
 
     `electorate` is the joint record; `is_ahead` means that it is not proposed yet.
 

@@ -21,17 +21,21 @@ _ANY_NODE = "any"
 _LEASE_BYTES = 23
 """An upper bound for the size of a lease without its two names."""
 _RESERVED_BYTES = 64 + _LEASE_BYTES + len(_ANY_NODE)
-"""For the other fields of the message, and for the lease of ELECTORATE."""
+"""The space for the other fields of the message, and for the lease of ELECTORATE."""
 
 
 def latest(leases: Iterable[RunningLease]) -> tuple[RunningLease, ...]:
-    """For each role, the longest lease of its highest term."""
+    """Return the longest lease of each role's highest term."""
     in_order = sorted(leases, key=lambda lease: (lease.role, lease.term, lease.left_ms))
     return tuple({lease.role: lease for lease in in_order}.values())
 
 
 def fitting(leases: Iterable[RunningLease], message_bytes: int) -> tuple[RunningLease, ...]:
-    """The leases for a message of this size. The longest keep their roles, so that the rest delays least."""
+    """Return the leases to send in a message of this size.
+
+    Leases that do not fit are merged into one lease that delays all roles. The longest leases are listed
+    individually, to keep that delay short.
+    """
     named: list[RunningLease] = []
     room, rest_ms = message_bytes - _RESERVED_BYTES, 0
     for lease in sorted(leases, key=lambda lease: (is_place(lease.role), -lease.left_ms)):
@@ -45,7 +49,7 @@ def fitting(leases: Iterable[RunningLease], message_bytes: int) -> tuple[Running
 
 
 def may_be_truncated(leases: Collection[RunningLease], message_bytes: int) -> bool:
-    """Whether `fitting` may have left places out, for a message of this size or of ample size."""
+    """Return whether `fitting` may have omitted places, due to this message size or the entry limit."""
     room = message_bytes - _RESERVED_BYTES - sum(_size(lease) for lease in leases if lease.role != ELECTORATE)
     return len(leases) >= _MOST_LEASES or 0 <= room < _LEASE_BYTES + MAX_ROLE_BYTES + MAX_NODE_BYTES
 

@@ -32,14 +32,17 @@ def read(
     *,
     most_unsettled: int | None = None,
 ) -> Listing | None:
-    """Merge a quorum's replies; None if too many roles are unsettled, or a register fits into no reply."""
+    """Merge a quorum's replies.
+
+    Returns None if too many roles are unsettled, or if a register is too large for a reply.
+    """
     if any(answer.more and not answer.registers for answer in answers):
         return None
     # A truncated reply says nothing about the roles after its last entry.
     cut = min((answer.registers[-1][0] for answer in answers if answer.more), key=str.encode, default=None)
     lists = {answer.voter: dict(answer.registers) for answer in answers}
     listing = Listing({}, [], cut)
-    # Only a membership change brings a horizon.
+    # A horizon can only exist after a membership change.
     blank = {voter: _UNKNOWN for voter in lists if electorate.epoch == 1 or voter in without_horizon}
     is_quorum = cache(electorate.is_quorum)  # most roles have the same voters
     for role in sorted(set().union(*lists.values()), key=str.encode):
@@ -57,7 +60,10 @@ def read(
 
 
 def current(registers: Mapping[bytes, Register], electorate: Electorate) -> Tenure | None:
-    """A role's tenure at some instant after the request, or None. `registers` must come from a quorum."""
+    """Return a role's tenure at some instant after the request, or None.
+
+    `registers` must come from a quorum.
+    """
     tenure = tally.unanimous([*registers.values()]) or _still_confirmed(registers, electorate)
     if tenure is not None:
         return tenure
@@ -66,7 +72,7 @@ def current(registers: Mapping[bytes, Register], electorate: Electorate) -> Tenu
 
 
 def _still_confirmed(registers: Mapping[bytes, Register], electorate: Electorate) -> Tenure | None:
-    """The newest confirmed tenure, if a quorum has accepted no other tenure at a higher ballot.
+    """Return the newest confirmed tenure, if a quorum has accepted no other tenure at a higher ballot.
 
     If a later tenure had been chosen, a voter of this quorum would show that tenure or a still later one,
     because no tenure ever returns. Unlike `tally.settled`, this test also works after a membership

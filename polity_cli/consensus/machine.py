@@ -22,7 +22,9 @@ S = TypeVar("S", bound="Running")
 
 
 class Randomness(Protocol):
-    """`id()` returns a new random id, and `jitter()` a random number in [0, 1).
+    """The source of randomness for the state machines.
+
+    `id()` returns a new random id, and `jitter()` a random number in [0, 1).
 
     New ballots have a round of at least `round_floor()`. Any floor is safe. If the floor grows with time, a
     candidate that missed some terms still has a ballot above the ballots of those terms. Voters then reply
@@ -58,8 +60,10 @@ class Running(Protocol):
 
     @property
     def outcome(self) -> Any:
-        """None while the operation runs. An outcome's `may_take_effect` means that the operation's proposal
-        was decided, or still may be."""
+        """The result, or None while the operation is running.
+
+        An outcome's `may_take_effect` means that the operation's proposal was decided, or still may be.
+        """
 
     @property
     def wake_at_s(self) -> float: ...
@@ -70,7 +74,7 @@ class Running(Protocol):
     @property
     def progress(self) -> Progress: ...
     def counts(self, node: str, reply: Reply) -> bool:
-        """True if this reply of a node matters to the operation."""
+        """Return whether this reply of a node matters to the operation."""
 
 
 class Step(NamedTuple, Generic[S]):
@@ -82,7 +86,7 @@ class Step(NamedTuple, Generic[S]):
 
 
 class Machine(Protocol[S]):
-    """One of the four modules."""
+    """The interface of the four state machine modules."""
 
     def on_reply(
         self, state: S, node: str, reply: Reply, now_s: float, rng: Randomness, codec: Codec, /

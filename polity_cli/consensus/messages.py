@@ -199,7 +199,7 @@ class AskLease(NamedTuple):
 
 
 class RunningLease(NamedTuple):
-    """A lease that is over in `left_ms`; see `lease_list.py`."""
+    """A lease that expires in `left_ms`; see `lease_list.py`."""
 
     role: str
     node: str
@@ -225,9 +225,9 @@ class RenewMany(NamedTuple):
 
 
 class Beat(NamedTuple):
-    """Asks an agent to restart leases in its memory (`voter/heartbeats.py`).
+    """A heartbeat, which asks a `polity agent` to renew leases in memory (`voter/heartbeats.py`).
 
-    `left_ms` is their whole length.
+    The `left_ms` of each lease is its full duration.
     """
 
     attempt: bytes
@@ -243,7 +243,7 @@ MAX_HEARTBEAT_LEASE_S = 60
 
 
 class AskQueue(NamedTuple):
-    """Asks who stands by for the role. Voters of earlier versions do not answer."""
+    """Asks for the queue of the role's standbys. Voters of earlier versions do not answer."""
 
     attempt: bytes
     polity: bytes
@@ -272,8 +272,8 @@ class Register(NamedTuple):
 class Leased(NamedTuple):
     """The lease with the highest term that a voter knows for a role; `node` is None if there is none.
 
-    The lease expires in `left_s`. Leases of earlier epochs that were handed on without their roles expire
-    within `older_s`. Both are whole seconds, rounded up.
+    The lease expires in `left_s`. Leases of earlier epochs that were passed to new voters without their roles
+    expire within `older_s`. Both are whole seconds, rounded up.
     """
 
     node: str | None = None
@@ -372,7 +372,7 @@ class RoleList(NamedTuple):
 class RegisterList(NamedTuple):
     """The reply to `ListRegisters`, `PrepareMany` and `AcceptMany`.
 
-    With `more`, there are further registers, which did not fit.
+    `more` means that some registers did not fit.
     """
 
     attempt: bytes
@@ -397,10 +397,10 @@ class RoleBallots(NamedTuple):
 
 
 class BallotList(NamedTuple):
-    """The reply to `ListBallots`. With `more`, there are further roles, which did not fit.
+    """The reply to `ListBallots`. `more` means that some roles did not fit.
 
-    `promised` is what the voter has promised for the electorate. All leases that the voter knows expire
-    within `leased_s`.
+    `promised` is what the voter has promised in the membership register. All leases that the voter knows
+    expire within `leased_s`.
     """
 
     attempt: bytes
@@ -415,7 +415,7 @@ class BallotList(NamedTuple):
 
 
 class TenureList(NamedTuple):
-    """The reply to `ListTenures`. With `more`, there are further tenures with lower terms."""
+    """The reply to `ListTenures`. `more` means that there are more tenures with lower terms."""
 
     attempt: bytes
     voter: bytes
@@ -438,7 +438,10 @@ class RunEnd(NamedTuple):
 
 
 class Lease(NamedTuple):
-    """The reply to `Renew` and `AskLease`, with the fields of `Leased`; to `RenewMany`, as for ELECTORATE."""
+    """The reply to `Renew`, `RenewMany` and `AskLease`, with the fields of `Leased`.
+
+    A reply to `RenewMany` describes the lease of ELECTORATE.
+    """
 
     attempt: bytes
     voter: bytes

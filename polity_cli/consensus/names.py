@@ -56,9 +56,9 @@ def forms_of(name: str, stored: Iterable[str]) -> list[str]:
 
 
 def invisible_in(name: str) -> str | None:
-    """Describe the first character that is invisible or looks like a plain blank or hyphen; else None.
+    """Describe the first character that is invisible or looks like a plain space or hyphen.
 
-    An example is `U+200B (zero width space)`.
+    Returns a text such as `U+200B (zero width space)`, or None if there is no such character.
     """
     if name.isascii():
         return None
@@ -71,7 +71,7 @@ def invisible_in(name: str) -> str | None:
 
 
 def as_seen(name: str) -> str:
-    """Return the name as a reader would type it: no invisible characters, and plain blanks and hyphens."""
+    """Return the name as a reader would type it: no invisible characters, and plain spaces and hyphens."""
     if name.isascii():
         return name
     seen = ""
@@ -82,7 +82,7 @@ def as_seen(name: str) -> str:
 
 
 def is_quoted(text: str) -> bool:
-    """True if the text is enclosed in straight or typographic quotes."""
+    """Return whether the text is enclosed in straight or typographic quotes."""
     return len(text) > 1 and text[0] in _QUOTES and text[-1] in _QUOTES
 
 

@@ -71,11 +71,11 @@ class RetryTiming(NamedTuple):
     reads: int = 3
 
     def for_answers_after(self, answer_s: float) -> "RetryTiming":
-        """The timing for voters that need `answer_s` to reply; pass 0 if that time is not known.
+        """Return the timing for voters that need `answer_s` to reply. Pass 0 if that time is not known.
 
         A hook starts a process for each request, so resending too early only makes busy voters busier.
         """
-        if 0 < answer_s < _QUICK_ANSWER_S:  # direct connections: rivals finish just as quickly
+        if 0 < answer_s < _QUICK_ANSWER_S:  # on direct connections, competing proposers finish quickly too
             return self._replace(grace_s=0.03, yield_min_s=0.012, yield_max_s=0.03)
         factor = max(1.0, min(answer_s * _SLACK, _LONGEST_ASK_AGAIN_S) / self.ask_again_s)
         return self._replace(
@@ -87,13 +87,13 @@ class RetryTiming(NamedTuple):
 
 
 class Order(NamedTuple):
-    """What the caller wants of an operation.
+    """The parameters of an operation on a role.
 
     - `node` is the candidate, or the requesting node.
     - `claim` identifies the operation in all its attempts.
     - `holder` and `term` guard a recall or a transfer, which happens only if they match the current tenure.
       `if_slot` does the same for the newest slot that was used.
-    - `at_least` demands more votes than the electorate's rule does.
+    - `at_least` demands more votes than the cluster's quorum rule does.
     - With `retry`, the operation keeps trying while Serf shows too few voters alive.
     - `to` is the new holder in a transfer. With `anew`, a new term starts even if `to` already holds the
       role.

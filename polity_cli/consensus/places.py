@@ -22,14 +22,19 @@ AFTER_ALL = "\x02"
 _HASH_LENGTH = 16
 KEY_LENGTH = len(PREFIX) + _HASH_LENGTH
 NEAREST = 8
-"""How many of the places ahead an excerpt lists. They are a waiter's sample of how many nodes have failed."""
+"""The number of places ahead of a waiter that an excerpt lists.
+
+The waiter uses them as a sample to estimate how many nodes have failed.
+"""
 ASKER = "(drain)"
-"""The node of the place by which a drain asks the first waiters to renew theirs. Serf never shows it alive,
-so waiters of all versions pass it over."""
+"""The node name of the dummy place with which a drain asks the first waiters to renew their places.
+
+Serf never reports this node as alive, so waiters of all versions skip it.
+"""
 
 
 class Place(NamedTuple):
-    """A waiting run. `number` tells the waiters of one node apart."""
+    """The queue entry of a waiting process. `number` distinguishes the waiters on one node."""
 
     node: str
     priority: int
@@ -38,25 +43,31 @@ class Place(NamedTuple):
 
     @property
     def rank(self) -> tuple[int, int, str, int]:
-        """The place with the lowest rank is served first."""
+        """The sort key. The place with the lowest rank is served first."""
         return self.priority, self.ticket, self.node, self.number
 
     @property
     def holder(self) -> str:
-        """The node of the lease."""
+        """The node name that is stored in the lease."""
         return self.node
 
     def is_ahead_of(self, own: "Place") -> bool:
-        """False also for the place that an earlier waiter has left under the name of `own`."""
+        """Return whether this place is served before `own`.
+
+        A stale place that an earlier waiter left under the same name as `own` does not count.
+        """
         return self.rank < own.rank and self._replace(ticket=own.ticket) != own
 
     def name(self, role: str) -> str:
-        """The name under which voters store the lease of this place."""
+        """Return the name under which voters store the lease of this place."""
         return f"{key_of(role)}{_hash(self.node)} {self.priority} {self.number}"
 
 
 class UnfitNote(NamedTuple):
-    """Why the standbys on a node are unfit. Voters take it for a place in the queue of `unfit_queue`."""
+    """The reason why a node's standbys are not eligible to take over.
+
+    Voters store it as a place in the queue that `unfit_queue` names.
+    """
 
     node: str
     why: str
@@ -69,7 +80,10 @@ class UnfitNote(NamedTuple):
 
     @property
     def holder(self) -> str:
-        """The node of the lease. It is the only text that all voters store and show, so it includes `why`."""
+        """The node name that is stored in the lease.
+
+        It includes `why`, because it is the only text that voters of all versions store and return.
+        """
         return f"{self.node}\n{self.why}".encode()[:MAX_NODE_BYTES].decode(errors="ignore")
 
     def name(self, role: str) -> str:
@@ -79,7 +93,7 @@ class UnfitNote(NamedTuple):
 class RoleQueue(NamedTuple):
     """What one voter knows of a role and its waiters. It is a hint, which no quorum has confirmed.
 
-    `tenure` is the newest tenure, decided or only proposed. The latest lease has `lease_term`, and is over in
+    `tenure` is the newest tenure, decided or only proposed. The latest lease has `lease_term`, and expires in
     `lease_ms`. `places` are in serving order. `last_ticket` is at least the ticket of each place that was
     left.
     """
@@ -92,15 +106,21 @@ class RoleQueue(NamedTuple):
 
     @property
     def question(self) -> int:
-        """The ticket of a drain's latest question; 0 if no drain asks."""
+        """The ticket of a drain's latest request to renew places, or 0 if there is none."""
         return next((place.ticket for place in self.places if place.node == ASKER), 0)
 
     def next_ticket(self, now_s: float) -> int:
-        """A ticket behind all known ones. The time of day orders waiters that do not know of each other."""
+        """Return a ticket higher than all known ones.
+
+        The time of day orders waiters that do not know of each other.
+        """
         return 2 * max(self.last_ticket // 2 + 1, int(now_s * 1000))
 
     def excerpt(self, own: Place) -> tuple["RoleQueue", int]:
-        """Keep the places of the node of `own`, and the nearest ahead. Also counts the other places ahead."""
+        """Return a shortened queue, and the number of places ahead of `own` that it omits.
+
+        The queue keeps the places on the same node as `own`, and the nearest places ahead of it.
+        """
         ahead = [place for place in self.places if place.node != own.node and place.is_ahead_of(own)]
         nearest = set(ahead[-NEAREST:])
         kept = tuple(place for place in self.places if place.node == own.node or place in nearest)
@@ -108,17 +128,17 @@ class RoleQueue(NamedTuple):
 
 
 def key_of(role: str) -> str:
-    """The start of the names of all places for a role."""
+    """Return the common prefix of the names of all places for a role."""
     return PREFIX + _hash(role)
 
 
 def unfit_queue(role: str) -> str:
-    """A name that no role can have, whose queue has the notes of the unfit standbys of `role`."""
+    """Return the name of the queue for the `UnfitNote` entries of `role`. No role can have this name."""
     return f"{key_of(role)} unfit"
 
 
 def news_of(role: str, tenure: Tenure) -> str:
-    """The key of a role, followed by what its waiters hear of a new tenure (`transport/news.py`)."""
+    """Return the notification of a new tenure, prefixed with the role's key (`transport/news.py`)."""
     return f"{key_of(role)}{tenure.term} {tenure.holder or ''}"
 
 
@@ -127,7 +147,7 @@ def is_place(name: str) -> bool:
 
 
 def in_serving_order(leases: Iterable[tuple[str, str, int]]) -> tuple[Place, ...]:
-    """The places that these running leases stand for. A lease is given by its name, node and term."""
+    """Return the places that these active leases represent. Each lease is a name, a node and a term."""
     places = []
     for name, node, term in leases:
         _, *numbers = name.split(" ")

@@ -92,7 +92,7 @@ def start(
 
 
 def enter_epoch(op: Proposer, electorate: Electorate, now_s: float, rng: Randomness) -> Step[Proposer]:
-    """Continue in a newer electorate with a new attempt.
+    """Continue in a newer epoch with a new attempt.
 
     Replies of the old epoch no longer count. A proposal of the old epoch may still take effect until its
     voters have left that epoch, and the membership change may carry the proposal over.
@@ -109,8 +109,8 @@ def on_reply(
 ) -> Step[Proposer]:
     """Handle a node's reply.
 
-    A voter's state counts only if it comes from the node on which the voter is enrolled. From any other node,
-    it comes from a copy of the voter's ledger.
+    A voter's state counts only if it comes from the node that the membership record lists for it. From any
+    other node, it comes from a copy of the voter's ledger.
     """
     if op.phase is OperationPhase.DONE:
         return Step(op)
@@ -124,7 +124,7 @@ def on_reply(
 
 
 def on_state(op: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
-    """Handle a voter's state. Ignores voters that are not enrolled, and replies to other attempts."""
+    """Handle a voter's state. Ignores voters that are not listed, and replies to other attempts."""
     if (
         op.phase is OperationPhase.DONE
         or state.attempt != op.attempt
@@ -203,7 +203,7 @@ def _enter(op: Proposer, phase: OperationPhase, now_s: float) -> Step[Proposer]:
 
 
 def _wait_factor(op: Proposer) -> int:
-    """The backoff factor for waits, which grows with the number of attempts and resends.
+    """Return the backoff factor for waits, which grows with the number of attempts and resends.
 
     A hook starts a process for each request. Voters that have fallen behind would never catch up if all
     operations kept resending at the initial rate.
@@ -286,7 +286,7 @@ def _after_read(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     may_report = is_own or op.pending in (None, (chosen.tenure.term, chosen.tenure.term))
     acceptors = tally.select(states, lambda s: s.tenure == chosen.tenure)
     if verdict is Verdict.WON and len(acceptors) < op.order.at_least:
-        may_report = False  # chosen by the electorate's rule, but with fewer votes than this operation wants
+        may_report = False  # chosen by the quorum rule, but with fewer votes than this operation wants
     if not may_report:
         return _prepare(op, now_s, rng)
     missed = any(s.confirmed_ballot < chosen.ballot for s in states.values())
@@ -361,7 +361,7 @@ def _after_accept(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]
 
 
 def _decided(op: Proposer) -> Step[Proposer] | None:
-    """The final step if enough voters have accepted the last proposal of this ballot; else None."""
+    """Return the final step if enough voters have accepted the last proposal of this ballot, or else None."""
     states = dict(op.states)
     if op.verdict is not None:
         assert op.proposal is not None
@@ -385,7 +385,7 @@ def _unless_outbid(op: Proposer, outbid: frozenset[bytes], now_s: float, rng: Ra
 
 
 def _is_quorum(op: Proposer, ids: Collection[bytes]) -> bool:
-    """True if `ids` are a quorum, and at least as many voters as the order demands."""
+    """Return whether `ids` are a quorum, and at least as many voters as the order demands."""
     return op.electorate.is_quorum(ids, at_least=op.order.at_least)
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from polity_cli.errors import BadInput
 
-_WHOLE = 1_000_000
+_MILLION = 1_000_000
 
 
 class QuorumRule(NamedTuple):
@@ -20,8 +20,8 @@ class QuorumRule(NamedTuple):
     min_votes: int
 
     def __call__(self, population: int) -> int:
-        """The votes needed of `population` voters: more than the share, and at least `min_votes`."""
-        return max(self.min_votes, min(population, population * self.millionths // _WHOLE + 1))
+        """Return the quorum for `population` voters: more than the share, and at least `min_votes`."""
+        return max(self.min_votes, min(population, population * self.millionths // _MILLION + 1))
 
     def __str__(self) -> str:
         percent = f"{self.millionths / 10_000:g}"
@@ -45,7 +45,7 @@ def QuorumPercentage(share: float, min_votes: int) -> QuorumRule:
     if min_votes < 1:
         raise BadInput(f"a quorum has at least 1 vote, not {min_votes}", hint="use min_votes=1 or more")
     # Round up, so that more than 5/6 stays more than 5/6, but first remove the error of the float itself.
-    millionths = math.ceil(round(share * _WHOLE, 3))
+    millionths = math.ceil(round(share * _MILLION, 3))
     return QuorumRule(millionths, min_votes)
 
 
@@ -54,7 +54,7 @@ SimpleMajority = QuorumPercentage(0.5, 3)
 
 
 def classic_quorum(population: int, rule: QuorumRule) -> int:
-    """q, the size of a classic quorum. Raises BadInput if the rule is unsafe or cannot be met."""
+    """Return q, the size of a classic quorum. Raises BadInput if the rule is unsafe or cannot be met."""
     needed = rule(population)
     majority = population // 2 + 1
     if needed < majority:
@@ -73,5 +73,5 @@ def classic_quorum(population: int, rule: QuorumRule) -> int:
 
 
 def fast_quorum(population: int, classic: int) -> int:
-    """f, the size of a fast quorum: the smallest number with 2f + q > 2n, but not below q."""
+    """Return f, the size of a fast quorum: the smallest number with 2f + q > 2n, but not below q."""
     return max(classic, (2 * population - classic) // 2 + 1)

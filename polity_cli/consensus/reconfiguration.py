@@ -7,7 +7,7 @@
        ACCEPT           LEASE             ACCEPT
        ENTER                              ENTER
 
-    READ     no change is wanted: checks that a quorum knows of no newer electorate and no unfinished change
+    READ     no change is wanted: checks that a quorum knows of no newer record and no unfinished change
     PREPARE  collects promises for the membership register in the current epoch
     LEARN    fetches a record that a voter accepted earlier; it may be chosen, so it is proposed again
     OFFER    sends the proposed record to the voters
@@ -37,7 +37,7 @@ Why two quorums can never decide independently of each other:
 - A decision in the joint epoch needs quorums of both voter sets. When LIST is complete, a quorum of the old
   voters has entered the joint epoch and no longer takes part in older epochs. So everything that was or may
   still be decided in the old epoch has left a trace, at least a promise, with one of the listing voters.
-  CARRY then decides the role at a higher ballot. The old votes are judged by the old voter set
+  CARRY then decides the role at a higher ballot. The old votes are evaluated against the old voter set
   (`tally.current_of`), and nothing older can be decided afterwards. The new voters alone then know everything
   that was ever decided.
 - Voters keep their accepted tenures in later epochs, where a different set of voters may be enough to choose
@@ -47,7 +47,7 @@ Why two quorums can never decide independently of each other:
 
 Why the new voters know every lease: a quorum of the old voters has saved each lease of the old epoch, and one
 of them answers in SURVEY, after it has entered the joint epoch. A lease of the joint epoch needs both quorums
-anyway. A voter counts a lease that is handed on from its arrival, so the lease can only become longer.
+anyway. A voter measures a transferred lease from the time it arrives, so the lease can only become longer.
 
 Any node can run all these phases, several nodes can run them at once, and each node may crash at any step:
 the membership register shows the next node what to complete. Elections continue meanwhile.
@@ -115,7 +115,7 @@ def start(
 def on_reply(
     change: Reconfiguration, node: str, reply: m.Reply, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
-    """Handle a node's reply. Ignores replies to other attempts, and voters enrolled with another node.
+    """Handle a node's reply. Ignores replies to other attempts, and voters listed for another node.
 
     While replies keep arriving, nothing is resent: the other voters are probably busy.
     """
@@ -194,7 +194,7 @@ def wake(
         step = carry_over.wake(change.with_asking(asks=asks + 1), now_s, rng)
         return _after_carry(step, now_s, rng, codec)
     if asks >= LIST_ASKS and change.electorate.is_quorum(change.alive):
-        # Too few voters know the message: the other voters run an earlier version.
+        # Too few voters understand the message, because the others run an earlier version.
         if change.phase is Phase.LIST and change.message_bytes:
             return _list(change._replace(message_bytes=0), now_s, rng, codec)
         if change.phase is Phase.SURVEY or (change.phase is Phase.LEASE and change.roles.leases):
@@ -277,7 +277,7 @@ def _after_page(
     """Ask for the next page of the lists, or start to carry over the listed roles."""
     lists = dict(change.roles.lists)
     leased_s = max(change.roles.leased_s, *(answer.leased_s for answer in lists.values()))
-    # Voters apply their promise for the electorate to all unused roles.
+    # Voters apply their promise in the membership register to all unused roles.
     rounds = [answer.promised.round for answer in lists.values() if isinstance(answer, m.BallotList)]
     change = change._replace(
         highest_round=max([change.highest_round, *rounds]),
@@ -317,11 +317,11 @@ def _after_carry(step: Next, now_s: float, rng: Randomness, codec: Codec) -> Nex
     return then._replace(send=(*step.send, *then.send), again=step.again)
 
 
-# Handing the leases on.
+# Passing the leases to the new voters.
 
 
 def _start_afresh(change: Reconfiguration, phase: Phase, now_s: float, rng: Randomness, codec: Codec) -> Next:
-    """Start SURVEY or LEASE without the leases found so far, which need not be all."""
+    """Start SURVEY or LEASE, and discard the leases found so far, because they may be incomplete."""
     return enter(change.with_roles(leases=()).with_asking(attempt=rng.id()), phase, now_s, codec)
 
 

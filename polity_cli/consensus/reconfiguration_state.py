@@ -23,12 +23,12 @@ _MANY_ROLES_BYTES = 10_000
 
 
 def ask_again_s(voters: int) -> float:
-    """How long to wait for the replies of this many voters before resending a request."""
+    """Return how long to wait for the replies of this many voters before resending a request."""
     return _ASK_AGAIN_S * (1 + voters / _MANY)
 
 
 class ReconfigurationPhase(Enum):
-    """The values are shown to the operator, as what the operation is waiting for."""
+    """The phases of a membership change. The values show the operator what the change is waiting for."""
 
     READ = "voters of this electorate"
     PREPARE = "promises for the electorate"
@@ -46,10 +46,10 @@ class ReconfigurationPhase(Enum):
 
 class ReconfigurationVerdict(Enum):
     CHANGED = "changed"
-    """The electorate is newer than at the start, and no change is in progress any more."""
+    """The membership record is newer than at the start, and no change is in progress any more."""
     NOTHING = "nothing to do"
     OVERTAKEN = "another change came first"
-    """The electorate is newer than the record that this change started from. Read it before a retry."""
+    """There is a newer record than the one that this change started from. Read it before retrying."""
     NO_QUORUM = "no quorum"
     """Nothing of this change can take effect later."""
     UNFINISHED = "unfinished"
@@ -135,7 +135,7 @@ class Roles(NamedTuple):
     - `is_ahead` marks the early pass, which carries roles over before the joint record is proposed.
     - `lists` are the voters' replies for the page that starts after the name `after`.
     - `leased_s` is the longest time for which commands may still run on leases that these voters know of.
-    - `leases` are those leases (`lease_list.py`); empty if the change hands on only `leased_s`.
+    - `leases` are those leases (`lease_list.py`); empty if the change passes on only `leased_s`.
     - Of the unsettled roles, `waiting` are next, `carries` are in flight, `apart` will be carried over later
       and one by one, and `carried` are done. `forgotten` are the tombstones among `carried`.
     - `paused_until_s` is the earliest start of the next batch.
@@ -160,7 +160,7 @@ class Reconfiguration(NamedTuple):
     `electorate` is the record of the current epoch. `target` is the wanted voter set; without a target the
     operation only completes a change in progress. `message_bytes` limits the size of a message about several
     roles; 0 means one message for each role. `highest_round` is the highest round that is known to be
-    promised for the electorate.
+    promised in the membership register.
     """
 
     electorate: Electorate
@@ -189,7 +189,7 @@ class Reconfiguration(NamedTuple):
         return self._replace(roles=self.roles._replace(**fields))
 
     def with_done(self, voter: bytes) -> "Reconfiguration":
-        """The state after this voter has completed the current phase."""
+        """Return the state after this voter has completed the current phase."""
         return self.with_asking(done_by=self.asking.done_by | {voter})
 
     @property
@@ -225,11 +225,11 @@ class Reconfiguration(NamedTuple):
 
     @property
     def is_as_wanted(self) -> bool:
-        """True if the current electorate already has the wanted voter set."""
+        """True if the current record already has the wanted voter set."""
         return self.target in (None, self.electorate.current)
 
     def has_successor(self, state: m.State) -> bool:
-        """True if this voter has accepted a record that follows the current record."""
+        """Return whether this voter has accepted a record that follows the current record."""
         return state.accepted != ZERO and state.tenure.term == self.electorate.epoch + 1
 
     @property
@@ -257,7 +257,7 @@ class Reconfiguration(NamedTuple):
         return Progress(self.phase.value, len(self.answered), needed, silent)
 
     def is_answered_by(self, reply: m.Reply) -> bool:
-        """True if this is a reply to the current messages."""
+        """Return whether this is a reply to the current messages."""
         if self.phase is ReconfigurationPhase.CARRY:
             return any(reply.attempt == carry.attempt for carry in self.carries)
         return reply.attempt == self.attempt

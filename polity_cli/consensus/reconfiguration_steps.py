@@ -9,13 +9,13 @@ from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 
 _YIELD_S = (0.5, 2.0)
-"""From one to four resends: enough for a rival to finish its step."""
+"""The back-off range: one to four resend intervals, enough for another coordinator to finish its step."""
 _LONGEST_YIELD = 4
 """Repeated back-offs grow up to this multiple of the first back-off."""
 
 
 def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
-    """The messages of the current phase."""
+    """Return the messages of the current phase."""
     head = (change.attempt, change.electorate.polity, change.electorate.epoch)
     match change.phase:
         case Phase.READ:
@@ -33,7 +33,8 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
             value = Tenure(change.electorate.epoch + 1, change.proposal.digest.hex(), change.claim, known)
             return (m.Accept(*head, ELECTORATE, change.proposal.ballot, value),)
         case Phase.LIST:
-            # Only lists with ballots are awaited from new voters, whose bare promises block a horizon.
+            # The change waits for the new voters' lists only if it asks for ballots. It needs those lists,
+            # because a promise without an acceptance makes a voter refuse a horizon.
             kind = m.ListBallots if change.message_bytes or change.inherited.exists else m.ListRoles
             return (kind(*head, change.roles.after),)
         case Phase.CARRY:
@@ -50,12 +51,12 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
 
 
 def _pages(change: Reconfiguration, codec: Codec) -> tuple[m.Offer, ...]:
-    """The messages that offer the next record."""
+    """Return the messages that offer the next record."""
     return epochs.offers(change.attempt, change.successor, codec, chosen=change.phase is Phase.ENTER)
 
 
 def _delta(change: Reconfiguration, codec: Codec) -> m.Delta | None:
-    """The next record in one message, for voters that have stored the current record, as most have."""
+    """Return the next record as one message, for voters that have the current record, as most do."""
     is_chosen = change.phase is Phase.ENTER
     return epochs.delta(change.attempt, change.electorate, change.successor, codec, chosen=is_chosen)
 

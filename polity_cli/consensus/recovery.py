@@ -21,7 +21,7 @@ from polity_cli.consensus.tenure import Tenure
 
 
 def recover(promises: Mapping[bytes, State | Register], voter_set: VoterSet) -> Tenure:
-    """The current tenure, from the states of voters that have promised the same ballot.
+    """Return the current tenure, from the states of voters that have promised the same ballot.
 
     The promised ballot must be above every ballot that these voters accepted. `promises` maps voter ids to
     states. In a joint epoch, pass the old voter set and its voters.

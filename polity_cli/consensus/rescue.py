@@ -64,7 +64,7 @@ class Rescue(NamedTuple):
 
 
 def newest(register: Register) -> tuple[Tenure, str]:
-    """The newest tenure of a role that a voter knows, and how certain that tenure is.
+    """Return the newest tenure of a role that a voter knows, and how certain that tenure is.
 
     CONFIRMED: the tenure was decided. ACCEPTED: this voter accepted or voted for the tenure, and does not
     know whether it was decided. PROMISED: the voter has only promised a ballot.
@@ -84,7 +84,10 @@ def rescue(
     rng: Randomness,
     codec: Codec,
 ) -> Rescue:
-    """The ledger of a new cluster with the voter of `node` alone, and the roles in `registers` and `also`."""
+    """Return the ledger of a new cluster whose only voter is on `node`.
+
+    It contains the roles in `registers` and `also`.
+    """
     voter, polity, claim, proposer = (rng.id() for _ in range(4))
     electorate = first_record(polity, [Enrolled(voter, node)], QuorumPercentage(0.5, 1))
     data = codec.encode_record(electorate)
@@ -108,7 +111,7 @@ def rescue(
 
 
 def _decided(role: str, register: Register, ballot: Ballot, claim: bytes, jump: int) -> Register:
-    """The register with the newest known tenure decided at `ballot`, in a term higher by at least `jump`."""
+    """Return a register with the newest known tenure decided at `ballot`, at least `jump` terms later."""
     tenure, _ = newest(register)
     if role.startswith(uses.PREFIX):  # a higher term would make the record a role
         return Register(ballot, ballot, tenure, ballot, tenure)
@@ -118,7 +121,7 @@ def _decided(role: str, register: Register, ballot: Ballot, claim: bytes, jump: 
     after = b"" if tenure.is_vacant else claim
     if tenure.is_forgotten:
         claim = forgetting_claim(claim)
-    if tenure.is_pinned:  # the end of a pin could start a database in the middle of its restore
+    if tenure.is_pinned:  # dropping a pin could start a database in the middle of a restore
         claim = tenure.claim
         after = tenure.after
     # There may have been a later holder, so it is not known whether the last holder released the role.

@@ -44,7 +44,7 @@ ROLLED_BACK = MAX_SERIAL + 1
 
 SERIAL_ENTRY_BYTES = 16
 NO_CHECK = b"no check".ljust(SERIAL_ENTRY_BYTES)
-"""A special serial entry that keeps hooks from checking the electorate. Earlier versions ignore it."""
+"""A special serial entry that keeps hooks from checking the voter list. Earlier versions ignore it."""
 _TAG_BYTES = 8
 _PRIME = 2**61 - 1
 
@@ -55,7 +55,7 @@ def serial_entry(source: Source, serial: int) -> bytes:
 
 
 def serials_for(source: Source, serial_entries: bytes) -> Iterator[int]:
-    """The serial numbers in `serial_entries` that are meant for this voter."""
+    """Yield the serial numbers in `serial_entries` that are meant for this voter."""
     tag = _tag(source)
     for at in range(0, len(serial_entries), SERIAL_ENTRY_BYTES):
         if serial_entries.startswith(tag, at):
@@ -63,7 +63,7 @@ def serials_for(source: Source, serial_entries: bytes) -> Iterator[int]:
 
 
 def _tag(source: Source) -> bytes:
-    """A short hash of node and voter. It is part of the wire format, so it must not change."""
+    """Return a short hash of node and voter. It is part of the wire format, so it must not change."""
     node, voter = source
     return (int.from_bytes(voter + node.encode()) % _PRIME).to_bytes(_TAG_BYTES)
 
@@ -104,15 +104,15 @@ class RollbackDetector:
         return True
 
     def has(self, node: str, voter: bytes) -> bool:
-        """True if this voter is known to be rolled back."""
+        """Return whether this voter is known to be rolled back."""
         return self._known.get((node, voter), 0) == ROLLED_BACK
 
     def serial_entries(self) -> list[bytes]:
-        """An entry for each voter, with the highest serial number that the voter has shown."""
+        """Return an entry for each voter, with the highest serial number that it has reported."""
         return [serial_entry(s, serial) for s, serial in self._known.items() if 0 < serial < ROLLED_BACK]
 
     def new_serials(self) -> dict[Source, int]:
-        """The serial numbers that are higher than the remembered numbers, and should be saved."""
+        """Return the serial numbers that are higher than the remembered numbers, and should be saved."""
         return {
             source: serial
             for source, serial in self._known.items()
@@ -125,7 +125,7 @@ class RollbackDetector:
 
 
 def rollback_advice(nodes: Iterable[str]) -> str:
-    """The message that the ledgers of these nodes were rolled back, and what to do."""
+    """Return the message that the ledgers of these nodes were rolled back, and what to do."""
     names = sorted(nodes)
     what = "its ledger was rolled back to an older state, so its vote does not count"
     if len(names) > 1:

@@ -12,18 +12,18 @@ _PLAIN = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ01234567
 
 
 def shell_word(*names: str) -> str:
-    """The names as the last arguments of a command: quoted if necessary, and after `--` if necessary."""
+    """Format names as the last arguments of a command, with quotes and a leading `--` where necessary."""
     words = " ".join(map(_quoted, names))
     return f"-- {words}" if any(name.startswith("-") for name in names) else words
 
 
 def shell_option(option: str, name: str) -> str:
-    """An option with a name as its value."""
+    """Format an option with a name as its value."""
     return f"{option}{'=' if name.startswith('-') else ' '}{_quoted(name)}"
 
 
 def shell_line(words: Iterable[str]) -> str:
-    """A whole command, or any words in the middle of one, which a shell splits into these words again."""
+    """Quote and join the arguments of a command, so that a shell splits them the same way again."""
     return " ".join(word if _PLAIN.issuperset(word) and word else _quoted(word) for word in words)
 
 
@@ -36,7 +36,7 @@ def _quoted(name: str) -> str:
 
 
 def _escaped(char: str) -> str:
-    """A character within bash's $'...'."""
+    """Escape a character for use within bash's $'...'."""
     if char.isprintable() and char not in "'\\" and invisible_in(char) is None:
         return char
     if "\udc80" <= char <= "\udcff":  # Python's stand-in for a byte that is not UTF-8

@@ -15,7 +15,7 @@ from polity_cli.errors import BadInput
 
 MAX_SLOT_BYTES = 32
 NO_SLOT = ""
-"""For a role that was not filled for a slot. Every slot comes after this value."""
+"""The slot of a role that was filled without one. Every slot sorts after this value."""
 
 _PLAIN = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._:+/@,=")
 
@@ -26,9 +26,9 @@ _PRE_RELEASE, _END, _TEXT, _NUMBER = range(4)
 
 
 def check_slot(slot: str) -> str:
-    """Return a usable slot unchanged; raises BadInput."""
+    """Return the slot unchanged, or raise BadInput if it is invalid."""
     if not slot or len(slot) > MAX_SLOT_BYTES or not is_plain(slot):
-        # Some dashes, digits and blanks look like their ASCII counterparts.
+        # Some dashes, digits and spaces look like their ASCII counterparts.
         wrong = next((described(c) for c in slot if not c.isascii()), "")
         raise BadInput(
             f"invalid slot ID: {slot[:40]!r}" + (f" has {wrong}" if wrong else ""),
@@ -44,7 +44,7 @@ def check_slot(slot: str) -> str:
 
 
 def _has_year_last(slot: str) -> bool:
-    """True for a slot that starts with a date such as 30.11.2026, 12/31/2026, or 12/31/26 of `date +%D`."""
+    """Return whether a slot starts with a date such as 30.11.2026, 12/31/2026 or 12/31/26 (`date +%D`)."""
     for separator in "./-":
         day, month, year = [*slot.split(separator, 2), "", ""][:3]
         is_date = all(0 < len(part) <= 2 and part.isdigit() for part in (day, month))
@@ -56,12 +56,12 @@ def _has_year_last(slot: str) -> bool:
 
 
 def is_plain(slot: str) -> bool:
-    """True if all characters of the slot are allowed."""
+    """Return whether all characters of the slot are allowed."""
     return _PLAIN.issuperset(slot)
 
 
 def is_after(slot: str, other: str) -> bool:
-    """True if `slot` comes after `other`. Of two different slots, one always comes after the other."""
+    """Return whether `slot` comes after `other`. Of two different slots, one always comes after the other."""
     return order_of(slot) > order_of(other)
 
 

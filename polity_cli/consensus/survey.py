@@ -22,7 +22,7 @@ _LONGEST_WAIT = 8
 
 
 class SurveyOutcome(NamedTuple):
-    """The replies. If they are not a quorum's, the survey has failed."""
+    """The replies to a survey. The survey has failed unless they come from a quorum."""
 
     answers: tuple[Answer, ...]
     is_quorum: bool
@@ -122,7 +122,7 @@ def give_up(survey: Survey) -> Step[Survey]:
 
 
 def wait_factor(asks: int) -> int:
-    """The multiple of the first wait to wait for replies, after a request was sent `asks` times.
+    """Return the backoff factor for a request that has been sent `asks` times.
 
     A voter that is still silent after the quick requests may have fallen behind. A hook starts a process for
     each request, so the voter would never catch up at the initial rate.

@@ -27,12 +27,12 @@ class Chosen(NamedTuple):
 
 
 def select(states: States, test: Callable[[State], bool]) -> frozenset[bytes]:
-    """The voters whose state passes the test."""
+    """Return the voters whose state passes the test."""
     return frozenset(voter for voter, state in states.items() if test(state))
 
 
 def newer(first: State, second: State) -> State:
-    """The later of two states of one voter. Within an epoch a voter's ballots only grow."""
+    """Return the later of two states of one voter. Within an epoch a voter's ballots only grow."""
 
     def age(state: State) -> tuple[Ballot, Ballot, Ballot]:
         return state.promised, state.accepted, state.confirmed_ballot
@@ -41,13 +41,16 @@ def newer(first: State, second: State) -> State:
 
 
 def confirmed(states: Iterable[State | Register]) -> Chosen | None:
-    """The newest tenure that one of these voters knows to be chosen; None if that is a horizon's vacancy."""
+    """Return the newest tenure that one of these voters knows to be chosen.
+
+    Returns None if that is a horizon's vacancy.
+    """
     newest = max(states, key=lambda s: s.confirmed_ballot)
     return None if newest.confirmed.claim == NO_CLAIM else Chosen(newest.confirmed_ballot, newest.confirmed)
 
 
 def settled(states: Mapping[bytes, State | Register], electorate: Electorate) -> Chosen | None:
-    """The tenure of the role at some instant after the reads were sent; None if that is not known.
+    """Return the role's tenure at some instant after the reads were sent, or None if it is not known.
 
     The tenure is known if a quorum accepted the same ballot (a fast quorum, if the ballot is fast), or if the
     tenure is confirmed and a quorum has accepted nothing newer. No newer tenure can have been chosen before
@@ -71,7 +74,7 @@ def settled(states: Mapping[bytes, State | Register], electorate: Electorate) ->
 
 
 def unanimous(quorum: Sequence[Register]) -> Tenure | None:
-    """The settled tenure if a whole quorum has accepted the same ballot, as for most roles; else None."""
+    """Return the settled tenure if a quorum has accepted the same ballot, as is usual, or else None."""
     first = quorum[0]
     for other in quorum:
         if other.accepted != first.accepted or other.confirmed_ballot > first.accepted:
@@ -82,33 +85,33 @@ def unanimous(quorum: Sequence[Register]) -> Tenure | None:
 
 
 def votes(states: States, base: Ballot, tenure: Tenure) -> frozenset[bytes]:
-    """YES: the voters that accepted exactly this tenure in the fast round after `base`."""
+    """Return the voters that voted YES: they accepted this tenure in the fast round after `base`."""
     return select(states, lambda s: s.accepted == base.fast and s.tenure == tenure)
 
 
 def most_votes(states: States, base: Ballot) -> frozenset[bytes]:
-    """The voters of the tenure that has the most votes in the fast round after `base`."""
+    """Return the voters of the tenure that has the most votes in the fast round after `base`."""
     voted = {s.tenure for s in states.values() if s.accepted == base.fast}
     return max((votes(states, base, tenure) for tenure in voted), key=len, default=frozenset())
 
 
 def noes(states: States, base: Ballot, ballot: Ballot) -> frozenset[bytes]:
-    """NO: the voters that know a holder confirmed after `base` and before `ballot`."""
+    """Return the voters that replied NO: they know a holder confirmed between `base` and `ballot`."""
     return select(states, lambda s: is_no(s, base, ballot))
 
 
 def promises(states: States, ballot: Ballot) -> frozenset[bytes]:
-    """The voters whose promise is exactly this ballot."""
+    """Return the voters whose promise is exactly this ballot."""
     return select(states, lambda s: s.promised == ballot)
 
 
 def acceptances(states: States, ballot: Ballot) -> frozenset[bytes]:
-    """The voters that accepted at exactly this ballot."""
+    """Return the voters that accepted at exactly this ballot."""
     return select(states, lambda s: s.accepted == ballot)
 
 
 def is_void(states: States, electorate: Electorate, ballot: Ballot, tenure: Tenure) -> bool:
-    """True if the tenure of a stand that sent no accept can no longer be chosen or recovered.
+    """Return whether the tenure of a stand that sent no accept can no longer be chosen or recovered.
 
     More than 2n - q - f voters have promised the stand's ballot without voting for the tenure, so they never
     will vote for it. That leaves fewer than f + q - n votes. Even with n - q voters unseen, a recovery cannot
@@ -122,7 +125,7 @@ def is_void(states: States, electorate: Electorate, ballot: Ballot, tenure: Tenu
 
 
 def current_of(states: Mapping[bytes, State | Register], electorate: Electorate, ballot: Ballot) -> Tenure:
-    """The current tenure, recovered from a quorum of voters that promised `ballot`.
+    """Return the current tenure, recovered from a quorum of voters that promised `ballot`.
 
     In a joint epoch the tenure is recovered from the old voters, unless a new voter accepted a tenure at a
     classic ballot above all the old voters' ballots. Such a tenure is not chosen, because too few old voters
@@ -141,7 +144,7 @@ def current_of(states: Mapping[bytes, State | Register], electorate: Electorate,
 
 
 def listed(answers: Iterable[RoleList]) -> tuple[set[str], str | None]:
-    """The roles in a quorum's replies, and the name after which to ask for more, or None.
+    """Return the roles in a quorum's replies, and the name after which to ask for more, or None.
 
     A long list is truncated to fit into a reply. All lists are complete up to the earliest cut. Later names
     are dropped, and requested again.
@@ -153,7 +156,7 @@ def listed(answers: Iterable[RoleList]) -> tuple[set[str], str | None]:
 
 
 def vote_of(message: RoleQuery, state: State) -> str:
-    """A voter's response to a message, as one word for display; empty for a read."""
+    """Return a voter's response to a message, as one word for display; empty for a read."""
     match message:
         case Stand(base=base, tenure=tenure, ballot=ballot):
             if votes({b"": state}, base, tenure):

@@ -23,16 +23,16 @@ MAX_TERM = 2**62
 MAX_REASON_BYTES = 100
 
 ELECTORATE = ""
-"""The name of the register that decides the electorate's records. No role can have this name."""
+"""The name of the register that decides the membership records. No role can have this name."""
 
 FORGOTTEN = bytes(4)
 """The prefix of the claim in the vacancy of a forgotten role."""
 LEASED = b"\xa7run"
-"""The prefix of the claim in a tenure that needs its lease, because a run without --keep started it."""
+"""The claim prefix of a tenure that expires with its lease, as for `polity run` without --keep."""
 PINNED = b"\xa7pin"
-"""The prefix of the claim in a work lock's tenure that keeps the work on its node (`run/pins.py`)."""
+"""The claim prefix of a work lock that pins the service to its node (`run/pins.py`)."""
 EXITED = b"\xa7ex"
-"""The prefix of the claim in a vacancy after a command that ended by itself. Its exit code follows."""
+"""The claim prefix of a vacancy after a command that exited by itself. The exit code follows it."""
 PAUSED = "(paused)"
 """The holder of a paused role."""
 
@@ -85,22 +85,25 @@ class Tenure(NamedTuple):
 
     @property
     def ends_pin(self) -> bool:
-        """True for the tenure of a work lock that an unpin has begun."""
+        """True for a work lock's tenure that was created by an unpin."""
         is_after_pin = self.claim_before == self.claim and self.after[ID_BYTES:].startswith(PINNED)
         return self.holder is not None and is_after_pin and not self.is_pinned
 
     @property
     def exit_code(self) -> int | None:
-        """For a vacancy: the code with which the last command ended by itself. Unlike a reason in the log,
-        it outlasts the voters that saw it. Only jobs and services of this version leave a code.
+        """The exit code of the last command, if this vacancy began because it exited by itself.
+
+        Unlike a reason in the log, the code survives when the voters are replaced. Jobs and services of
+        earlier versions do not record a code.
         """
         return self.claim[len(EXITED)] if self.holder is None and self.claim.startswith(EXITED) else None
 
     @property
     def is_of_a_run(self) -> bool:
-        """Like `is_leased`, but also for a run of an earlier version, provided that the holder had a lease.
+        """Like `is_leased`, but also recognises `polity run` of an earlier version, if it had a lease.
 
-        Those runs do not mark their tenure. But a run that has used a slot cannot have --keep.
+        Those versions do not mark their tenures. But a process that has used a slot cannot have been started
+        with --keep.
         """
         return self.is_leased or (self.holder is not None and self.slot != self.after_slot)
 
@@ -110,25 +113,25 @@ class Tenure(NamedTuple):
         return self.is_forgotten or not self.term
 
     def filled_by(self, node: str, claim: bytes, slot: str = NO_SLOT) -> "Tenure":
-        """The tenure that follows this vacancy, in which `node` holds the role, optionally for a slot."""
+        """Return the tenure in which `node` fills this vacancy, optionally for a slot."""
         after = self.claim + self.after
         return Tenure(self.term + 1, node, claim, after, slot or self.slot, self.slot, self.released)
 
     def emptied(self, claim: bytes, *, released: bool = False, spares_slot: bool = False) -> "Tenure":
-        """The vacancy that follows this tenure. With `spares_slot`, as if this tenure had used no slot."""
+        """Return the vacancy that follows this tenure. `spares_slot` frees the slot that it used."""
         slot = self.after_slot if spares_slot else self.slot
         return Tenure(self.term + 1, None, claim, self.claim, slot, released=released)
 
     def transferred(self, node: str, claim: bytes) -> "Tenure":
-        """The tenure after the next, in which `node` holds the role. There is no vacancy in between."""
+        """Return the tenure two terms later, in which `node` holds the role with no vacancy in between."""
         return self.emptied(claim).filled_by(node, claim)
 
     def forgotten(self, claim: bytes) -> "Tenure":
-        """The tenure after the next, a vacancy that marks the role as forgotten."""
+        """Return the vacancy two terms later that marks the role as forgotten."""
         return Tenure(self.term + 2, None, claim, claim, self.slot, released=self.released)
 
     def vacancy_before(self) -> "Tenure":
-        """The vacancy that this tenure fills."""
+        """Return the vacancy that this tenure fills."""
         after = self.after[ID_BYTES:]
         return Tenure(self.term - 1, None, self.claim_before, after, self.after_slot, released=self.released)
 
@@ -138,7 +141,7 @@ class Tenure(NamedTuple):
         return self.after[:ID_BYTES]
 
     def has_had(self, slot: str) -> bool:
-        """True if this slot or a later slot was already used; False for NO_SLOT."""
+        """Return whether this slot or a later one was already used. This is False for NO_SLOT."""
         return slot != NO_SLOT and not is_after(slot, self.slot)
 
     def __str__(self) -> str:
@@ -165,7 +168,7 @@ def marked_claim(claim: bytes, mark: bytes) -> bytes:
 
 
 def exited_claim(claim: bytes, code: int) -> bytes:
-    """Turn a random claim into the claim of the vacancy after a command that ended with this code."""
+    """Turn a random claim into the claim of the vacancy after a command that exited with this code."""
     return EXITED + bytes([code]) + claim[len(EXITED) + 1 :]
 
 
@@ -200,7 +203,7 @@ def check_name(name: str, what: str, max_bytes: int) -> str:
 
 
 def check_role(name: str) -> str:
-    """Return a usable role name unchanged; raises BadInput."""
+    """Return the role name unchanged, or raise BadInput if it is invalid."""
     return check_name(name, "role name", MAX_ROLE_BYTES)
 
 
@@ -224,5 +227,5 @@ def usable_reason(reason: str) -> str:
 
 
 def is_joint_epoch(epoch: int) -> bool:
-    """True if the membership record of this epoch is a joint record."""
+    """Return whether the membership record of this epoch is a joint record."""
     return epoch > 0 and epoch % 2 == 0

@@ -27,7 +27,11 @@ class Kind(StrEnum):
 
 
 class RoleUse(NamedTuple):
-    """A job's `line` is empty if its slots are no times. `zone` is empty if the time zone has no name."""
+    """Describes how a role is used.
+
+    `line` is a job's schedule, and is empty if its slots are not times. `zone` is empty if the time zone has
+    no name.
+    """
 
     kind: Kind
     seats: int = 1
@@ -35,7 +39,7 @@ class RoleUse(NamedTuple):
     zone: str = ""
 
     def name(self, role: str) -> str:
-        """The name of the record. A line that is too long for it is left out."""
+        """Return the name of the record. The schedule is omitted if it does not fit."""
         name = f"{stem_of(role)}{self.kind} {self.seats}"
         whole = f"{name} {self.zone or _NO_ZONE} {self.line}"
         fits = whole.isascii() and whole.isprintable() and len(whole) <= MAX_ROLE_BYTES
@@ -43,7 +47,7 @@ class RoleUse(NamedTuple):
 
 
 def stem_of(role: str) -> str:
-    """The start of the names of all records of a role."""
+    """Return the common prefix of the names of all records of a role."""
     return f"{PREFIX}{hashlib.sha256(role.encode()).hexdigest()[:_HASH_LENGTH]} "
 
 
@@ -52,7 +56,7 @@ def is_in_force(record: Tenure) -> bool:
 
 
 def next_slot(record: Tenure) -> str:
-    """The slot that puts a record in force, or retires a record that is in force."""
+    """Return the slot that activates an inactive record, or deactivates an active one."""
     return str(_changes(record) + 1)
 
 
@@ -61,7 +65,7 @@ def _changes(record: Tenure) -> int:
 
 
 def uses_in(tenures: Mapping[str, Tenure]) -> dict[str, RoleUse]:
-    """The uses of the roles in a list of registers. Records of a later version are left out."""
+    """Return the uses of the roles in a list of registers. Records of a later version are left out."""
     by_stem = {}
     for name, record in tenures.items():
         if name.startswith(PREFIX) and is_in_force(record):

@@ -26,7 +26,7 @@ DONE = {
 
 
 def local_vacancy(local: Register | None) -> Chosen | None:
-    """The vacancy that a candidate can fill according to its node's own ledger, if there is one.
+    """Return the vacancy that a candidate can fill according to its node's own ledger, if there is one.
 
     The vacancy must be accepted at a classic ballot, with nothing newer confirmed.
     """
@@ -38,7 +38,7 @@ def local_vacancy(local: Register | None) -> Chosen | None:
 
 
 def pending_terms(op: Proposer) -> tuple[int, int] | None:
-    """The lowest and the highest term that this operation proposed and that may still be chosen."""
+    """Return the lowest and the highest term that this operation proposed and that may still be chosen."""
     terms = list(op.pending or ())
     if op.phase is OperationPhase.ACCEPT:
         terms += [t.term for t in (op.stood, op.proposal) if t is not None and t.claim == op.order.claim]
@@ -50,7 +50,7 @@ def pending_terms(op: Proposer) -> tuple[int, int] | None:
 
 
 def verdict(op: Proposer, current: Tenure) -> Verdict | None:
-    """The verdict that follows from the current tenure; None if the operation must still change it."""
+    """Return the verdict for the current tenure, or None if the operation must still change it."""
     order = op.order
     if order.purpose is Purpose.QUERY:
         return Verdict.ANSWER
@@ -89,7 +89,7 @@ def verdict(op: Proposer, current: Tenure) -> Verdict | None:
 
 
 def own_tenure(order: Order, current: Tenure) -> Tenure | None:
-    """The tenure that this operation made, if it is the current tenure or the current tenure names its claim.
+    """Return the tenure that this operation created, if it is `current` or `current` refers to its claim.
 
     A vacancy names the claim of the previous holder, and a tenure with a holder also names the claim of the
     vacancy that it fills. So a recall still finds its vacancy after the next election, and a transfer still
@@ -97,7 +97,8 @@ def own_tenure(order: Order, current: Tenure) -> Tenure | None:
     count a past tenure as won, because that term is over.
     """
     if current.claim == order.claim:
-        # The claim of a run has only 32 random bits, so a rival could have the same claim.
+        # The claim of a `polity run` process has only 32 random bits, so a competitor could have the same
+        # one.
         return current if current.holder in (None, order.to or order.node) else None
     if not current.is_vacant and current.claim_before == order.claim:
         return current.vacancy_before()
@@ -110,7 +111,7 @@ def own_tenure(order: Order, current: Tenure) -> Tenure | None:
 
 
 def has_lost_its_term(op: Proposer, current: Tenure) -> bool:
-    """True if another operation got the only term that earlier attempts of this election proposed.
+    """Return whether another operation got the only term that earlier attempts of this election proposed.
 
     The current tenure shows this by naming another claim as its predecessor. That is certain only if
     `current` is chosen, or will be by the time the operation reports its outcome. The election can then
@@ -127,7 +128,7 @@ def has_lost_its_term(op: Proposer, current: Tenure) -> bool:
 
 
 def applied(order: Order, current: Tenure) -> Tenure:
-    """The tenure that the operation proposes to follow the current tenure."""
+    """Return the tenure that the operation proposes to follow the current tenure."""
     match order.purpose:
         case Purpose.ELECT:
             slot = NO_SLOT if order.spares_slot else order.slot

@@ -10,7 +10,7 @@ from polity_cli.consensus.electorate import Enrolled, VoterSet
 from polity_cli.consensus.quorum import QuorumRule, classic_quorum
 
 MOST_VOTERS = 100
-"""The maximum number of voters. Further members with the voter tag are enrolled when a voter is removed."""
+"""The maximum number of voters. Other nodes with the voter tag are added when a voter is removed."""
 
 
 class VoterChange(NamedTuple):
@@ -26,8 +26,7 @@ class VoterChange(NamedTuple):
     keeps_tolerance: bool = False
 
     def applied_to(self, voter_set: VoterSet) -> VoterSet:
-        """The voter set after the change. Raises BadInput if the quorum rule is unsafe for the new voter
-        set."""
+        """Return the voter set after the change. Raises BadInput if the quorum rule is unsafe for it."""
         replaced = {e.node for e in self.add}
         voters = {e for e in voter_set.voters if e.node not in replaced} | set(self.add)
         new = VoterSet(tuple(sorted(voters)), voter_set.rule if self.rule is None else self.rule)
@@ -58,6 +57,6 @@ def change_for(
     listed = {e.node: e.voter for e in voter_set.voters}
     remove = gone & frozenset(listed) - frozenset(answering)
     replaced = [node for node in answering if node in listed and listed[node] != answering[node]]
-    seats = most - len(listed) + len(remove)
-    new = sorted(node for node in answering if node not in listed)[: max(0, seats)]
+    room = most - len(listed) + len(remove)
+    new = sorted(node for node in answering if node not in listed)[: max(0, room)]
     return VoterChange(tuple(Enrolled(answering[node], node) for node in sorted([*replaced, *new])), remove)

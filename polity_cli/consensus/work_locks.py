@@ -1,4 +1,6 @@
-"""Names the work locks. A role says where a service should run; its work lock, where it may still be running.
+"""Names the work locks.
+
+A role says where a service should run. Its work lock says where the service may still be running.
 
 The lock is an ordinary role that users cannot list or change. If it expires with its lease, its tenure has
 the `LEASED` prefix. With `--fence manual` it has no such prefix and never expires, like a role from `--keep`.
@@ -18,7 +20,11 @@ LOST_LOCKS = (
 
 
 def lock_of(seat: str) -> str:
-    """The name is ASCII, because other names cost further queries. No role's name starts with a blank."""
+    """Return the name of a seat's work lock.
+
+    The name is ASCII, because resolving other names takes extra queries. A hashed name cannot collide with a
+    plain one, because no role name starts with a space.
+    """
     name = PREFIX + seat
     if name.isascii() and len(name) <= MAX_ROLE_BYTES:
         return name
