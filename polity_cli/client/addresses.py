@@ -14,7 +14,7 @@ class Contact(NamedTuple):
 
 
 def no_contact() -> Contact:
-    """The contact of a vacant role, or of a node that Serf does not know."""
+    """Return the contact of a vacant role, or of a node that Serf does not know."""
     return Contact(None, {})
 
 
@@ -29,5 +29,8 @@ def contacts(serf: SerfClient) -> dict[str, Contact]:
 
 
 def _has_token(name: str, value: str) -> bool:
-    """Whether this is the tag of an agent's port, in any namespace. Its token must not leave the cluster."""
+    """Return whether this tag advertises the port of a `polity agent`, in any namespace.
+
+    Such a tag contains a token, which must not leave the cluster.
+    """
     return name.endswith(tag_name("")) and Endpoint.of(value) is not None

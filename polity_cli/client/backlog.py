@@ -12,7 +12,7 @@ from polity_cli.transport.port import Received
 
 _SLOW_ANSWER_S = 1.0
 """A first reply that takes longer than this was queued behind other queries."""
-_MOST_LIMITS = 8
+_MAX_TIMEOUT_FACTOR = 8
 """The maximum duration of an operation, as a multiple of its timeout.
 
 Contention can keep an operation undecided even though replies keep arriving.
@@ -63,7 +63,7 @@ class Backlog:
         self._asked_s = self._clock()
 
     def listened(self, received: Received | None) -> None:
-        """Record the end of a wait, and its answer."""
+        """Record the result of a wait: a reply, or None if none arrived."""
         now_s = self._clock()
         if received and self._is_answer(received.reply) and received.node not in self._answered:
             if self._is_likely and not self._answered and now_s > self._asked_s + _SLOW_ANSWER_S:
@@ -86,7 +86,7 @@ class Backlog:
 
     @property
     def answers(self) -> int:
-        """How many nodes have answered the latest question."""
+        """The number of nodes that have replied to the latest query."""
         return len(self._answered)
 
     @property
@@ -94,11 +94,11 @@ class Backlog:
         """The earliest time at which an operation may time out."""
         if self._is_fixed or not self.is_seen:
             return -inf
-        return min(self._progress_s + self._limit_s, self._started_s + _MOST_LIMITS * self._limit_s)
+        return min(self._progress_s + self._limit_s, self._started_s + _MAX_TIMEOUT_FACTOR * self._limit_s)
 
     def repeat_at_s(self, voters: frozenset[str]) -> float:
-        """The earliest time to repeat a question that too few of the nodes in `voters` have answered."""
-        if self._has_new_agent():  # after a boot, the silence meant that no voter listened yet
+        """Return the earliest time to resend a query that too few of the `voters` have answered."""
+        if self._has_new_agent():  # after a boot, nobody replied because no voter was listening yet
             return -inf
         # A query to the local hook cannot be lost, and all hooks have a similar backlog. So if the local hook
         # has not replied, a retry is pointless. `Stand` is the exception: the local hook receives it only

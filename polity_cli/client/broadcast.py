@@ -28,13 +28,13 @@ from polity_cli.wire import electorate_codec
 Watch = Callable[["Sent | Replied | Waiting"], None]
 
 _TICK_S = 0.2
-"""An operation that gets no answer wakes this often: for the gate's heartbeat and for a stop."""
-_NAMING_S = 0.3
+"""How often a waiting operation wakes up, to update the gate's heartbeat and check for a stop request."""
+_COLLECT_REPLIES_S = 0.3
 """How long to keep collecting replies after one from another cluster, so the error can list its nodes."""
 
 
 class Sent(NamedTuple):
-    """A message was sent to all voters; `again` if not for the first time."""
+    """A message was sent to all voters. `again` marks a retransmission."""
 
     message: m.Query | m.Announce
     again: bool
@@ -43,8 +43,8 @@ class Sent(NamedTuple):
 class Replied(NamedTuple):
     """A node has answered. `counts` is False if the operation ignores the answer.
 
-    An operation ignores answers to other attempts, from voters that are not enrolled, and from voters whose
-    ledger was rolled back (`rolled_back`).
+    An operation ignores answers to other attempts, from voters that are not in the voter list, and from
+    voters whose ledger was rolled back (`rolled_back`).
     """
 
     node: str
@@ -69,7 +69,7 @@ def two_polities(mine: bytes, polities: Mapping[str, bytes], warning: str = "") 
     """
 
     def of(polity: bytes) -> str:
-        nodes = sorted(node for node, belongs in polities.items() if belongs == polity)
+        nodes = sorted(node for node, cluster_id in polities.items() if cluster_id == polity)
         return f"{', '.join(nodes) or 'no node that answered'} in {polity.hex()}"
 
     others = sorted(set(polities.values()) - {mine, m.NO_POLITY})
@@ -83,7 +83,7 @@ def two_polities(mine: bytes, polities: Mapping[str, bytes], warning: str = "") 
 
 
 class SystemRandomness:
-    """Random ids and delays, and rounds from the wall clock."""
+    """Provides random ids and delays, and derives rounds from the wall clock."""
 
     def id(self) -> bytes:
         return os.urandom(ID_BYTES)
@@ -130,7 +130,7 @@ class Broadcaster:
         self.base_pace = RetryTiming()
         """The delays of an operation while nothing is known about the speed of the voters."""
         self.backlog: Backlog | None = None
-        """If set, it delays repeats and deadlines while the hooks are busy."""
+        """If set, it delays retries and deadlines while the hooks are busy."""
         self.on_outcome: Callable[[Purpose, Verdict, float], None] | None = None
         """Called after each operation on a role, with its duration in seconds."""
         self._attempts: set[bytes] = set()
@@ -198,7 +198,7 @@ class Broadcaster:
         if now_s >= wake_at_s:
             self.watch(Waiting(*state.progress))
             alive = self.alive(state.voters)
-            # Without enough living voters the machine should find out quickly that there is no quorum.
+            # Without enough live voters the machine should find out quickly that there is no quorum.
             if self.backlog is not None and self.backlog.answers < state.progress.need <= len(alive):
                 wake_at_s = self.backlog.repeat_at_s(frozenset(e.node for e in state.voters))
             if now_s >= wake_at_s:
@@ -272,18 +272,18 @@ class Broadcaster:
         return None
 
     def alive(self, voters: Collection[Enrolled]) -> frozenset[bytes]:
-        """The voters worth waiting for: alive in Serf, and with a ledger that was not rolled back."""
+        """Return the voters to wait for: those that are alive in Serf and were not rolled back."""
         names = {node.name for node in self.network.members() if node.status == MemberStatus.ALIVE}
         return frozenset(
             e.voter for e in voters if e.node in names and not self.rollbacks.has(e.node, e.voter)
         )
 
     def ask_again_s(self) -> float:
-        """How long to wait for answers before asking again, given how fast voters answer now."""
+        """Return how long to wait for answers before asking again, given how fast voters answer now."""
         return self.pace().ask_again_s
 
     def pace(self) -> RetryTiming:
-        """The delays of an operation, given how fast voters answer now."""
+        """Return the delays of an operation, given how fast voters answer now."""
         return self.base_pace.for_answers_after(self.network.answer_s)
 
     def check_polities(self, mine: bytes, warning: str = "") -> None:
@@ -293,7 +293,7 @@ class Broadcaster:
                 pass  # answers that have arrived already
         if self.ignores_other_polities or not set(self.polities.values()) - {mine, m.NO_POLITY}:
             return
-        until_s = self.clock() + _NAMING_S
+        until_s = self.clock() + _COLLECT_REPLIES_S
         with suppress(SerfError):
             while self.clock() < until_s and not self.stop.is_set():
                 self.listen(until_s)
@@ -306,5 +306,5 @@ def _may_take_effect(machine: Machine[S], state: S) -> bool:
 
 
 def warning(may_take_effect: bool) -> str:
-    """The first words of TwoPolities' hint, for an operation that was not decided."""
+    """Return the prefix for the hint of TwoPolities, for an operation that was not decided."""
     return "the operation may still take effect; " if may_take_effect else ""

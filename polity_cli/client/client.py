@@ -33,10 +33,13 @@ from polity_cli.transport.serf_fallback import is_lost
 from polity_cli.voter.ledger import Ledger
 
 _SAVE_EVERY_S = 10.0
-"""Saving serial numbers takes the voter's write lock and a sync, and newer numbers add little."""
+"""The interval between saves of serial numbers.
+
+Each save takes the voter's write lock and a disk sync, and more recent numbers add little protection.
+"""
 _SAVE_TIMEOUT_S = 0.5
 """A command should not wait long for a locked ledger after it has printed its answer."""
-_KEPT_S = 10.0
+_CACHE_S = 10.0
 """How long to cache data that rarely changes: role name spellings, serial numbers seen by other processes,
 and the voter list on a node without a ledger.
 """
@@ -91,7 +94,7 @@ class Client:
     def close(self) -> None:
         """Save the serial numbers, which waits for the disk, and close the idle connections.
 
-        Holders can still give their roles back afterwards.
+        Holders can still release their roles afterwards.
         """
         with self._lock:
             self._is_closed = True
@@ -161,8 +164,8 @@ class Client:
     ) -> Iterator[Session]:
         """Lend a session to this thread. Do not sleep for long in the block. Raises PolityError.
 
-        `stop` ends an operation as if its time were over. `limit_s` limits each call to Serf. `watch` gets
-        the progress of operations.
+        `stop` ends an operation as if it had timed out. `limit_s` limits each call to Serf. `watch` gets the
+        progress of operations.
         """
         connections = self._borrow(limit_s, holding)
         is_healthy = False
@@ -173,7 +176,7 @@ class Client:
             except PolityError as error:
                 explain_lost_majority(session, error)
                 explain_blocked_hook(session, error)
-                if holding is None and not session.stop.is_set():  # a holder has no time to spare
+                if holding is None and not session.stop.is_set():  # a holder cannot afford the delay
                     explain_blocked_port(session, error)
                 raise
             finally:
@@ -228,7 +231,10 @@ class Client:
             save_end(self.dialer.agent(self.settings, node), ledger.current(), role, term, polity)
 
     def read_disk(self, node: str) -> None:
-        """Give a client that does not use the ledger its first serial numbers. This waits for the disk."""
+        """Load the initial serial numbers for a client that does not use the ledger.
+
+        This blocks on disk I/O.
+        """
         self._sync_serials(node)
 
     def _borrow(self, limit_s: float, holding: HolderTerms | None) -> Connections:
@@ -261,8 +267,8 @@ class Client:
             self._sessions -= 1
             if connections is not None:
                 (self._idle if is_healthy else unwanted).append(connections)
-            most = 0 if self._is_closed else _KEPT_WHEN_IDLE + _KEPT_PER_SESSION * self._sessions
-            while len(self._idle) > most:
+            max_idle = 0 if self._is_closed else _KEPT_WHEN_IDLE + _KEPT_PER_SESSION * self._sessions
+            while len(self._idle) > max_idle:
                 unwanted.append(self._idle.pop(0))
         for connections in unwanted:
             connections.close()
@@ -271,7 +277,7 @@ class Client:
         self, connections: Connections, stop: Stop, watch: Watch, holding: HolderTerms | None
     ) -> Session:
         ledger = connections.ledger.current() if self._uses_ledger else None
-        if self.dialer.clock() >= self._refreshed_s + _KEPT_S:
+        if self.dialer.clock() >= self._refreshed_s + _CACHE_S:
             if ledger is not None:
                 self._add_serials(ledger.known_serials())  # other processes may have found a rollback
             self._spellings = {}
@@ -296,7 +302,7 @@ class Client:
 
     def _is_current(self, learned: Electorate, ledger: Ledger | None) -> bool:
         if ledger is None:
-            return self.dialer.clock() < self._learned_s + _KEPT_S
+            return self.dialer.clock() < self._learned_s + _CACHE_S
         me = ledger.me()  # much quicker than reading the record
         return (me.polity, me.epoch) == (learned.polity, learned.epoch)
 
@@ -350,7 +356,7 @@ class Client:
 
 @contextmanager
 def open_session(settings: Settings, limit_s: float = SERF_LIMIT_S) -> Iterator[Session]:
-    """A session on a client of its own, for a command that needs only one session."""
+    """Open a session on a new client, for a command that needs only one session."""
     with Client(settings) as client, client.session(limit_s=limit_s) as session:
         yield session
 

@@ -25,11 +25,18 @@ from polity_cli.voter.schema import DiskFull
 SERF_LIMIT_S = 10.0
 """Serf answers within milliseconds, but a starved machine may not run it for seconds."""
 _TOKEN_LIMIT_S = 0.25
-"""Short, because a holder may be waiting. The next attempt reads the token again."""
+"""The timeout for reading the token.
+
+It is short because a holder may be waiting, and the next attempt reads the token again.
+"""
 
 
 def connect_to_serf(settings: Settings, limit_s: float = SERF_LIMIT_S) -> SerfClient:
-    """Connect to the Serf agent. `limit_s` limits this and each later call, to 5 and 10 seconds at most."""
+    """Connect to the Serf agent.
+
+    `limit_s` is the timeout, which is capped at 5 seconds for connecting and at 10 seconds for each later
+    call.
+    """
     return SerfClient.connect(
         settings.rpc_addr,
         auth_key=settings.rpc_auth,
@@ -54,12 +61,12 @@ def check_reload(old: Settings, new: Settings, process: str, limit_s: float = SE
 
 
 def destination(settings: Settings) -> tuple[str | None, ...]:
-    """The settings on which a connection depends."""
+    """Return the settings on which a connection depends."""
     return settings.rpc_addr, settings.rpc_auth, settings.rpc_user, settings.state_dir, settings.namespace
 
 
 def is_agent_up(settings: Settings, node: str) -> bool:
-    """Whether `polity agent` listens on this node, and this user may use it."""
+    """Return whether `polity agent` listens on this node, and this user may use it."""
     return direct.is_served(Dialer().agent(settings, node))
 
 
@@ -74,7 +81,7 @@ class OwnLedger:
         self._file = 0, 0
 
     def current(self) -> Ledger | None:
-        """Return None if there is no ledger that this user can write. Raises LedgerError."""
+        """Return the open ledger, or None if there is none that this user can write. Raises LedgerError."""
         try:
             file_stat = os.stat(self._path)
         except OSError:
@@ -125,7 +132,10 @@ class Dialer:
         return connect_to_serf(settings, limit_s)
 
     def agent(self, settings: Settings, node: str, serf: SerfClient | None = None) -> AgentAddress:
-        """The address of the node's agent. Without `serf`, it connects when it needs the agent's token."""
+        """Return the address of the node's `polity agent`.
+
+        If `serf` is not given, a Serf connection is opened when the agent's token is needed.
+        """
 
         def read_token() -> str:
             if serf is not None:
@@ -140,11 +150,11 @@ class Dialer:
         return direct.connect(serf, settings.namespace, agent)
 
     def link(self, agent: AgentAddress, node: str) -> direct.AgentLink:
-        """A connection to the agent, which is closed if there is no agent."""
+        """Return a connection to `polity agent`. The connection is closed if no agent is running."""
         return direct.AgentLink(agent, is_optional=True)
 
     def report_link(self, agent: AgentAddress, node: str) -> direct.AgentLink:
-        """Like `link`, for a run that reports to the agent."""
+        """Like `link`, but for a `polity run` process that sends reports to the agent."""
         link = self.link(agent, node)
         link.await_proof()
         return link

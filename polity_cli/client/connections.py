@@ -38,7 +38,7 @@ class HolderTerms(NamedTuple):
 
 
 class Connections:
-    """Opens a connection to Serf, unless `serf` is given, and one to the agent. Raises SerfError, Unfit."""
+    """Connects to `polity agent`, and to Serf unless `serf` is given. Raises SerfError and Unfit."""
 
     def __init__(
         self,
@@ -61,7 +61,8 @@ class Connections:
             self.ask_agents = partial(dialer.ask_agents, settings, self.serf, self.agent)
             self.network = dialer.network(settings, self.serf, self.agent)
             opened.callback(self.network.close)
-            # An agent has checked its machine, and may serve containers of any name.
+            # A running agent has already checked that its machine is not a clone, and it may serve containers
+            # with any host name.
             if not self.network.has_agent:
                 Identity(settings.state_dir, settings.namespace, self.node).refuse_copy()
             self.ledger = dialer.ledger(settings, self.node)
@@ -78,7 +79,7 @@ class Connections:
         return self._has_serfs_name if holding is None else self._owns_serf and self.node == holding.node
 
     def prepare(self, settings: Settings, limit_s: float, holding: HolderTerms | None) -> bool:
-        """Get ready for a session. Returns False if new connections would serve it better."""
+        """Prepare for a session. Returns False if these connections should be replaced."""
         self._limit_serf(min(limit_s, SERF_LIMIT_S))
         self.network.start_session([voter.node for voter in holding.electorate.voters] if holding else ())
         needs_serf = True

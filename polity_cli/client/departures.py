@@ -18,7 +18,7 @@ _TIMEOUTS_S = (1.0, 10.0)
 
 
 def has_left(session: Session, name: str) -> bool:
-    """Whether a quorum saw the node `name` leave, and not come back. Raises PolityError."""
+    """Return whether a quorum saw the node `name` leave, and not come back. Raises PolityError."""
     electorate = session.electorate()
     alive = {node.name for node in session.members() if node.status == MemberStatus.ALIVE}
     query = query_name(session.namespace)

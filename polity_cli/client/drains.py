@@ -20,7 +20,7 @@ _HOOKS_S = 30.0
 
 
 def check_unreserved(role: str) -> str:
-    """Return `role`. Raises BadInput for the name of a mark or of a work lock."""
+    """Return `role`, or raise BadInput if it is the name of a drain mark or a work lock."""
     check_no_lock(role)
     if drain_marks.is_mark(role):
         raise BadInput(
@@ -60,7 +60,10 @@ def check_undrained(
 
 
 def list_drained(session: Session, deadline: Deadline) -> dict[str, Tenure]:
-    """Like `drained_in`, with one short list. Empty if the voters are too old for lists. Raises NoQuorum."""
+    """Return the drained nodes like `drained_in`, using one short list query.
+
+    The result is empty if the voters are too old to support lists. Raises NoQuorum.
+    """
     electorate = session.electorate(deadline=deadline)
     stem = drain_marks.PREFIX
     listed = queries.list_holders(
@@ -75,7 +78,7 @@ def list_drained(session: Session, deadline: Deadline) -> dict[str, Tenure]:
 
 
 class DrainWatch:
-    """Tells a run whether its node is drained or leaving."""
+    """Checks for a `polity run` process whether its node is drained or leaving."""
 
     def __init__(self) -> None:
         self._hint = VACANT
@@ -84,7 +87,11 @@ class DrainWatch:
         self._check_tag_at_s = -inf
 
     def check(self, session: Session, role: str, deadline: Deadline, *, must_ask: bool = False) -> None:
-        """Raise Drained, or a query's errors. Asks a quorum if the node seems drained, or it `must_ask`."""
+        """Raise Drained if this node is drained or leaving.
+
+        A quorum is queried if the node seems drained, or if `must_ask` is set. Errors of that query are
+        raised too.
+        """
         node = session.node
         if must_ask or monotonic() >= self._check_tag_at_s:
             self._check_tag_at_s = -inf  # a node that is leaving must fail every check

@@ -25,7 +25,7 @@ def roll_call(
 ) -> dict[str, Page]:
     """Return the nodes that answer as voters, each with the first page of the record that it has entered.
 
-    Waits for the living nodes that have the voters' tag or are `listed_voters`, and longer for the `awaited`
+    Waits for the live nodes that have the voter tag or are `listed_voters`, and longer for the `awaited`
     ones.
     """
     alive = {node.name: node.votes for node in session.members() if node.status == MemberStatus.ALIVE}
@@ -105,7 +105,7 @@ def reread_electorate(session: Session) -> Electorate:
 
 
 def ask_for_electorate(session: Session, deadline: Deadline) -> Electorate | None:
-    """Return the record that the voters have entered, whatever this node knows. Raises NoQuorum."""
+    """Fetch the voter list from the voters, ignoring the local copy. Raises NoQuorum."""
     record = queries.learn_electorate(session.voters, deadline=deadline)
     if session.records.stored() is None:
         session.records.current = record  # so that the session can tell spares from voters

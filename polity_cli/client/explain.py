@@ -29,7 +29,7 @@ TRY_AGAIN = (
 def error_of(
     order: tuple[Purpose, str], outcome: Outcome, electorate: Electorate, members: Collection[Node] = ()
 ) -> PolityError | None:
-    """The error for the outcome of an operation on a role; None if the operation has succeeded.
+    """Return the error for the outcome of an operation on a role, or None if it succeeded.
 
     With `members`, the nodes that Serf shows, the error also says if the holder is not alive.
     """
@@ -120,7 +120,7 @@ def paused(role: str, tenure: Tenure) -> Paused:
 
 
 def gone_word(tenure: Tenure, members: Collection[Node]) -> str:
-    """The words to add to the name of a holder if Serf does not show its node alive."""
+    """Return the text to append to a holder's name if Serf does not report its node as alive."""
     if tenure.holder is None or tenure.is_paused or not members:
         return ""
     status = next((node.status for node in members if node.name == tenure.holder), "no member")
@@ -128,13 +128,16 @@ def gone_word(tenure: Tenure, members: Collection[Node]) -> str:
 
 
 def recall_command(role: str, tenure: Tenure) -> str:
-    """The command that recalls a role only from this holder in this term."""
+    """Return the command that recalls a role only from this holder in this term."""
     assert tenure.holder is not None
     return f"polity recall {shell_option('--holder', tenure.holder)} --term {tenure.term} {shell_word(role)}"
 
 
 def never_held(role: str, known: str = "", *, is_forgotten: bool = False) -> RoleUnfilled:
-    """The error for a role that was never held, perhaps a mistyped name. `known` ends the sentence."""
+    """Return the error for a role that was never held, perhaps because its name is mistyped.
+
+    `known` is appended to the message.
+    """
     return RoleUnfilled(
         f"nobody ever held {role}{', or it was forgotten' if is_forgotten else ''}{known}",
         hint="`polity roles` lists the existing roles",
@@ -145,14 +148,15 @@ def why_vacant(role: str) -> str:
     """Return the hint for a vacant role.
 
     It never suggests `polity elect`, which would lock out a job or a service. Any role might belong to one:
-    older versions do not record a role's use, and neither does a run that has not started yet.
+    older versions do not record a role's use, and neither does a `polity run` process that has not started
+    yet.
     """
     log = f"`polity log {shell_word(role)}`"
     return f"a job or a service holds its role only while it runs; {log} shows why it is vacant"
 
 
 def slot_taken(role: str, tenure: Tenure) -> SlotTaken:
-    """The error for a slot that was used already, or that comes before a used one."""
+    """Return the error for a slot that was used already, or that comes before a used one."""
     by = f", and {tenure.holder} holds it" if tenure.holder else ""
     return SlotTaken(
         f"{role} has already used the slot {tenure.slot} (term {tenure.term}{by})",

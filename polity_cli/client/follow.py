@@ -24,11 +24,11 @@ _READ_OFTEN_S = 0.05
 _READ_RARELY_S = 0.5
 """The polling interval at other times, chosen to keep the cost low."""
 _MOST_SUBSCRIBED = 1024
-"""A quarter of what the agent allows a process."""
+"""The subscription limit of one follower: a quarter of what the agent allows per process."""
 
 
 class Sources:
-    """What all followers of a process share: one connection to the agent, and one to the ledger."""
+    """The connections that all followers in a process share: one to the agent, and one to the ledger."""
 
     def __init__(self, dialer: Dialer, settings: Settings, node: str) -> None:
         self.node = node
@@ -86,7 +86,11 @@ class Follower:
         return not (self.is_served or self._has_ledger)
 
     def add(self, role: str) -> None:
-        """Follow one more role. A long list is read from the ledger, to leave room for other followers."""
+        """Follow one more role.
+
+        Roles beyond the subscription limit are polled in the ledger, to leave subscriptions for other
+        followers.
+        """
         if role not in self._roles and len(self._roles) < _MOST_SUBSCRIBED:
             self._sources.news.subscribe(self._subscription, role)
         self._roles.add(role)
@@ -97,12 +101,12 @@ class Follower:
         self._seen.pop(role, None)
 
     def wait(self, timeout_s: float, *, is_urgent: bool = False, stop: Stop | None = None) -> dict[str, int]:
-        """Sleep until roles have changed, the stop is set, or the time is over. Returns the changed roles.
+        """Wait for a change, a stop request or the timeout, and return the roles that changed.
 
-        Each role has its newest term, decided or only proposed, or MAX_TERM if the follower does not know it.
-        `with_queue`, a role that this node holds has MAX_TERM too, because it concerns every waiter here.
-        The first call reports all roles, because they may have changed since the caller has read them.
-        `stop` replaces the follower's own for this call.
+        The result maps each role to its newest term, decided or only proposed, or to MAX_TERM if the term is
+        unknown. If `with_queue` is set, a role that this node holds also maps to MAX_TERM, because it
+        concerns every local waiter. The first call reports all roles, because they may have changed since the
+        caller read them. `stop` overrides the follower's own for this call.
         """
         clock = self._sources.clock
         stop = stop or self._stop
@@ -119,7 +123,7 @@ class Follower:
         self._sources.news.cancel(self._subscription)
 
     def _changes(self, news: dict[str, int]) -> dict[str, int]:
-        # That agent uses a different ledger from this process.
+        # If `is_known` is set, the agent uses a different ledger from this process.
         if news and (self._with_queue or self._sources.agent.is_known):
             return news
         with self._sources.reading, suppress(LedgerError):  # the caller's next query finds the change

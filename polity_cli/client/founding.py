@@ -19,7 +19,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 
 _AUTOMATIC = bytes.fromhex("a07001")
-"""The end of the cluster ID if an election has bootstrapped a cluster with replaceable voters.
+"""The suffix of the cluster ID if an election has bootstrapped a cluster with replaceable voters.
 
 Any agent can then trim the first voter list, even if the process that created it has been killed.
 """

@@ -43,12 +43,12 @@ _SHUFFLE_S = 10.0
 Cron starts jobs in the same order on all nodes, so otherwise all nodes would compete for the same job at
 once.
 """
-_BEHIND_S = 2.5
+_HOLDER_LATE_S = 2.5
 """If a holder's wait and queries take longer than this, the hooks have no capacity for another job."""
 _LONGEST_YIELD_S = 60.0
 """The maximum time between admitting two candidates, even if the holders are still late."""
 _RUNNABLE_PER_CORE = 20
-_SIGN = struct.Struct("dd?")
+_HEARTBEAT_FORMAT = struct.Struct("dd?")
 
 
 class Caller(Enum):
@@ -146,7 +146,7 @@ class _Heartbeat(NamedTuple):
 
 
 class _Gate:
-    """One command's view of a gate. `is_next` says whether no other command waits before this one."""
+    """One command's view of a gate. `is_next` is True if no other command is ahead of it."""
 
     def __init__(self, path: str) -> None:
         self.is_next = False
@@ -158,19 +158,19 @@ class _Gate:
         self._came_s = self._sign_seen_s = monotonic()
 
     def enqueue(self, rank_s: float) -> None:
-        """Wait behind the commands with an earlier rank, unless in line already. Raises OSError."""
+        """Queue behind the commands with an earlier rank, unless already queued. Raises OSError."""
         if not self._rank:
             self._take_rank(2 + max(0, int(rank_s * _RANKS_PER_S)))
 
     def step_aside(self) -> None:
-        """Leave the line, so that later commands can pass. Raises OSError."""
+        """Leave the queue, so that later commands can pass. Raises OSError."""
         if self._rank:
             lock_byte(self._file(), self._rank, unlocks=True)
         self._rank = 0
         self.is_next = False
 
     def enter(self) -> bool:
-        """Go in if nobody is inside, and nobody waits before this command. Raises OSError."""
+        """Enter the gate if it is free and no command is ahead, and return True if so. Raises OSError."""
         fd = self._file()
         self.is_next = locked_byte(fd, 1, self._rank or None) is None
         self._is_inside = self.is_next and lock_byte(fd, 0)
@@ -182,11 +182,19 @@ class _Gate:
         """Write a heartbeat. A command whose wait timed out keeps its rank, so it writes heartbeats too."""
         if self._is_inside or self._rank:
             with suppress(OSError):  # on a full disk, one more command gets in every few seconds
-                os.pwrite(self._file(), _SIGN.pack(monotonic(), monotonic() - self._came_s, is_candidate), 0)
+                os.pwrite(
+                    self._file(),
+                    _HEARTBEAT_FORMAT.pack(monotonic(), monotonic() - self._came_s, is_candidate),
+                    0,
+                )
 
     def sign(self) -> _Heartbeat:
-        """The latest sign of life. Raises OSError."""
-        return _Heartbeat(*_SIGN.unpack(os.pread(self._file(), _SIGN.size, 0).ljust(_SIGN.size, b"\0")))
+        """Return the latest heartbeat in the file. Raises OSError."""
+        return _Heartbeat(
+            *_HEARTBEAT_FORMAT.unpack(
+                os.pread(self._file(), _HEARTBEAT_FORMAT.size, 0).ljust(_HEARTBEAT_FORMAT.size, b"\0")
+            )
+        )
 
     def replace_if_stalled(self) -> None:
         """Replace the file if the admitted command has stalled, and queue in the new one. Raises OSError."""
@@ -202,7 +210,7 @@ class _Gate:
             self._sign_seen_s = monotonic()
             if self._rank:
                 self._take_rank(self._rank)
-                sleep(_POLL_S)  # until the others have lined up again
+                sleep(_POLL_S)  # give the others time to queue again
 
     def has_others(self) -> bool:
         try:
@@ -232,7 +240,7 @@ class _Gate:
             except PermissionError:
                 if os.stat(os.path.dirname(self._path)).st_uid != os.geteuid():
                     raise
-                os.unlink(self._path)  # root has made the file, in the directory of this user
+                os.unlink(self._path)  # root created the file in this user's directory
                 self._fd = os.open(self._path, flags, 0o600)
         return self._fd
 
@@ -252,7 +260,10 @@ class _Precedence:
         self._first_heartbeat = self._holders_sign = _Heartbeat()
 
     def must_yield(self) -> bool:
-        """Whether the candidate must let the holders go first. Call this at each poll. Raises OSError."""
+        """Return whether the candidate must let the holders go first.
+
+        Call this at each poll. Raises OSError.
+        """
         now_s = monotonic()
         if (heartbeat := self._first.sign()) != self._first_heartbeat and heartbeat.is_candidate:
             self._first_heartbeat = heartbeat
@@ -261,10 +272,10 @@ class _Precedence:
         if (
             is_busy
             and (heartbeat := self._holders.sign()) != self._holders_sign
-            and heartbeat.stay_s > _BEHIND_S
+            and heartbeat.stay_s > _HOLDER_LATE_S
         ):
             self._holders_sign = heartbeat
             self._behind_s = now_s
         # Between two slow renewals the gate is empty for a moment.
         since_s = max(self._behind_s, self._came_s if is_busy else -inf)
-        return now_s < min(since_s + 2 * _BEHIND_S, self._candidate_s + _LONGEST_YIELD_S)
+        return now_s < min(since_s + 2 * _HOLDER_LATE_S, self._candidate_s + _LONGEST_YIELD_S)

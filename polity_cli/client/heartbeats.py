@@ -78,12 +78,12 @@ class HeartbeatSender:
         self._rollbacks = RollbackDetector({})
 
     def send(self, electorate: Electorate, leases: Sequence[RunningLease]) -> SentHeartbeat:
-        """Send a beat to all voters. Answers to earlier beats no longer count."""
+        """Send a heartbeat to all voters. Replies to earlier heartbeats no longer count."""
         heartbeat = SentHeartbeat(
             m.Beat(self._rng.id(), electorate.polity, electorate.epoch, tuple(leases)), electorate
         )
         while self._link is not None and self._link.next() is not None:
-            pass  # old notices say nothing about this beat
+            pass  # old notices say nothing about this heartbeat
         if self._link is None or not self._link.is_open:
             self._link = self._connect()
         self._rollbacks = RollbackDetector(self._serials(self._rollbacks.new_serials()))
@@ -94,7 +94,7 @@ class HeartbeatSender:
         return heartbeat
 
     def listen(self, heartbeat: SentHeartbeat, timeout_s: float) -> bool:
-        """Wait until answers arrive or the time is over, and count those for the latest beat.
+        """Wait for replies or the timeout, and count the replies to the latest heartbeat.
 
         Returns whether the agent has sent anything.
         """

@@ -53,7 +53,7 @@ def library_errors() -> Iterator[None]:
 
 
 def rewords_errors(cls: type[T]) -> type[T]:
-    """Put the constructor and each public method of a class under `library_errors`."""
+    """Wrap the constructor and each public method of a class in `library_errors`."""
     for name, member in list(vars(cls).items()):
         if isinstance(member, classmethod):
             setattr(cls, name, classmethod(library_errors()(member.__func__)))

@@ -22,7 +22,7 @@ from polity_cli.wire import electorate_codec
 
 
 def node_name(serf: SerfClient) -> str:
-    """The name of the agent's node. Raises Unfit if no ledger can have that name."""
+    """Return the Serf agent's node name. Raises Unfit if it is not a valid name for a ledger."""
     name = serf.stats().get("agent", {}).get("name")
     if not name:
         raise SerfProtocolError("the Serf agent did not report its node name")
@@ -35,7 +35,7 @@ def node_name(serf: SerfClient) -> str:
 
 
 def find_agent(serf: SerfClient, state_dir: str, namespace: str, node: str) -> AgentAddress:
-    """The address of this node's `polity agent`, for as long as `serf` is open."""
+    """Return the address of this node's `polity agent`, which is usable while `serf` is open."""
     path = file_of(state_dir, namespace, node, "socket")
     return AgentAddress(path, serf.addr, lambda: token_of(serf.members(), namespace, node))
 
@@ -81,7 +81,7 @@ def known_tenure(ledger: Ledger, role: str) -> Tenure:
 
 
 def tenure_in(ledger: Ledger, name: str) -> Tenure:
-    """The latest tenure of the role that the ledger has under exactly this name."""
+    """Return the latest tenure of the role that the ledger has under exactly this name."""
     register = ledger.register(name)
     if register.accepted.is_fast or register.confirmed_ballot > register.accepted:
         return register.confirmed
@@ -89,7 +89,7 @@ def tenure_in(ledger: Ledger, name: str) -> Tenure:
 
 
 def stored_name(ledger: Ledger, role: str) -> str:
-    """The name that the ledger has for a role, which may be another form of the same name."""
+    """Return the name that the ledger has for a role, which may be another form of the same name."""
     return _resolver(ledger).name_of(role)
 
 
@@ -104,6 +104,6 @@ def known_roles(ledger: Ledger) -> tuple[str, ...]:
 
 
 def known_history(ledger: Ledger, role: str, *, limit: int) -> list[HistoryEntry]:
-    """The latest decided tenures of a role in the ledger, the newest first."""
+    """Return the latest decided tenures of a role in the ledger, the newest first."""
     name, _ = _resolver(ledger).meant(stored_name(ledger, role))
     return merged([ledger.history(name, MAX_TERM, -1)])[:limit]

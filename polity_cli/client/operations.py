@@ -23,9 +23,9 @@ def run_operation(
 ) -> Outcome:
     """Run an election, a recall, a transfer or a query, and announce the tenure that was chosen.
 
-    `at_least_of` says how many votes are wanted if the operation continues in a newer electorate.
-    Raises TwoPolities if a voter of another polity has answered, whatever the outcome. That error says what
-    was decided, or that the operation may still take effect.
+    `at_least_of` says how many votes are wanted if the operation continues with a newer voter list. Raises
+    TwoPolities if a voter of another cluster has answered, whatever the outcome. That error says what was
+    decided, or that the operation may still take effect.
     """
     voters.start()
     started_s = voters.clock()
@@ -63,7 +63,7 @@ def run_operation(
 
 
 def _decided_anyway(role: str, outcome: Outcome) -> str:
-    """The first words of TwoPolities' hint after an operation on a role: its outcome."""
+    """Describe the outcome of an operation on a role, for the start of the hint of TwoPolities."""
     tenure = outcome.tenure
     if outcome.may_take_effect or tenure is None:
         return warning(outcome.may_take_effect)

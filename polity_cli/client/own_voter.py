@@ -21,7 +21,7 @@ def electorate(session: Session) -> Electorate | None:
 
 
 def name_of(session: Session, role: str) -> str:
-    """Return the voter's spelling of a role's name, which the questions below need."""
+    """Return the voter's spelling of a role's name, which the functions below need."""
     return stored_name(session.ledger, role) if session.ledger else role
 
 
@@ -55,6 +55,6 @@ def history(session: Session, name: str, limit: int, before: int = MAX_TERM) -> 
 
 
 def running_lease(session: Session, name: str) -> Leased | None:
-    """Return the latest lease of a role, unless it is over."""
+    """Return the latest lease of a role, or None if it has expired."""
     lease = session.ledger.lease(name) if session.ledger else None
     return lease if lease and lease.left_s else None

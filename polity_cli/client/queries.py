@@ -26,13 +26,13 @@ _MOST_ASKS = 6
 _FEW_UNSETTLED = 2
 """Up to this many unsettled roles, a query for each role is as quick as waiting for more answers."""
 _OLD_VERSION_S = 3.0
-"""How long to wait for answers to a question that voters of earlier versions do not know."""
+"""How long to wait for replies to a query that voters of earlier versions do not support."""
 
 
 def learn_electorate(
     voters: Broadcaster, *, deadline: Deadline, unfounded: set[str] | None = None
 ) -> Electorate | None:
-    """Return the record that the voters have entered; None if no answering voter has entered one.
+    """Return the record that the voters have entered, or None if no answering voter has entered one.
 
     Adds the nodes that answer without a record to `unfounded`. Raises NoQuorum if no voter answers.
     """
@@ -78,7 +78,7 @@ def learn_electorate(
 
 
 def learn_record(voters: Broadcaster, digest: bytes, *, deadline: Deadline) -> Electorate | None:
-    """Return the record with this digest; None if no node sends it in time."""
+    """Return the record with this digest, or None if no node sends it in time."""
     voters.start()
     unreadable: set[str] = set()
     for first in voters.answers(m.Fetch(voters.rng.id(), digest, 0), deadline, lambda asks: asks >= 3):
@@ -93,10 +93,10 @@ def learn_record(voters: Broadcaster, digest: bytes, *, deadline: Deadline) -> E
 def list_roles(
     voters: Broadcaster, electorate: Electorate, *, beyond_ascii: str | None = None, deadline: Deadline
 ) -> tuple[str, ...]:
-    """Return every role that was ever decided, in byte order, and perhaps some that were only asked for.
+    """Return every role that was ever decided, in byte order, and perhaps some that were only requested.
 
-    With `beyond_ascii`, only names that begin with this text and go on with a character beyond ASCII, or
-    with `~`. Asks a quorum, since every decision has left a trace with one of its voters. Raises
+    With `beyond_ascii`, the result has only names in which this prefix is followed by a non-ASCII character
+    or `~`. Asking a quorum is enough, because at least one of its voters took part in every decision. Raises
     NoQuorum.
     """
     voters.start()
@@ -105,7 +105,7 @@ def list_roles(
     start = beyond_ascii or ""
     after = "" if beyond_ascii is None else f"{start}~"  # nothing in ASCII comes later in byte order
     while True:
-        answers = _of_quorum(
+        answers = _ask_quorum(
             voters,
             lambda head: m.ListRoles(*head, after),  # noqa: B023 - called at once
             m.RoleList,
@@ -127,8 +127,8 @@ def list_holders(
 
     With `after` and `until`, only the roles between these names in byte order are sure to be included.
 
-    None if each role needs a question of its own: too few voters have a version that lists registers, or
-    a register does not fit into an answer. Raises NoQuorum.
+    Returns None if each role must be queried separately: too few voters have a version that lists registers,
+    or a register does not fit into an answer. Raises NoQuorum.
     """
     voters.start()
     voters.electorate = electorate
@@ -137,7 +137,7 @@ def list_holders(
     is_first_page = True
     while True:
         try:
-            answers = _of_quorum(
+            answers = _ask_quorum(
                 voters,
                 lambda head: m.ListRegisters(*head, after),  # noqa: B023 - called at once
                 m.RegisterList,
@@ -169,18 +169,18 @@ def _listing(voters: Broadcaster, answers: list[m.RegisterList], deadline: Deadl
     assert electorate is not None
     page = listing.read(answers, electorate, most_unsettled=_FEW_UNSETTLED)
     if page is None:
-        answers = _with_late(voters, answers, electorate, deadline, voters.ask_again_s())
+        answers = _with_late_replies(voters, answers, electorate, deadline, voters.ask_again_s())
         page = listing.read(answers, electorate)
     if page is not None and len(page.unsettled) > _FEW_UNSETTLED and electorate.epoch > 1:
         # Horizons only rise: a voter that shows none now had none when it made its list.
-        states = _of_quorum(voters, lambda head: m.Read(*head, ELECTORATE), m.State, deadline, "try again")
+        states = _ask_quorum(voters, lambda head: m.Read(*head, ELECTORATE), m.State, deadline, "try again")
         page = listing.read(
             answers, electorate, {state.voter for state in states if state.confirmed_ballot == ZERO}
         )
     return page
 
 
-def _with_late(
+def _with_late_replies(
     voters: Broadcaster, answers: list[R], electorate: Electorate, deadline: Deadline, wait_s: float
 ) -> list[R]:
     """Return the answers of a quorum, plus the answers of other voters that arrive within `wait_s`."""
@@ -223,7 +223,7 @@ def list_tenures(
     pages: list[tuple[HistoryEntry, ...]] = []
     before = MAX_TERM
     while True:
-        answers = _of_quorum(
+        answers = _ask_quorum(
             voters,
             lambda head: m.ListTenures(*head, role, before),  # noqa: B023 - called at once
             m.TenureList,
@@ -231,11 +231,11 @@ def list_tenures(
             "`polity log --cached ROLE` shows this node's copy of the log",
         )
         if fills_gaps and voters.electorate.epoch > 1 and _has_gaps(pages, answers, current, limit):
-            answers = _with_late(voters, answers, voters.electorate, deadline, ANSWER_S)
+            answers = _with_late_replies(voters, answers, voters.electorate, deadline, ANSWER_S)
         elif earliest and voters.electorate.epoch > 1:
-            answers = _with_late(voters, answers, voters.electorate, deadline, voters.ask_again_s())
+            answers = _with_late_replies(voters, answers, voters.electorate, deadline, voters.ask_again_s())
         before = history.cut_of((answer.seen, answer.more) for answer in answers)
-        # Some voters list tenures of lower terms already. The next question asks all voters for those.
+        # Some voters list tenures of lower terms already. The next query asks all voters for those.
         pages += [tuple(seen for seen in answer.seen if seen.term >= before) for answer in answers]
         entries = history.merged(pages, current, earliest=earliest)
         if not before or len(entries) > limit:
@@ -290,7 +290,7 @@ def list_leases(voters: Broadcaster, electorate: Electorate, *, deadline: Deadli
     """Return the running leases and places that each voter of a quorum knows. Raises NoQuorum."""
     voters.start()
     voters.electorate = electorate
-    return _of_quorum(voters, lambda head: m.ListLeases(*head), m.LeaseList, deadline, "try again")
+    return _ask_quorum(voters, lambda head: m.ListLeases(*head), m.LeaseList, deadline, "try again")
 
 
 def _leases(
@@ -298,7 +298,7 @@ def _leases(
 ) -> list[m.Lease]:
     voters.start()
     voters.electorate = electorate
-    return _of_quorum(voters, ask, m.Lease, deadline, "jobs and services need a quorum to run")
+    return _ask_quorum(voters, ask, m.Lease, deadline, "jobs and services need a quorum to run")
 
 
 def roll_call(
@@ -332,8 +332,8 @@ def _complete(
 ) -> Electorate | None:
     """Fetch the other pages of the record of which `first` is the first page, from any node.
 
-    None if a page does not arrive or the record cannot be read. In the latter case the nodes that sent
-    its pages are added to `unreadable`, and the next attempt ignores their pages.
+    Returns None if a page does not arrive or the record cannot be read. In the latter case the nodes that
+    sent its pages are added to `unreadable`, and the next attempt ignores their pages.
     """
     node, page = first
     assert isinstance(page, m.Page)
@@ -358,7 +358,7 @@ def _complete(
     return None
 
 
-def _of_quorum(
+def _ask_quorum(
     voters: Broadcaster,
     ask: Callable[[Head], m.Query],
     kind: type[R],
@@ -367,8 +367,7 @@ def _of_quorum(
 ) -> list[R]:
     """Return the answers of a quorum, in the newest epoch that one of its voters knows.
 
-    `ask` makes the question from its first fields. Raises NoQuorum, whose hint says what to do
-    `otherwise`.
+    `ask` builds the query from its first fields. Raises NoQuorum, with `otherwise` as the advice in its hint.
     """
     assert voters.electorate is not None
     alive = voters.alive(voters.electorate.voters)

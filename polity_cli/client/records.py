@@ -1,4 +1,4 @@
-"""Finds the current voter list (the *record* of the electorate), and tracks changes to it.
+"""Finds the current voter list (the membership *record*), and tracks changes to it.
 
 A node reads the list from its ledger if its voter has one. Otherwise it queries the voters.
 """
@@ -44,7 +44,7 @@ class ElectorateRecords:
             self.reread(pinned)
 
     def stored(self) -> Electorate | None:
-        """Return the current record without asking other nodes; None if this node knows none."""
+        """Return the current record without asking other nodes, or None if this node knows none."""
         if self.current is None and self._ledger is not None:
             self.current = entered_record(self._ledger)
         return self.current
@@ -52,8 +52,8 @@ class ElectorateRecords:
     def choose_nodes(self, members: Collection[Node]) -> set[str]:
         """Return the recipients of the current operation's messages, or none if the agent may choose.
 
-        With replaceable nodes it may not: its voter list lags during a change, and it would take a new voter
-        for a spare.
+        The agent must not choose if there are replaceable nodes: its voter list lags during a change, and it
+        would mistake a new voter for a spare.
         """
         if self.current is None or not any(node.auto for node in members):
             return set()
@@ -153,9 +153,9 @@ class ElectorateRecords:
                     handle(self._ledger, offer)
 
     def follow(self, asked: Electorate) -> None:
-        """Adopt the record that the last operation learned, which started with the record `asked`.
+        """Adopt any newer voter list that the last operation saw. `asked` is the list it started with.
 
-        Call this only if no other polity has answered the operation.
+        Call this only if no other cluster has replied to the operation.
         """
         newest = self._voters.electorate or asked
         if newest != asked or self._is_fetched:
@@ -171,7 +171,7 @@ class ElectorateRecords:
             return
         members = self._voters.network.members()
         tagged = {node.name for node in members if node.is_live_voter} - spares_in(members, fetched)
-        # A time limit of its own: a roll call that is cut short would miss the other polity.
+        # Use a separate timeout, because a roll call that is cut short could miss the other cluster.
         pages = queries.roll_call(
             self._voters, deadline=Deadline(_ROLL_CALL_S, self._voters.clock), enough=tagged.issubset
         )

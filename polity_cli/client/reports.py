@@ -77,7 +77,7 @@ def clear_command(role: str, node: str) -> str:
 def clear_role(
     session: Session, role: str, nodes: Collection[str] | None = None, *, keeps_managed_service: bool = False
 ) -> dict[str, WorkReport]:
-    """Have these nodes, by default all, forget what they have seen of a role, and return that."""
+    """Make these nodes (default: all live ones) clear their reports of a role, and return those reports."""
     asked = alive_nodes(session) if nodes is None else nodes
     answers = session.ask_agents(
         asked, CLEAR, {"role": role, "keeps_tie": keeps_managed_service}, Deadline(ANSWER_S)

@@ -16,7 +16,7 @@ from polity_cli.errors import BadInput
 
 
 class Resolver:
-    """Resolves role names by one source: the voters, a ledger or a list. The source's errors pass through.
+    """Resolves role names using one source: the voters, a ledger or a list. Its errors propagate.
 
     Args:
         stored: Returns the names to choose from. It may leave out the names in plain ASCII.

@@ -54,7 +54,7 @@ def retire_if_last(session: Session, role: str, seats: int, deadline: Deadline) 
 
 
 def other_users(session: Session, role: str, deadline: Deadline, *, but: str = "") -> RoleRemoval:
-    """Return which nodes have the role's work, or may have it, except for `but`. Raises PolityError."""
+    """Return the nodes other than `but` on which the role is or may be set up. Raises PolityError."""
     reports = read_reports(session, roles=[role])
     users = (node for node, report in reports.items() if any(map(_is_set_up, report.work)))
     if nodes := tuple(node for node in users if node != but):
@@ -74,5 +74,8 @@ def silent_nodes(session: Session, reports: Mapping[str, NodeReport], deadline: 
 
 
 def _is_set_up(work: WorkReport) -> bool:
-    """Return whether the work is still set up. A stopped managed service is, because it returns at boot."""
+    """Return whether a job or service is still set up.
+
+    A stopped managed service counts, because it starts again at boot.
+    """
     return work.origin == Origin.TIE or work.phase != Phase.ENDED

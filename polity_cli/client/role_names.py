@@ -92,7 +92,7 @@ class RoleNames:
                 yield from queries.list_roles(self._voters, electorate, beyond_ascii=start, deadline=deadline)
 
     def _known(self, deadline: Deadline) -> Sequence[str]:
-        """Return the names beyond ASCII, as far as this node can find them quickly."""
+        """Return the non-ASCII role names, as far as this node can find them quickly."""
         if self._ledger is not None:
             return self._ledger.roles_beyond_ascii()
         with suppress(NoQuorum):  # with hooks alone, a long list takes many seconds
@@ -130,8 +130,8 @@ class RoleNames:
         ledger = self._ledger
         if ledger is not None and not ledger.register(role).tenure.is_unused:
             return
-        has_twin = ledger is not None and bool(look_alikes(role, ledger.roles_beyond_ascii()))
-        if not (is_quoted(role) or has_twin):
+        has_look_alike = ledger is not None and bool(look_alikes(role, ledger.roles_beyond_ascii()))
+        if not (is_quoted(role) or has_look_alike):
             return
         is_founded = self._records.find(deadline) is not None
         if is_founded and not self._tenure_of(role, deadline).is_unused:
@@ -160,7 +160,7 @@ class RoleNames:
         if self._ledger is None or won.term != 1:
             return ""
         name = composed(role)
-        with suppress(LedgerError):  # the role is won all the same
+        with suppress(LedgerError):  # the note is optional, and the election is already won
             for other in map(composed, self._ledger.roles(limit=-1)):
                 if other != name and other.lower() == name.lower():
                     return (

@@ -42,7 +42,7 @@ class Seating(NamedTuple):
         return self.seats[0].tenure.is_paused
 
     def note_on_others(self) -> str:
-        """A note if somebody uses a higher N; otherwise empty."""
+        """Return a note if another process allows more holders, or else an empty string."""
         if not self.above:
             return ""
         seat = self.above[-1]
@@ -77,7 +77,7 @@ def seat_name(role: str, number: int) -> str:
 
 
 def split_seat(name: str) -> tuple[str, int]:
-    """The role of which `name` is a seat, and the seat's number."""
+    """Return the role of which `name` is a seat, and the seat's number."""
     role, _, suffix = name.rpartition("#")
     if role and suffix in map(str, range(2, MAX_SEATS + 1)):
         return role, int(suffix)
@@ -93,12 +93,12 @@ def role_of_seat(seat: str, roles: Container[str]) -> str:
 
 
 def seat_names(session: Session, role: str, seats: int, deadline: Deadline) -> list[str]:
-    """The names under which the voters know the first seats of a role."""
+    """Return the names under which the voters know the first seats of a role."""
     return [session.names.name_of(seat_name(role, n), deadline=deadline) for n in range(1, seats + 1)]
 
 
 def read_seats(session: Session, role: str, names: Sequence[str], deadline: Deadline) -> Seating:
-    """Ask a quorum about the seats with these `seat_names` by one list. Raises the errors of a query."""
+    """Read the seats with these `seat_names` from a quorum in one list query. Raises query errors."""
     electorate = session.electorate(deadline=deadline)
     stem = composed(role)
     # In byte order, all seats come after the name without its last character, and before ROLE$.
@@ -130,7 +130,11 @@ def seats_to_request(session: Session, role: str, names: Sequence[str], deadline
 
 
 def all_held(session: Session, seating: Seating, *, takes_over: bool = False) -> LostElection | Busy:
-    """Return the error for when all seats are taken. With `takes_over`, a dead run needs no operator."""
+    """Return the error for when all seats are taken.
+
+    `takes_over` means that the caller takes over expired leases itself, so that a dead `polity run` process
+    needs no operator.
+    """
     role = seating.role
     held = seating.held
     if seating.is_paused:

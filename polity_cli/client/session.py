@@ -160,17 +160,20 @@ class Session:
             )
 
     def status_of(self, nodes: Collection[str]) -> dict[str, str]:
-        """Serf's status of these nodes, as far as it knows them. In a large cluster `members` costs more."""
+        """Return the status of those `nodes` that Serf knows.
+
+        This is cheaper than `members` in a large cluster.
+        """
         names = "|".join(re.escape(name) for name in sorted(nodes))
         members = self.serf.members_filtered(name=f"({names})") if names else ()
         return {member.name: member.status for member in members}
 
     def contacts(self) -> dict[str, addresses.Contact]:
-        """The address and the tags of each node that Serf knows."""
+        """Return the address and the tags of each node that Serf knows."""
         return addresses.contacts(self.serf)
 
     def agent_nodes(self) -> set[str]:
-        """The nodes whose agents have published their ports, whether or not they answer."""
+        """Return the nodes whose agents have published their ports, whether or not they answer."""
         return set(peers_of(self.serf, self.namespace))
 
     def ask_agents(
@@ -189,11 +192,11 @@ class Session:
         return RunFiles(self.connections.agent)
 
     def file_of(self, kind: str) -> str:
-        """The path of one of this node's files in the state directory."""
+        """Return the path of one of this node's files in the state directory."""
         return file_of(self.connections.settings.state_dir, self.namespace, self.node, kind)
 
     def note_end(self, role: str, term: int, polity: bytes) -> None:
-        """Record with this node's voter, if possible, that all commands up to this term have ended here."""
+        """Record with this node's voter, if possible, that all commands up to this term have exited here."""
         save_end(self.connections.agent, self.ledger, role, term, polity)
 
     def has_own_voter(self, deadline: Deadline) -> bool:
@@ -255,12 +258,12 @@ class Session:
         """Run an election for `role`, with this node or `as_node` as the candidate.
 
         The verdict is WON, HELD, LOST, TAKEN, NO_QUORUM or UNKNOWN. `quorum_func` may ask for more votes than
-        the electorate's rule. `reason` is shown in the log of the role.
+        the cluster's quorum rule. `reason` is shown in the log of the role.
 
         With a `slot`, the role is won only if that slot is later than every slot used so far. HELD says
         nothing about the slot. Winning marks the slot as used; with `spares_slot`, the slot stays free until
-        the caller calls `use_slot`. A run may take a `leased` tenure over once its lease is over. The claim
-        begins with `mark`, as for a pin.
+        the caller calls `use_slot`. `polity run` may take over a `leased` tenure once its lease has expired.
+        The claim begins with `mark`, as for a pin.
         """
         if slot != NO_SLOT:
             check_slot(slot)
@@ -301,10 +304,11 @@ class Session:
     ) -> Outcome:
         """Make `role` vacant. If `holder` or `term` is given, the current tenure must match.
 
-        The holder sets `released` if its commands for the role have ended. The process that won the term sets
-        `spares_slot` if no command has started, which keeps the slot free. With `final`, earlier operations
-        of this node whose outcome is unknown can no longer take effect. The verdict is RECALLED, VACANT,
-        GUARD, NO_QUORUM or UNKNOWN. For `exit_code` see `Tenure.exit_code`, and for `if_slot` see `transfer`.
+        The holder sets `released` if its commands for the role have exited. The process that won the term
+        sets `spares_slot` if no command has started, which keeps the slot free. With `final`, earlier
+        operations of this node whose outcome is unknown can no longer take effect. The verdict is RECALLED,
+        VACANT, GUARD, NO_QUORUM or UNKNOWN. For `exit_code` see `Tenure.exit_code`, and for `if_slot` see
+        `transfer`.
         """
         claim = self.voters.rng.id()
         order = Order(
@@ -343,7 +347,7 @@ class Session:
 
         The role is not vacant in between. The verdict is TRANSFERRED, HELD (`to` already holds the role),
         VACANT, GUARD, NO_QUORUM or UNKNOWN. With `anew`, a new term begins even if `to` already holds the
-        role. Raises BadInput if Serf does not show `to` alive, except with `anew`. `if_slot` is a further
+        role. Raises BadInput if Serf does not show `to` alive, except with `anew`. `if_slot` is another
         guard: the newest slot that was used. For `leased`, `mark` and `quorum_func` see `elect`.
         """
         to = self._node_named(check_name(to, "node name", MAX_NODE_BYTES))
@@ -463,7 +467,7 @@ class Session:
             return queries.list_holders(self.voters, electorate, deadline=deadline)
 
     def is_listing_quicker(self, count: int) -> bool:
-        """Whether a list of all roles probably takes less time than questions about `count` of them."""
+        """Return whether listing all roles is probably faster than querying `count` of them."""
         limit = _ROLES_PER_QUERY * count
         return count > 1 and self.ledger is not None and len(self.ledger.roles(limit=limit + 1)) <= limit
 
@@ -482,9 +486,9 @@ class Session:
         This first asks for the current tenure, unless the caller passes it as `current`. With `current`,
         `role` must be the name that the voters know.
 
-        Tenures may be missing if voters have forgotten them or were enrolled later; see
-        `consensus/history.py`. With `fills_gaps`, the other voters then get some time to answer too.
-        With `earliest`, each tenure has the time of the first voter that has logged it.
+        Tenures may be missing if voters have forgotten them or were added later; see `consensus/history.py`.
+        With `fills_gaps`, the other voters then get some time to answer too. With `earliest`, each tenure has
+        the time of the first voter that has logged it.
         """
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         name = role
@@ -504,9 +508,9 @@ class Session:
             )
 
     def ended(self, role: str, node: str, *, deadline: Deadline) -> int | None:
-        """Return the term in which a command for `role` last ended on `node`.
+        """Return the term in which a command for `role` last exited on `node`.
 
-        Returns 0 if no command has ended there, and None if that node's voter does not answer.
+        Returns 0 if no command has exited there, and None if that node's voter does not answer.
         """
         polity = self.electorate(deadline=deadline).polity
         role = self.names.name_of(role, deadline=deadline)
@@ -554,7 +558,7 @@ class Session:
         self.records.follow(electorate)
 
     def _claim(self, leased: bool) -> bytes:
-        """A random claim for a tenure with a holder. It has the mark of a run only if `leased`."""
+        """Return a random claim for a tenure with a holder. It has the LEASED prefix only if `leased`."""
         claim = self.voters.rng.id()
         if leased:
             return leased_claim(claim)
@@ -571,7 +575,7 @@ class Session:
     def _run(
         self, order: Order, deadline: Deadline | None, quorum_func: Callable[[int], int] | None = None
     ) -> Outcome:
-        """Run an order whose role and holder are spelt as a user typed them."""
+        """Run an operation whose role and holder are spelt as a user typed them."""
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         if order.purpose is not Purpose.QUERY and not self._changes_work_locks:
             check_no_lock(order.role)
@@ -621,8 +625,8 @@ class Session:
     def _hint(self, role: str, electorate: Electorate) -> Register | None:
         """Return the role's register from this node's ledger, which may save the operation a round trip.
 
-        Returns None unless this node's voter is enrolled in `electorate` and is in the same epoch. An
-        election based on a register of another epoch would be refused by all voters, and end as UNKNOWN.
+        Returns None unless this node's voter is listed in `electorate` and is in the same epoch. An election
+        based on a register of another epoch would be refused by all voters, and end as UNKNOWN.
         """
         if self.ledger is None:
             return None

@@ -18,7 +18,7 @@ from polity_cli.system.clock import Deadline
 def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Deadline) -> None:
     """Record the use of a role of which a node has `won` a seat, if that is new. Raises PolityError.
 
-    A lock replaces no other use, because people also run a job or a service by hand.
+    A lock never replaces another recorded use, because people also run a job or a service by hand.
     """
     name = use.name(role)
     # This node's voter may have been away when the role was forgotten.
@@ -40,7 +40,8 @@ def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Dea
 def read(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool = True) -> RoleUse | None:
     """Return the recorded use of a role. Raises PolityError.
 
-    With `trust_ledger`, no quorum is asked if this node's ledger has no record, which it may have missed.
+    With `trust_ledger`, the query is skipped if the local ledger has no record, even though the ledger may
+    have missed one.
     """
     if trust_ledger and not _may_have_record(session, role, deadline):
         return None
@@ -49,13 +50,13 @@ def read(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool 
 
 
 def needs_runs(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool = True) -> bool:
-    """Whether a role is recorded as a job or a service. Raises PolityError."""
+    """Return whether a role is recorded as a job or a service. Raises PolityError."""
     use = read(session, role, deadline, trust_ledger=trust_ledger)
     return use is not None and use.kind is not Kind.LOCK
 
 
 def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
-    """`Session.forget`, which also retires the role's record, so that its name is free for another use."""
+    """Call `Session.forget`, and deactivate the role's use record so that the name can be reused."""
     outcome = session.forget(role, deadline=deadline, retry=retry, reason=reason)
     was_forgotten = outcome.tenure is not None and outcome.tenure.is_forgotten  # perhaps by a killed command
     if outcome.verdict is Verdict.FORGOTTEN or was_forgotten:
@@ -70,7 +71,7 @@ def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reas
 
 
 def retire(session: Session, role: str, deadline: Deadline) -> None:
-    """Retire only the record, so that the role no longer counts as a service or job. Raises PolityError."""
+    """Deactivate only the use record, so that the role is no longer a service or job. Raises PolityError."""
     _toggle(session, active_records(session, role, deadline), deadline)
 
 

@@ -49,7 +49,7 @@ def places_by_voter(
 ) -> Iterator[tuple[bytes, tuple[Place, ...]]]:
     """Ask all voters for the queue of a role, and yield each voter with its places. Raises SerfError."""
     electorate = session.electorate(deadline=deadline)
-    session.connections.network.own_voter = ""  # or the question would go to that voter alone
+    session.connections.network.own_voter = ""  # otherwise the query would go only to that voter
     session.voters.start()
     silent = set(session.voters.alive(electorate.voters))
     query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
@@ -62,12 +62,15 @@ def places_by_voter(
 
 
 def _should_give_up(session: Session, most_sends: int, sends: int) -> bool:
-    """Return whether to give up. Slow voters are awaited, as a standby without a hint causes more load."""
+    """Return whether to stop waiting for replies.
+
+    Slow voters are worth waiting for, because a standby that does not know the queue causes more load.
+    """
     return sends >= most_sends and not session.connections.network.expects_answers
 
 
 def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> bool | None:
-    """Whether a voter knows a place of `node`.
+    """Return whether any voter lists `node` in the role's queue.
 
     Returns None in place of False unless a quorum and that node's voter answer. Voters of earlier versions
     never do.
@@ -76,7 +79,7 @@ def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> boo
     own = next((entry.voter for entry in electorate.voters if entry.node == node), None)
     if own is None:
         return None
-    session.connections.network.own_voter = ""  # or the question would go to that voter alone
+    session.connections.network.own_voter = ""  # otherwise the query would go only to that voter
     session.voters.start()
     query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
     answered = set()
@@ -95,8 +98,8 @@ def places_by_role(
 ) -> dict[str, Sequence[Place]]:
     """Return the places in each role's queue. A role is left out if its queue is unknown.
 
-    Without a ledger each role costs a query, so the voters are asked only about the roles that runs hold,
-    and about those in `also`.
+    Without a ledger each role costs a query, so the voters are asked only about the roles that `polity run`
+    holds, and about those in `also`.
     """
     if ledger := _voting_ledger(session, deadline):
         stored = ledger.waiters()
@@ -129,7 +132,7 @@ def unfit_by_role(session: Session, roles: Collection[str], deadline: Deadline) 
 
 
 def unfit_nodes(places: Iterable[Place], members: Collection[Node]) -> dict[str, str]:
-    """Return the notes in these places of an `unfit_queue`, of the nodes that Serf shows alive."""
+    """Return why each live node in these places of an `unfit_queue` is not eligible."""
     notes = sorted(UnfitNote.of(place) for place in places)
     if not notes:
         return {}
@@ -138,7 +141,10 @@ def unfit_nodes(places: Iterable[Place], members: Collection[Node]) -> dict[str,
 
 
 def tenures_in_ledger(session: Session, deadline: Deadline) -> dict[str, Tenure] | None:
-    """Return each register's newest tenure, decided or only proposed. None without `has_voting_ledger`."""
+    """Return each register's newest tenure, decided or only proposed.
+
+    Returns None unless `has_voting_ledger` is true.
+    """
     ledger = _voting_ledger(session, deadline)
     if ledger is None:
         return None
@@ -149,7 +155,7 @@ def tenures_in_ledger(session: Session, deadline: Deadline) -> dict[str, Tenure]
 
 
 def has_local_queues(session: Session, deadline: Deadline) -> bool:
-    """Whether `queue_of` needs no other node."""
+    """Return whether `queue_of` needs no other node."""
     return has_voting_ledger(session, deadline) or session.has_own_voter(deadline)
 
 
@@ -160,7 +166,7 @@ def has_heartbeats_here(session: Session, role: str, deadline: Deadline) -> bool
 
 
 def has_voting_ledger(session: Session, deadline: Deadline) -> bool:
-    """Whether this user can read this node's ledger, and its voter receives the messages about roles."""
+    """Return whether this user can read the local ledger, and its voter receives messages about roles."""
     return _voting_ledger(session, deadline) is not None
 
 
