@@ -19,7 +19,7 @@ from polity_cli.transport.port import Node
 from polity_cli.voter.departures import Departures
 from polity_cli.voter.replaceable import ReplaceableVoters
 
-_UNWATCHED_S = 300.0
+_MAX_CHECK_GAP_S = 300.0
 """After this long without a check, grace periods restart: the cluster may be starting node by node."""
 
 
@@ -34,7 +34,7 @@ class Absences(NamedTuple):
 
     def after(self, pause_s: float) -> "Absences":
         """Return the absences that still count if the last check was `pause_s` seconds ago."""
-        if abs(pause_s) <= _UNWATCHED_S:
+        if abs(pause_s) <= _MAX_CHECK_GAP_S:
             return self
         return Absences(tuple(absence for absence in self.seen if absence[1] != MemberStatus.LEFT))
 

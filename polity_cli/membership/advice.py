@@ -7,7 +7,7 @@ from polity_cli.serf.member_status import MemberStatus
 
 
 def summary(voter_list: VoterList) -> dict[str, object]:
-    """The voters and how many may fail, with the keys of docs/reference/json.md."""
+    """Return the voters and how many may fail, with the keys of docs/reference/json.md."""
     return {
         "polity": voter_list.electorate.polity.hex(),
         "epoch": voter_list.electorate.epoch,
@@ -25,7 +25,7 @@ def summary(voter_list: VoterList) -> dict[str, object]:
 
 
 def advice_on_voters(voter_list: VoterList) -> str:
-    """What to do about voters that are silent, not enrolled or damaged, and about a change under way."""
+    """Return advice on voters that are unresponsive, unlisted or damaged, and on a change in progress."""
     quorum_margin = voter_list.quorum_margin
     listed = {row.node: row for row in voter_list.voters if row.enrolled}
     node_of = {row.voter: row.node for row in listed.values()}

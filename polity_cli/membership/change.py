@@ -15,7 +15,7 @@ from polity_cli.hints import Hint
 
 
 def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> PolityError:
-    """The error for a change of the electorate that was not completed.
+    """Return the error for a change to the voter list that was not completed.
 
     `in_doubt` says that an earlier attempt of the same change may still take effect.
     """
@@ -49,7 +49,7 @@ def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> Polit
 
 
 def change_in_doubt(silent: str = "") -> OutcomeUnknown:
-    """The error for a change of the electorate that may still take effect."""
+    """Return the error for a change to the voter list that may still take effect."""
     return OutcomeUnknown(
         f"it is not known whether the voter list was changed{silent}",
         hint=Hint(
@@ -60,7 +60,7 @@ def change_in_doubt(silent: str = "") -> OutcomeUnknown:
 
 
 def blocked(answer: int, population: int, needed: int) -> Unfit:
-    """The error for a change after which too few voters would answer."""
+    """Return the error for a change after which too few voters would answer."""
     return Unfit(
         f"refusing a change that would lose the quorum: it would leave {population} voters, of which "
         f"{answer} are reachable and {needed} are needed",

@@ -26,7 +26,7 @@ from polity_cli.voter.backup import replace_voter
 from polity_cli.voter.ledger import Ledger
 
 _ROLL_CALL_S = 3.0
-"""Enough for hooks to answer, and leaves most of the time for the roles."""
+"""Long enough for hooks to reply, while leaving most of the timeout for reading the roles."""
 
 
 class RoleState(NamedTuple):
@@ -38,9 +38,9 @@ class RoleState(NamedTuple):
 
 
 class Inventory(NamedTuple):
-    """What a node gives up when it leaves its polity.
+    """What a node gives up when it leaves its cluster.
 
-    Of the nodes that answered, `same` belong to this polity and `others` to a different polity.
+    Of the nodes that answered, `same` belong to this cluster and `others` to a different cluster.
     """
 
     polity: bytes
@@ -58,9 +58,10 @@ class ArchivedFiles(NamedTuple):
 
 
 def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
-    """What this node would give up; None if it belongs to no polity. Raises Unfit if it has no ledger.
+    """Return what this node would give up, or None if it belongs to no cluster.
 
-    The tenures come from a quorum if the polity still has one, and otherwise from this node's ledger.
+    The tenures come from a quorum if the cluster still has one, and otherwise from this node's ledger. Raises
+    Unfit if the node has no ledger.
     """
     me = own_voter.identity(session)
     if me is None:
@@ -82,7 +83,7 @@ def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
 
 
 def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
-    """Write the list of roles, set the ledger aside, and start a new one. Raises Unfit and LedgerError."""
+    """Write the list of roles, archive the ledger, and start a new one. Raises Unfit and LedgerError."""
     path = ledger.path
     if reports_on(path, inventory.polity):
         raise Unfit(
@@ -124,7 +125,7 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
 
 
 def rows(inventory: Inventory) -> list[dict[str, object]]:
-    """The roles as JSON."""
+    """Return the roles as JSON."""
     return [
         {"role": role, "holder": tenure.holder, "term": tenure.term, "source": source}
         for role, tenure, source in inventory.roles
@@ -132,7 +133,7 @@ def rows(inventory: Inventory) -> list[dict[str, object]]:
 
 
 def _roles(session: Session, deadline: Deadline, *, ask: bool) -> tuple[RoleState, ...]:
-    """All roles that ever had a holder, from this node's ledger and, with `ask`, from a quorum."""
+    """Return all roles that ever had a holder, from this node's ledger and, with `ask`, from a quorum."""
     cached = own_voter.tenures(session)
     roles = {role: RoleState(role, tenure, "ledger") for role, tenure in cached.items() if tenure.term}
     try:

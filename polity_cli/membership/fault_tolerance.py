@@ -4,7 +4,7 @@ from polity_cli.consensus.electorate import Electorate, VoterSet
 
 
 def advice(electorate: Electorate) -> str:
-    """What to do if no voter of this electorate may fail; empty if one may."""
+    """Return advice if the cluster cannot tolerate a voter failure, or else an empty string."""
     voter_set = electorate.current
     if voter_set.may_fail:
         return ""
@@ -15,7 +15,7 @@ def advice(electorate: Electorate) -> str:
 
 
 def fault_tolerance_hint(voter_set: VoterSet) -> str:
-    """What to do so that one of these voters may fail."""
+    """Return advice on how to make these voters tolerate a failure."""
     if voter_set.n < 3:
         return "run 3 voters or more"
     return f"run `polity voters rule --min-votes {voter_set.n // 2 + 1}`, or add voters"

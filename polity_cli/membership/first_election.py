@@ -13,7 +13,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import GOSSIP_TICK_S
 
 RETRY_S = 2 * GOSSIP_TICK_S
-"""The pause after too few voters have answered, in which one that has just started becomes known."""
+"""The retry delay after too few voters have replied. It lets gossip announce a newly started voter."""
 
 
 def elect_or_found(
@@ -29,10 +29,11 @@ def elect_or_found(
     reason: str = "",
     default_rule: QuorumRule | None = None,
 ) -> Outcome:
-    """Run `Session.elect`. If this founds the polity, `session.founded` is its record afterwards.
+    """Run `Session.elect`. If this bootstraps the cluster, `session.founded` is set to its voter list.
 
     `default_rule` is as for `found`; the library passes `SimpleMajority`, the default of the Go package.
-    Raises Drained if this node's ledger shows a drain, and a quorum confirms it. Only runs always ask.
+    Raises Drained if this node's ledger shows a drain, and a quorum confirms it. Only `polity run` asks a
+    quorum regardless of the ledger.
     """
     check_unreserved(role)
     if not spares_slot and seems_drained(session):
@@ -51,7 +52,7 @@ def elect_or_found(
     try:
         return elect()
     except NotFounded:
-        # Imported here to keep the code of founding, needed once per cluster, out of ordinary elections.
+        # Imported here, so that ordinary elections do not load code that is needed once per cluster.
         from polity_cli.membership.founding import found  # noqa: PLC0415
     found(session, default_rule=default_rule, deadline=deadline, automatic=True)
     return elect()

@@ -38,12 +38,12 @@ def found(
     deadline: Deadline,
     automatic: bool = False,
 ) -> tuple[Electorate, bool]:
-    """Found the polity with all members that have the voters' tag.
+    """Bootstrap the cluster with all nodes that have the voter tag.
 
-    Returns its record, and whether this call founded it. There must be at least `expect` voters; the
-    default is the minimum of the rule, but at least 3. Without a `rule`, the plan of `polity init`
-    applies, or else `default_rule`, or else a plain majority. Raises FoundingRefused, which names the nodes
-    that do not answer or are in the way, and OutcomeUnknown if the polity may be founded later.
+    Returns the voter list, and whether this call created it. There must be at least `expect` voters; the
+    default is the minimum of the rule, but at least 3. Without a `rule`, the plan of `polity init` applies,
+    or else `default_rule`, or else a plain majority. Raises FoundingRefused, which lists the nodes that do
+    not reply or that conflict, and OutcomeUnknown if the bootstrap may still complete later.
     """
     known = known_record(session)
     if known is not None:
@@ -87,8 +87,8 @@ def _await_voters(
     while True:
         members = session.members()
         candidates = future_voters(members)
-        # A polity of one or two voters must be asked for explicitly. None of them may ever fail, and a node
-        # that has lost its ledger and sees no others must not found a second polity.
+        # A cluster of one or two voters must be asked for explicitly. None of them may ever fail, and a node
+        # that has lost its ledger and sees no others must not bootstrap a second cluster.
         expected = expect or max(expected_voters(members) if rule is None else rule.min_votes, MIN_VOTERS)
         if len(candidates) >= expected:
             return members
@@ -110,7 +110,10 @@ def _could_bootstrap_twice(members: Iterable[Node]) -> bool:
 
 
 def found_if_planned(session: Session, *, deadline: Deadline) -> Electorate | None:
-    """Found the polity if the voters that `polity init` expects are there. Returns a new polity's record."""
+    """Bootstrap the cluster if the voters that `polity init` expects have joined.
+
+    Returns the voter list if this call created it, and otherwise None.
+    """
     members = session.members()
     planned = expected_voters(members)
     if not planned or len(future_voters(members)) < max(planned, MIN_VOTERS):
@@ -128,9 +131,9 @@ def future_voters(members: Iterable[Node]) -> list[Node]:
 
 
 def expected_voters(members: Iterable[Node]) -> int:
-    """Return the number of voters that `polity init` has planned; 0 if no node has run that command.
+    """Return the number of voters that `polity init` has planned, or 0 if no node has run that command.
 
-    A node that has left may have a polity in its ledger, and would not be asked. So its plan does not count.
+    A node that has left may already belong to a cluster, and would not be asked. So its plan does not count.
     """
     return max((node.expects for node in members if node.status != MemberStatus.LEFT), default=0)
 
@@ -141,7 +144,7 @@ def rule_for(voters: int) -> QuorumRule:
 
 
 def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], namespace: str) -> PolityError:
-    """The error for a founding that failed. `status` has Serf's status of each node that should vote."""
+    """Return the error for a failed bootstrap. `status` has the Serf status of each intended voter."""
 
     def with_status(names: tuple[str, ...]) -> str:
         return ", ".join(f"{n} ({status[n]})" if n in status else n for n in names)

@@ -21,7 +21,7 @@ from polity_cli.voter.hook_log import log_as_hook
 def main(state_dir: str, namespace: str) -> None:
     log_as_hook()
     try:
-        with suppress(SerfUnreachable):  # a Serf that starts again starts the hook too
+        with suppress(SerfUnreachable):  # when Serf restarts, it runs the hook again
             rejoin_until_quorum(_settings(state_dir, namespace), StopSignal().wait)
     except (PolityError, OSError) as error:
         logger.error("cannot reconnect to missing voters: %s", error)
@@ -29,7 +29,10 @@ def main(state_dir: str, namespace: str) -> None:
 
 
 def rejoin_until_quorum(settings: Settings, wait: Callable[[float], bool]) -> None:
-    """`wait(seconds)` sleeps, and returns True if the caller wants to stop. Raises SerfError and OSError."""
+    """Reconnect to missing voters until this node sees a quorum.
+
+    `wait(seconds)` sleeps, and returns True if the caller wants to stop. Raises SerfError and OSError.
+    """
     # Without its state directory the node was removed, and another cluster's Serf may have its address.
     while settings.reconcile.tend_every_s and os.path.isdir(settings.state_dir):
         with (
@@ -41,7 +44,7 @@ def rejoin_until_quorum(settings: Settings, wait: Callable[[float], bool]) -> No
         ):
             while rejoiner.try_lock():
                 had_quorum = rejoiner.view().has_quorum
-                # The round that finds a quorum also writes its addresses into the book.
+                # The round that finds a quorum also saves its addresses in the address book.
                 if not rejoiner.call_absent() or had_quorum or wait(RETRY_S):
                     break
             return
@@ -50,7 +53,10 @@ def rejoin_until_quorum(settings: Settings, wait: Callable[[float], bool]) -> No
 
 
 def _settings(state_dir: str, namespace: str) -> Settings:
-    """The handler of member events hides the configuration file from the hook, but [voters] applies here."""
+    """Load the settings, including the configuration file.
+
+    The member event handler hides that file from the hook, but its [voters] section applies here.
+    """
     if os.environ.get("POLITY_CONFIG") == os.devnull:
         del os.environ["POLITY_CONFIG"]
     try:

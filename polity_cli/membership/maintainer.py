@@ -32,7 +32,10 @@ _REPEAT_S = MEMBERS_CACHE_S
 
 
 class MembershipMaintainer:
-    """Each of its two loops needs a thread. `on_votes` hears in each round whether this node is a voter."""
+    """Reconnects to missing voters and updates the voter list, in two loops that each need a thread.
+
+    `on_votes` is called at each check with whether this node is a voter.
+    """
 
     def __init__(
         self, settings: Settings, client: Client, stopping: Stop, on_votes: Callable[[bool], None]
@@ -67,7 +70,7 @@ class MembershipMaintainer:
         return self._settings.reconcile.tend_every_s
 
     def _wait_until_enabled(self) -> bool:
-        """Wait while the settings turn the care of the electorate off. Returns False at the stop."""
+        """Wait while automatic voter list updates are disabled. Returns False if the agent is stopping."""
         while not self._stopping.is_set():
             reloaded = self._reloaded
             if self._reconcile_every_s:
@@ -76,7 +79,10 @@ class MembershipMaintainer:
         return False
 
     def call_absent_voters(self) -> None:
-        """Call absent voters when Serf's members change, and regularly, since the electorate may too."""
+        """Reconnect to absent voters whenever Serf's members change.
+
+        This also runs periodically, because the voter list can change too.
+        """
         settings = self._settings
         failures = 0
         while self._wait_until_enabled():
@@ -90,7 +96,7 @@ class MembershipMaintainer:
                         is_waiting = not rejoiner.try_lock() or rejoiner.call_absent()
                         self._members_changed.wait(RETRY_S if is_waiting else every_s)
             except (PolityError, OSError) as error:
-                if not isinstance(error, SerfUnreachable):  # the voter logs that Serf is away
+                if not isinstance(error, SerfUnreachable):  # the voter logs that Serf is unreachable
                     failures += 1
                     logger.warning(
                         "cannot reconnect to missing voters: %s", error, extra=occurrence(failures)
@@ -148,7 +154,8 @@ class MembershipMaintainer:
             return True
         self._lock = self._lock or try_lock(session, settings.state_dir)
         if is_regular:
-            # A new host name now and a new card at the next boot must not add up to a copy.
+            # Record each change as it happens. Otherwise a new host name now and a new network interface at
+            # the next boot would together look like a cloned machine.
             Identity(settings.state_dir, settings.namespace, session.node).follow()
         try:
             self._refresh_voter_list(session)
@@ -167,7 +174,7 @@ class MembershipMaintainer:
         return self._review(session)
 
     def _refresh_voter_list(self, session: Session) -> None:
-        """Fetch the list if this node may have missed a change, which nobody tells a replaced voter about."""
+        """Fetch the voter list if this node may have missed a change. A replaced voter is not notified."""
         members = session.members()
         stored = known_record(session)
         if stored is None:

@@ -1,6 +1,6 @@
 """Collects the facts from which `policy.py` decides how the voter list changes.
 
-Every voter regularly takes a look that needs no queries. Only the node whose turn it is to make a change
+Every voter regularly collects them without sending queries. Only the node whose turn it is to make a change
 verifies those facts, because each query may start a hook on every node.
 """
 

@@ -2,7 +2,7 @@
 
 Permanent voters are servers that come back, so their rules protect how many *listed* voters may fail:
 
-- A responding node with the voter tag is added, and replaces its former self if it has lost its ledger.
+- A responding node with the voter tag is added, and replaces its old entry if it has lost its ledger.
 - A node that has left Serf is removed after `leave_grace_s`, because a service restart looks the same. A
   failed node is removed only if `strike_failed_after_s` is set. Neither may reduce the fault tolerance.
 

@@ -36,13 +36,13 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 
 _TIMEOUT_S = 120.0
-"""Nobody waits for a reconciliation, and hooks carry many roles over slowly."""
+"""The timeout is long, because nobody waits for a reconciliation and hooks are slow to copy many roles."""
 _TURN_S = 3.0
 """A node waits this long for each node with an earlier turn, so that it sees that node's change begin."""
 _MOST_TURNS = 10
 _CHANGE_S = 15.0
 """How long another node has to complete a change that it has started."""
-_LOOK_EVERY_S = 0.25
+_POLL_S = 0.25
 """How often a node that waits for its turn reads its ledger, to see whether the change has been made."""
 _LOCK_TIMEOUT_S = 0.1
 """A hook takes the lock for a moment, to see whether it is free."""
@@ -113,8 +113,8 @@ def _wait_for_turn(
     if not facts.replaceable:
         return not wait(delay_s)
     # The next change may be due within seconds, so do not wait for one that has already been made.
-    for _ in range(ceil(delay_s / _LOOK_EVERY_S)):
-        if wait(_LOOK_EVERY_S):
+    for _ in range(ceil(delay_s / _POLL_S)):
+        if wait(_POLL_S):
             return False
         if reread_electorate(session).epoch != electorate.epoch:
             break
@@ -141,7 +141,7 @@ def _plan(
 ) -> VoterChange | None:
     if (
         voter_status.quorum_margin < 0
-    ):  # repeating queries until a quorum answers would keep busy hooks behind
+    ):  # retrying until a quorum replies would add to the backlog of busy hooks
         logger.warning(
             "not changing the voter list until %d more of the voters are reachable",
             -voter_status.quorum_margin,
@@ -203,11 +203,11 @@ def reconcile_until_settled(
     """Reconcile now, and again when the grace period of the nodes that have left is over.
 
     This is for nodes without an agent, and only one process of a node does it at a time. Returns True if the
-    electorate was changed.
+    voter list was changed.
     """
 
     def awaits_leaver() -> bool:
-        """Whether a voter has left, may still come back, and is removed if it does not."""
+        """Return whether a voter has left, may still come back, and is removed if it does not."""
         electorate = reread_electorate(session)
         may_return = frozenset(
             node
@@ -238,7 +238,10 @@ def reconcile_until_settled(
 
 
 def try_lock(session: Session, state_dir: str) -> int | None:
-    """Take the lock that keeps the hook from starting a reconciliation. None if another process holds it."""
+    """Take the lock that keeps the hook from starting a reconciliation.
+
+    Returns None if another process holds it.
+    """
     path = file_of(state_dir, session.namespace, session.node, "reconciled")
     with suppress(OSError):
         return locks.acquire(path, _LOCK_TIMEOUT_S)

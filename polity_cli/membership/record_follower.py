@@ -19,15 +19,21 @@ from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 
 _SPREAD_PER_NODE_S = 0.1
-"""All non-voters hear of a change at once. Together they keep to this interval, which hooks can serve."""
+"""The average interval between the fetches of different non-voters.
+
+They all learn of a change at once, so they spread their fetches to a rate that hooks can handle.
+"""
 _LINKS_S = 1.0
 """An agent that has just started needs this long to find the voters' agents."""
 _RETRY_S = 2.0, 300.0
-"""At a boot the voters follow within seconds. Later on, their first announcement ends the pause."""
+"""The first and longest retry delays.
+
+After a boot, the voters are up within seconds. If they take longer, their first announcement ends the wait.
+"""
 
 
 class RecordFollower:
-    """`on_learned` is called after each fetch."""
+    """Fetches the voter list on request, and calls `on_learned` after each fetch."""
 
     def __init__(self, client: Client, stop: Stop, on_learned: Callable[[], None]) -> None:
         self._client = client
@@ -36,7 +42,7 @@ class RecordFollower:
         self._is_due = threading.Event()
 
     def fetch_soon(self) -> None:
-        """May be called from any thread."""
+        """Request a fetch. This may be called from any thread."""
         self._is_due.set()
 
     def run(self) -> None:
@@ -53,7 +59,11 @@ class RecordFollower:
                     logger.warning("cannot fetch the voter list: %s", error, extra=occurrence(failures))
 
     def _fetch(self, *, may_query: bool) -> None:
-        """Only hooks and closed ports need queries, which would overload Serf while many nodes start."""
+        """Fetch the voter list after a random delay.
+
+        `may_query` allows Serf queries. They are needed only for hooks and closed ports, and would overload
+        Serf while many nodes are starting.
+        """
         with self._client.session(self._stop) as session:
             nodes = len(session.members())
         if self._stop.wait(_LINKS_S + random.uniform(0, nodes * _SPREAD_PER_NODE_S)):

@@ -49,15 +49,15 @@ from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import ledger_path
 
 RETRY_S = 2.0
-"""The pause between two rounds of calls: the interval that `polity init` gives Serf's own retries."""
-_MOST_CALLS = 16
-"""Each call takes a thread, so a round in a large cluster calls only a random sample."""
+"""The delay between rounds of connection attempts. `polity init` sets the same for Serf's own retries."""
+_MAX_PROBES = 16
+"""Each connection attempt needs a thread, so a round in a large cluster tries only a random sample."""
 _ANSWER_S = 1.5
 """The time for a node to accept a connection or to answer a query. TCP repeats a lost SYN after 1 s."""
 _JOIN_S = 45.0
 """A join queues behind Serf's `retry_join`, which waits 10 s for each of three silent addresses."""
 _ASK_EVERY_S = 60.0
-"""A query reaches every node, and perhaps none of them knows the address."""
+"""The minimum interval between queries for an address. Each reaches every node, and none may know it."""
 _LOCK_TIMEOUT_S = 0.1
 """Longer than the hook takes to probe the lock."""
 
@@ -83,7 +83,7 @@ class SerfView(NamedTuple):
 
     @property
     def voters(self) -> set[str]:
-        """The nodes that are enrolled, or that are alive and may be enrolled soon."""
+        """The nodes that are on the voter list, or that are alive and may be added soon."""
         tagged = {m.name for m in self.members if m.tags.get(self.namespace) == VOTER_TAG}
         return self.listed_voters | (tagged & self.alive.keys())
 
@@ -106,10 +106,10 @@ class SerfView(NamedTuple):
 
 
 def updated(book: Mapping[str, str], view: SerfView) -> dict[str, str]:
-    """Return the book with the addresses that Serf shows for voters.
+    """Return the address book, updated with the voters' addresses from Serf.
 
     A former voter is dropped, because its address may go to another cluster. But a node without a quorum
-    drops nothing: its record of the electorate may be out of date.
+    drops nothing: its voter list may be out of date.
     """
     voters = view.voters
     new = {name: address for name, address in book.items() if name in voters or not view.has_quorum}
@@ -120,13 +120,13 @@ def updated(book: Mapping[str, str], view: SerfView) -> dict[str, str]:
 
 
 class Rejoiner:
-    """Keeps the address book of the node of `serf`, and calls absent voters. Close it after use."""
+    """Maintains the local address book, and reconnects to absent voters. Close it after use."""
 
     def __init__(self, serf: SerfClient, state_dir: str, namespace: str) -> None:
         self._serf = serf
         self._namespace = namespace
         self._node = node_name(serf)
-        Identity(state_dir, namespace, self._node).refuse_copy()  # a copy would oust its original
+        Identity(state_dir, namespace, self._node).refuse_copy()  # a clone would displace the original
         self._ledger_path = ledger_path(state_dir, namespace, self._node)
         self._file = AddressBook(state_dir, namespace, self._node)
         self._memory = VoterMemory(state_dir, namespace, self._node)
@@ -142,19 +142,19 @@ class Rejoiner:
             os.close(self._lock)
 
     def try_lock(self) -> bool:
-        """Return False while another process does this work for the node. Raises OSError."""
+        """Try to take the rejoin lock. Returns False if another process holds it. Raises OSError."""
         if self._lock is None:
             self._lock = locks.acquire(self._file.lock_path, _LOCK_TIMEOUT_S)
             self._book = self._file.read()
         return self._lock is not None
 
     def view(self) -> SerfView:
-        """Raises SerfError."""
+        """Return the current view of the cluster. Raises SerfError."""
         electorate = stored_electorate(self._ledger_path, self._node)
         return SerfView(self._node, self._serf.members(), self._namespace, electorate)
 
     def call_absent(self) -> bool:
-        """Update the book and make one round of calls. Returns whether there was a node to call.
+        """Update the address book, and try once to reach absent nodes. Returns whether there were any.
 
         Raises SerfError if Serf itself does not answer.
         """
@@ -166,7 +166,7 @@ class Rejoiner:
                 if address := self._ask_for_address(name, view) or self._snapshot.addresses.get(name):
                     self._book[name] = address
         if self._book != self._file.read():
-            with suppress(OSError):  # on a full disk, the book in memory still serves
+            with suppress(OSError):  # on a full disk, the copy in memory is still usable
                 self._file.write(self._book)
         absent = self._absent(view, avoided)
         if absent:
@@ -188,7 +188,10 @@ class Rejoiner:
         return departed & replaceable if view.has_quorum else set()
 
     def _absent(self, view: SerfView, avoided: Collection[str]) -> list[str]:
-        """Return the addresses to call. Each kind has its own sample, so many nodes hide no voter."""
+        """Return the addresses to try.
+
+        Each source is sampled separately, so that a long list of other nodes cannot crowd out the voters.
+        """
         if not view.is_caller:
             return []
         alive = view.alive
@@ -203,7 +206,7 @@ class Rejoiner:
                 self._snapshot.alive,
             ]
         others = [sorted(set(kind) - set(alive.values())) for kind in kinds]
-        return [address for kind in others for address in random.sample(kind, min(len(kind), _MOST_CALLS))]
+        return [address for kind in others for address in random.sample(kind, min(len(kind), _MAX_PROBES))]
 
     @cached_property
     def _config(self) -> SerfConfig:
@@ -211,7 +214,7 @@ class Rejoiner:
 
     @cached_property
     def _snapshot(self) -> SerfSnapshot:
-        """Has the addresses that Serf knew before polity kept a book."""
+        """Serf's snapshot, which has addresses from before polity kept an address book."""
         return read_snapshot(self._config.text("snapshot_path"))
 
     def _ask_for_address(self, name: str, view: SerfView) -> str:
@@ -221,7 +224,7 @@ class Rejoiner:
         payload = ASKS_ADDRESS + name.encode(errors="surrogateescape")
         peers = peers_of(self._serf, self._namespace)
         others = view.alive.keys() - {self._node}
-        agents = sorted(others & peers.keys(), key=lambda node: node not in view.listed_voters)[:_MOST_CALLS]
+        agents = sorted(others & peers.keys(), key=lambda node: node not in view.listed_voters)[:_MAX_PROBES]
         question = questions.question(DEPARTURES, {"payload": payload})
         direct = payloads(questions.ask(self._agent, lambda: peers, agents, question, Deadline(_ANSWER_S)))
         answers = set(direct.values())
@@ -257,7 +260,7 @@ class Rejoiner:
 
 
 def _listening(address: str, alive: Collection[str]) -> list[str]:
-    """Return the IP addresses and ports that `address` stands for and that listen, except those `alive`."""
+    """Resolve `address`, and return the addresses that accept connections, except those in `alive`."""
     result = []
     for host, port in _resolved(address):
         if (text := format_address(host, port)) not in alive:

@@ -81,7 +81,10 @@ class Rescued(NamedTuple):
     record: str
 
     def changes(self) -> list[tuple[LatestTenure, int]]:
-        """Each role's new tenure, with `known` as before the rescue, and its old term (0 if it had none)."""
+        """Return each role's new tenure and its old term, or 0 if it had none.
+
+        `known` keeps its value from before the rescue.
+        """
         old = {row.role: row for row in self.before.roles}
         return [
             (row._replace(known=old[row.role].known), old[row.role].term)
@@ -92,7 +95,10 @@ class Rescued(NamedTuple):
 
 
 def find_ledger(state_dir: str, namespace: str, node: str | None) -> tuple[str, str]:
-    """The node name and path of the only ledger, or of the ledger of `node`. Raises BadInput and Unfit."""
+    """Return the node name and path of the only ledger, or of the ledger of `node`.
+
+    Raises BadInput and Unfit.
+    """
     if node is not None:
         return node, ledger_path(state_dir, namespace, node)
     ledgers = ledgers_in(state_dir, namespace)
@@ -107,9 +113,9 @@ def find_ledger(state_dir: str, namespace: str, node: str | None) -> tuple[str, 
 
 
 def show(path: str, node: str) -> LedgerContent:
-    """Read a ledger. Raises Unfit if there is none, or if it belongs to no polity."""
+    """Read a ledger. Raises Unfit if there is none, or if it belongs to no cluster."""
     with closing(_open(path, node)) as ledger, ledger.transaction(ELECTORATE):
-        return _read_memory(ledger, node)
+        return _read_content(ledger, node)
 
 
 def carry_out(
@@ -120,10 +126,10 @@ def carry_out(
     jump: int = rules.TERM_JUMP,
     rng: Randomness | None = None,
 ) -> Rescued:
-    """Make the voter of this ledger the only voter of a new polity. Raises Unfit and BadInput."""
+    """Make the voter of this ledger the only voter of a new cluster. Raises Unfit and BadInput."""
     also = [check_role(role) for role in also]
     with closing(_open(path, node)) as ledger, ledger.transaction(ELECTORATE) as transaction:
-        before = _read_memory(ledger, node)
+        before = _read_content(ledger, node)
         if before.electorate.node_of(before.me.voter) != node:
             voters = ", ".join(e.node for e in before.electorate.voters)
             raise Unfit(
@@ -152,7 +158,7 @@ def carry_out(
         try:
             copy_ledger(path, kept)
             transaction.become(new.me, new.record, dict(new.registers))
-            done = Rescued(before, _read_memory(ledger, node), kept, record)
+            done = Rescued(before, _read_content(ledger, node), kept, record)
             _write(record, _report(done, strftime("%Y-%m-%dT%H:%M:%SZ", now)))
         except PolityError:
             # The ledger stays in use and the copy gets out of date, so it must never be restored.
@@ -163,9 +169,9 @@ def carry_out(
 
 
 def reports_on(path: str, polity: bytes) -> list[tuple[str, dict[str, object]]]:
-    """The records of rescues that created this polity from this ledger: the path and content of each.
+    """Return the path and content of each report of a rescue that created this cluster from this ledger.
 
-    The file's name identifies the polity, so a file counts even if its content is damaged.
+    The file's name identifies the cluster, so a file counts even if its content is damaged.
     """
     folder, name = os.path.split(path)
     prefix = f"{name.removesuffix('.ledger')}.rescue-"
@@ -206,7 +212,7 @@ def _registers(ledger: Ledger) -> dict[str, Register]:
     return {role: ledger.register(role) for role in (ELECTORATE, *ledger.roles(limit=-1))}
 
 
-def _read_memory(ledger: Ledger, node: str) -> LedgerContent:
+def _read_content(ledger: Ledger, node: str) -> LedgerContent:
     me = ledger.me()
     if me.polity == NO_POLITY:
         raise Unfit(
@@ -221,7 +227,8 @@ def _read_memory(ledger: Ledger, node: str) -> LedgerContent:
             hint="run the rescue on another voter",
         )
     roles = []
-    # A drain or a work lock outlasts a rescue, and would keep a lone survivor idle without a word.
+    # List drains and work locks too. They survive a rescue, and would otherwise keep the only remaining node
+    # idle with no explanation.
     marks = [
         role
         for role in ledger.roles(limit=-1)
@@ -259,13 +266,13 @@ def _report(done: Rescued, when: str) -> dict[str, object]:
 
 
 def _user() -> str:
-    """The current user, and the user who called sudo, if any."""
+    """Return the current user, and the user who called sudo, if any."""
     try:
         name = pwd.getpwuid(os.getuid()).pw_name
     except KeyError:
         name = str(os.getuid())
-    behalf = os.environ.get("SUDO_USER")
-    return f"{name} for {behalf}" if behalf else name
+    sudo_user = os.environ.get("SUDO_USER")
+    return f"{name} for {sudo_user}" if sudo_user else name
 
 
 def _write(path: str, report: dict[str, object]) -> None:

@@ -25,7 +25,7 @@ _RETRY_S = 1.0
 _ENDPOINT_TIMEOUT_S = 5.0
 """The direct port opens within a second. If it does not, the voter tag is set without it."""
 _SET_BY_AGENT = "agent"
-"""The value of the events tag that the agent may delete again, unlike an operator's."""
+"""The value that marks the events tag as the agent's own. The agent never deletes an operator's tag."""
 
 
 class TagKeeper:

@@ -28,12 +28,12 @@ from polity_cli.wire.report import NodeReport
 
 
 class VoterStatus(NamedTuple):
-    """A node that is enrolled, or that has the voters' tag and answers. The voter's id is in hex.
+    """The status of a node that is on the voter list, or that has the voter tag and replies.
 
-    `status` is the node's status in Serf, or "unknown". `answers` is true if its voter answered just now.
-    While the electorate changes, `joins` and `leaves` mark the voters that are added and removed. `set_back`
-    is true if the ledger was rolled back; the voter's answers then do not count. `can_write` is None without
-    a report of the node, and `disk_fault` says why it is False.
+    `voter` is the voter ID in hex. `status` is the node's status in Serf, or "unknown". `answers` is true if
+    its voter answered just now. While the voter list changes, `joins` and `leaves` mark the voters that are
+    added and removed. `set_back` is true if the ledger was rolled back; the voter's answers then do not
+    count. `can_write` is None without a report from the node, and `disk_fault` says why it is False.
     """
 
     node: str
@@ -54,7 +54,7 @@ class VoterStatus(NamedTuple):
 
 
 class VoterList(NamedTuple):
-    """The electorate and the state of its voters.
+    """The voter list and the state of each voter.
 
     `present` has the nodes that answered, with their voter ids. `spares` are the live replaceable nodes that
     are not on the list. They are normally not asked.
@@ -90,7 +90,7 @@ class VoterList(NamedTuple):
 
 
 class VoterSetPlan(NamedTuple):
-    """The effect of a wish: the current and the new roll, and how many voters of each answer now."""
+    """The effect of a change: the current and the new voter set, and how many voters of each reply now."""
 
     electorate: Electorate
     target: VoterSet
@@ -105,19 +105,19 @@ class VoterSetPlan(NamedTuple):
 
     @property
     def lacks(self) -> int:
-        """How many more voters must answer before the new electorate has a quorum."""
+        """How many more voters must answer before the new voter set has a quorum."""
         return max(0, self.target.q - self.answer_after)
 
 
 class Changed(NamedTuple):
-    """The electorate after a change, and the roles that were carried over to it."""
+    """The voter list after a change, and the roles that were carried over to it."""
 
     electorate: Electorate
     carried: tuple[str, ...]
 
 
 def voter_list(session: Session, *, deadline: Deadline, awaited: Collection[str] = ()) -> VoterList:
-    """Like `answering_voters`, and whether each voter that answers can write."""
+    """Like `answering_voters`, but also check whether each voter that replies can write to its disk."""
     voter_list = answering_voters(session, deadline=deadline, awaited=awaited)
     return voter_list.with_reports(
         read_reports(session, dict(voter_list.present), roles=(), deadline=deadline)
@@ -125,7 +125,7 @@ def voter_list(session: Session, *, deadline: Deadline, awaited: Collection[str]
 
 
 def answering_voters(session: Session, *, deadline: Deadline, awaited: Collection[str] = ()) -> VoterList:
-    """The newest electorate, with the status of each voter's node and whether the voter answers.
+    """Return the newest voter list, with the status of each voter's node and whether the voter answers.
 
     Waits longer for the answers of the nodes `awaited`.
     """
@@ -168,7 +168,7 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
 
 
 def plan(change: VoterChange, voter_list: VoterList) -> VoterSetPlan:
-    """The effect of a wish. Raises BadInput if the quorum rule does not fit the new number of voters."""
+    """Return the effect of a change. Raises BadInput if the quorum rule is unsafe for the result."""
     electorate = voter_list.electorate
     target = change.applied_to(electorate.goal)
     present = {voter for node, voter in voter_list.present if electorate.node_of(voter) in (None, node)}
@@ -186,7 +186,7 @@ def plan(change: VoterChange, voter_list: VoterList) -> VoterSetPlan:
 
 
 def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList) -> VoterChange:
-    """The wish to enrol these nodes. Raises BadInput and Unfit unless each of them answers as a voter."""
+    """Return the change that adds these nodes. Raises BadInput or Unfit unless each replies as a voter."""
     present = dict(voter_list.present)
     members = {node.name: node for node in session.members()}
     add = []
@@ -229,10 +229,10 @@ def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList)
 def change_to_remove(
     nodes: Collection[str], voter_list: VoterList, members: Collection[str] = ()
 ) -> VoterChange:
-    """The wish to remove these nodes from the electorate.
+    """Return the change that removes these nodes from the voter list.
 
-    Raises BadInput for a name that is neither enrolled nor among Serf's `members`. An interrupted command
-    may have removed a member already.
+    Raises BadInput for a name that is neither on the voter list nor among Serf's `members`. An interrupted
+    command may have removed a member already.
     """
     listed = sorted(e.node for e in voter_list.electorate.voters)
     names = frozenset(known_as(node, listed) for node in nodes)
@@ -243,7 +243,7 @@ def change_to_remove(
 
 
 def change_to_replace(session: Session, old: str, new: str, voter_list: VoterList) -> VoterChange:
-    """The wish to replace the voter of `old` by the voter of `new`. `new` may be `old` with a new ledger."""
+    """Return the change that replaces the voter `old` with `new`. `new` may be `old` with a new ledger."""
     old = known_as(old, [e.node for e in voter_list.electorate.voters])
     members = [node.name for node in session.members()]
     new = known_as(new, members)
@@ -293,9 +293,9 @@ def carry_out(
     retry: bool = False,
     may_block: bool = False,
 ) -> Changed:
-    """Change the electorate, or complete a change that is under way; a quorum always confirms the result.
+    """Change the voter list, or complete a change in progress. A quorum always confirms the result.
 
-    `voter_status` is a recent `voter_list`, which is read again if other nodes change the electorate
+    `voter_status` is a recent `voter_list`, which is read again if other nodes change the voter list
     meanwhile. Raises NoQuorum if the change cannot take effect, and OutcomeUnknown if it may, or if it is
     incomplete. Raises Unfit if too few of the new voters answer, unless the change `may_block`, and BadInput
     if the quorum rule does not fit the number of voters.
@@ -329,7 +329,7 @@ def carry_out(
 
 
 def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) -> VoterList:
-    """Ask these nodes again, and go on while Serf shows a quorum alive and no quorum answers."""
+    """Query these nodes again, and retry while Serf reports a live quorum but no quorum replies."""
     voter_status = voter_list(session, deadline=deadline, awaited=nodes)
     alive = sum(
         row.enrolled and row.status == MemberStatus.ALIVE and not row.disk_fault
@@ -349,6 +349,9 @@ def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) 
 
 
 def rule_with(voter_set: VoterSet, percent: float | None, min_votes: int | None) -> QuorumRule:
-    """The quorum rule of a roll, with another percentage (50 to 100) or minimum if given. Raises BadInput."""
+    """Return a voter set's quorum rule, with a new percentage (50 to 100) or minimum if given.
+
+    Raises BadInput.
+    """
     share = voter_set.rule.millionths / 1_000_000 if percent is None else percent / 100
     return QuorumPercentage(share, voter_set.rule.min_votes if min_votes is None else min_votes)
