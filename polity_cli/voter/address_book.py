@@ -13,7 +13,7 @@ from polity_cli.system import files
 
 
 class AddressBook:
-    """The book of `node`. Only the process that has locked `lock_path` may write it."""
+    """The address book of `node`. Only the process that has locked `lock_path` may write it."""
 
     def __init__(self, state_dir: str, namespace: str, node: str) -> None:
         self._path = file_of(state_dir, namespace, node, "addresses")
@@ -27,6 +27,6 @@ class AddressBook:
         return {}
 
     def write(self, addresses: Mapping[str, str]) -> None:
-        """Raises OSError."""
+        """Replace the stored addresses. Raises OSError."""
         text = "".join(f"{address} {name}\n" for name, address in sorted(addresses.items()))
         files.replace(self._path, text.encode(errors="surrogateescape"), 0o644)

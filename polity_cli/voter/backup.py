@@ -57,7 +57,7 @@ def copy_ledger(path: str, copy: str) -> None:
 
 
 def replace_voter(ledger: Ledger, backup: str, *, polity: bytes) -> None:
-    """Copy the ledger to the new file `backup`, then reset the ledger for a new voter without a polity.
+    """Copy the ledger to the new file `backup`, then reset the ledger for a new voter without a cluster.
 
     Raises LedgerError, and changes nothing, if the voter no longer belongs to `polity` or the copy fails.
     """

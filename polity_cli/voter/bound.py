@@ -29,7 +29,7 @@ Leases = dict[str, tuple[str | None, int, int]]
 
 
 class KeptLease:
-    """A noted lease in the agent's memory. `lease.left_ms` is its whole length."""
+    """A noted lease in the agent's memory. `lease.left_ms` is its full duration."""
 
     def __init__(self, lease: RunningLease, until_ms: int) -> None:
         self.lease = lease
@@ -42,10 +42,10 @@ class KeptLease:
 
 
 class LeaseMemory:
-    """Empty, except in the one agent that answers the ledger's beats.
+    """The leases that are renewed in memory. It is empty except in the agent that handles heartbeats.
 
-    `kept` is replaced, never changed. A reader takes it before it reads the rows, and so never finds a note
-    whose lease the agent has forgotten in between.
+    `kept` is replaced, never modified in place. A reader gets it before reading the rows, and so never finds
+    a note whose lease the agent has dropped in between.
     """
 
     kept: Mapping[str, KeptLease] = {}
@@ -56,12 +56,12 @@ def note_name(role: str) -> str:
 
 
 def note_of(lease: RunningLease) -> tuple[str, str, int]:
-    """The name, the node and the term of the row that notes this lease."""
+    """Return the name, the node and the term of the row that notes this lease."""
     return note_name(lease.role), f"{lease.left_ms} {lease.node}", lease.term
 
 
 def notes(rows: Leases) -> Iterator[RunningLease]:
-    """The noted leases, each with its whole length."""
+    """Yield the noted leases, each with its full duration."""
     for name, (text, term, _) in rows.items():
         if text and name.startswith(NOTES[0]):
             length_ms, _, node = text.partition(" ")
@@ -69,18 +69,21 @@ def notes(rows: Leases) -> Iterator[RunningLease]:
 
 
 def left_ms(rows: Leases) -> int:
-    """How long earlier versions say that any command may still run. A real lease is a bound too."""
+    """Return how long any command may still run, as earlier versions report it.
+
+    A real lease of ELECTORATE also serves as a bound.
+    """
     return rows.get(ELECTORATE, (None, 0, 0))[2]
 
 
 def real_ms(rows: Leases) -> int:
-    """What is left of the real lease of ELECTORATE."""
+    """Return the remaining time of the real lease of ELECTORATE."""
     added_ms, term, whole_ms = rows.get(ELECTORATE, (None, 0, 0))
     return max(0, whole_ms - int(added_ms or 0)) if term == TERM else whole_ms
 
 
 def raised(rows: Leases, least_ms: int) -> RunningLease:
-    """A bound that lasts at least this long.
+    """Return a bound that lasts at least this long.
 
     In place of a node the row has the milliseconds that the bound adds to the real lease. That number stays
     true when any version ages the row, or resumes it after a reboot.
@@ -90,13 +93,16 @@ def raised(rows: Leases, least_ms: int) -> RunningLease:
 
 
 def lowered(rows: Leases) -> RunningLease | None:
-    """The real lease of ELECTORATE, if the row is a bound."""
+    """Return the real lease of ELECTORATE if its row is a bound, and otherwise None."""
     node, term, _ = rows.get(ELECTORATE, (None, 0, 0))
     return RunningLease(ELECTORATE, node, 0, real_ms(rows)) if node and term == TERM else None
 
 
 def seen_through(rows: Leases, kept: Mapping[str, KeptLease], now_ms: int) -> Leases:
-    """The leases as they really are. `rows` were read in one statement, and include ELECTORATE's row."""
+    """Return the actual leases, with the notes and the bound resolved.
+
+    `rows` must have been read in one statement, and include the row of ELECTORATE.
+    """
     leases = {name: row for name, row in rows.items() if not name.startswith(NOTES[0])}
     for noted in notes(rows):
         known = kept.get(noted.role)

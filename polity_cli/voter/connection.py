@@ -22,7 +22,11 @@ with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import fcntl
 
 _LONGEST_DELAY_S = 2.0
-"""A disk may hang, and a signal handler may fork within a transaction of its own thread."""
+"""The longest time that a fork waits for connections to become idle.
+
+A limit is needed because a disk may hang, and a signal handler may fork during a transaction of its own
+thread.
+"""
 _READ_BYTES = 0x4000_0002, 510
 """The bytes that SQLite's readers lock (sqlite.org/fileformat.html, "The Lock-Byte Page")."""
 

@@ -40,7 +40,7 @@ _thread_locks: dict[str, threading.Lock] = {}
 """A lock for each ledger's path, on which the threads of this process queue for a transaction. SQLite's own
 lock has no queue: a waiting thread would sleep for some milliseconds between attempts."""
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_thread_locks.clear)  # the child lacks their owners
+    os.register_at_fork(after_in_child=_thread_locks.clear)  # the owning threads do not exist in the child
 
 
 class LedgerDb:
@@ -113,7 +113,10 @@ class LedgerDb:
 
     @contextmanager
     def snapshot(self) -> Iterator[int]:
-        """All reads of a `with` block see one state. Yields a number that changes with others' commits."""
+        """Give all reads in a `with` block one consistent view.
+
+        Yields a version number that changes when another connection commits.
+        """
         self.execute("BEGIN")
         try:
             yield self.execute("PRAGMA data_version")[0][0]

@@ -18,7 +18,10 @@ from polity_cli.voter.replaceable import ReplaceableVoters
 YES = b"yes"
 NO = b"no"
 ASKS_ADDRESS = b"\0"
-"""Before a name, asks for the node's address instead. Earlier versions see an unknown name, and answer NO."""
+"""The prefix that turns a query about a node into a request for its address.
+
+Earlier versions see an unknown name, and reply NO.
+"""
 _STATUS_AFTER = {
     "member-join": MemberStatus.ALIVE,
     "member-failed": MemberStatus.FAILED,

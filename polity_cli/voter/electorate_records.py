@@ -30,7 +30,7 @@ def handle(ledger: Ledger, message: m.Offer | m.Delta | m.Fetch) -> m.Reply:
 
 
 def acceptable(ledger: Ledger, transaction: Transaction, message: m.Accept) -> frozenset[bytes]:
-    """Return the digests of the complete records that this voter may accept as its next electorate.
+    """Return the digests of the complete records that this voter may accept as its next voter list.
 
     Before the bootstrap, the voter may accept any complete record.
     """

@@ -20,14 +20,15 @@ from polity_cli.wire import codec
 _LATE_REPLY_ERRORS = ("response already sent", "past the deadline", "No pending queries matching ID")
 """Serf's errors for a reply that is no longer needed: the hook was faster, or the query has timed out."""
 _AGE_LEASES_S = 1.0
-"""Leases are whole seconds, so a voter that looked at them more often would gain nothing."""
+"""Leases are stored in whole seconds, so checking them more often would gain nothing."""
 
 
 class Voter:
     """Answers events from one ledger, and counts them in `answered`, `garbled` and `failed`.
 
-    `on_change` is called with `places.news_of` a role that may have changed, or `places.key_of` a role whose
-    queue has. `on_behind` is called if a message shows a non-voter that it lacks a record of the electorate.
+    `on_change` is called with the result of `places.news_of` when a role may have changed, or of
+    `places.key_of` when its queue has. `on_behind` is called when a message shows that a non-voter's copy of
+    the voter list is out of date.
     """
 
     def __init__(
@@ -56,7 +57,7 @@ class Voter:
     ) -> None:
         """Handle one event. Events of other programs and malformed messages get no answer.
 
-        `has_tag` tells whether this node has the voters' tag; see `non_voter.py`.
+        `has_tag` returns whether this node has the voter tag; see `non_voter.py`.
 
         Raises SerfUnreachable if the connection is lost, so that the caller can reconnect.
         """
@@ -81,8 +82,8 @@ class Voter:
                 self._logger.warning("the Serf agent rejected a reply: %s", error)
 
     def votes(self, has_tag: Callable[[], bool]) -> bool:
-        """Whether this node is enrolled or has the voters' tag."""
-        # An answer too many does no harm, and `answer` and `respond` report these errors.
+        """Return whether this node is on the voter list or has the voter tag."""
+        # An unnecessary reply does no harm, and `answer` and `respond` report these errors.
         with suppress(LedgerError, codec.Garbled, SerfError):
             return non_voter.is_listed(self._ledger) or has_tag()
         return True
@@ -96,7 +97,7 @@ class Voter:
     def answer(
         self, message: bytes, reply_bytes: int = codec.RESPONSE_BYTES, *, votes: bool = True
     ) -> bytes | None:
-        """Return the answer to a message; None if it needs no answer, is malformed, or the ledger fails."""
+        """Return the reply to a message, or None if it needs none, is malformed, or the ledger fails."""
         try:
             query, serial_entries = codec.decode_with_serials(message, 2 * reply_bytes)
             if votes:
@@ -120,13 +121,13 @@ class Voter:
 
     def answer_all(self, messages: Sequence[bytes], reply_bytes: int) -> list[bytes | None]:
         """Like `answer` for each message, but with one commit for all."""
-        # Messages about many roles use caches that need a new serial number after each change.
-        # A list of roles must follow the commit of its epoch, because beats are kept until then.
+        # Messages about many roles use caches that need a new serial number after each change. A list of
+        # roles must follow the commit of its epoch, because heartbeats are accepted until then.
         may_group = not any(
             codec.is_about_many(data) or codec.is_kind(data, m.ListRoles) for data in messages
         )
         if len(messages) > 1 and may_group and not all(map(codec.is_read, messages)):
-            # One bad message must not cost the others their answers.
+            # One bad message must not prevent the replies to the others.
             with suppress(codec.Garbled, LedgerError):
                 queries = [codec.decode_with_serials(message, 2 * reply_bytes) for message in messages]
                 replies = handler.respond_to_all(self._ledger, queries, reply_bytes)
@@ -152,13 +153,14 @@ class Voter:
             return
         if not isinstance(query, m.Stand | m.Prepare | m.Accept):
             return
-        with suppress(codec.Garbled):  # the log must not cost a vote
+        with suppress(codec.Garbled):  # a logging error must not prevent a vote
             reply = codec.decode_reply(data)
             vote = vote_of(query, reply) if isinstance(reply, m.State) else "no vote"
             self._logger.debug("vote on %s: %s; this voter: %s", describe(query), vote, describe(reply))
 
     def _log_repeated(self, level: int, what: str, count: int, reason: str) -> None:
-        # The library may pass a program's own logger, which lacks the filter that thins out repeats.
+        # The library may pass a program's own logger, which lacks the filter that rate-limits repeated
+        # messages.
         extra = log.occurrence(count)
         if log.logger.filter(logging.makeLogRecord(extra)):
             self._logger.log(level, "%s (%d so far): %s", what, count, reason, extra=extra)

@@ -38,15 +38,18 @@ from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
 
 STALL_S = 35
-"""Holders outlast a disk that hangs this long, which is above the 30 s after which Linux resets a disk."""
+"""How long a disk may hang without affecting holders. Linux resets a hung disk after 30 s."""
 _AHEAD_S = STALL_S + 25
-"""So a node with services commits once in 25 s. Earlier versions may delay a take-over by this much."""
+"""How far ahead the bound is set, so that a node with services commits once every 25 s.
+
+Earlier versions may delay a failover by this much.
+"""
 _TICK_S = 1.0
 """How soon the agent notices a role that was released, and tries again after a failure."""
 
 
 class _LedgerCache(NamedTuple):
-    """What beats have read from the ledger. It stays true until any process commits."""
+    """The ledger data that heartbeats need. It is valid until any process commits."""
 
     version: int
     me: VoterIdentity
@@ -54,14 +57,15 @@ class _LedgerCache(NamedTuple):
     bound_ms: int
     is_current: dict[RunningLease, bool]
     serial_entries: set[bytes]
-    """These prove no rollback."""
+    """The entries that have already been checked, and showed no rollback."""
 
 
 class HeartbeatVoter:
-    """`answer` belongs to the event loop, and only reads. The other methods belong to a thread that writes.
+    """Answers heartbeats, and maintains their notes and the bound in the ledger.
 
-    The agent's other voters need `memory` for their ledgers. `on_end` is called with `places.key_of` a role
-    whose lease has ended.
+    `answer` runs in the event loop, and only reads. The other public methods run in a writer thread. The
+    agent's other voters need `memory` for their ledgers. When a lease ends, `on_end` is called with the
+    role's key (`places.key_of`).
     """
 
     def __init__(self, on_end: Callable[[str], None]) -> None:
@@ -105,7 +109,10 @@ class HeartbeatVoter:
         return m.BeatReply(heartbeat.attempt, *me[:3], verdicts, me.serial)
 
     def _record(self, leases: tuple[RunningLease, ...], now_ms: int) -> list[bool]:
-        """Restart the leases that are in memory. That does no harm if they are then not kept."""
+        """Renew the leases that are in memory, and return which ones were.
+
+        This is harmless if the heartbeat is then rejected.
+        """
         recorded = []
         with self._lock:
             for lease in leases:
@@ -129,7 +136,7 @@ class HeartbeatVoter:
         return view
 
     def _is_covered(self, lease: RunningLease, is_recorded: bool, view: _LedgerCache, now_ms: int) -> bool:
-        """Whether the ledger covers the lease. Wakes the writer unless that will stay so for a while."""
+        """Return whether the ledger covers the lease. Wakes the writer if it does not, or soon will not."""
         margin_ms = view.bound_ms - now_ms - lease.left_ms
         is_noted = is_recorded and lease in view.notes
         if not is_noted or margin_ms < 1000 * STALL_S:
@@ -142,7 +149,7 @@ class HeartbeatVoter:
         return is_noted and margin_ms >= 0
 
     def run(self, path: str, node: str, stop: Stop) -> None:
-        """Keep the leases of this ledger until `stop`."""
+        """Maintain the heartbeat leases of this ledger until `stop` is set."""
         failures = 0
         with ExitStack() as opened:
             writer = None
@@ -168,7 +175,7 @@ class HeartbeatVoter:
                     self.save_due(writer, is_last=True)
 
     def _start(self, path: str, node: str, opened: ExitStack) -> Ledger | None:
-        """Become the one process that keeps this ledger's leases. Returns None while another agent is."""
+        """Take the ledger's heartbeat lock and return the writer, or None if another agent holds it."""
         with ExitStack() as on_error:
             if (lock := locks.acquire(f"{path}-beats")) is None:
                 return None
@@ -186,10 +193,10 @@ class HeartbeatVoter:
         return writer
 
     def adopt(self, writer: Ledger, reader: Ledger) -> None:
-        """Start to answer. An earlier agent may have renewed each noted lease until just now.
+        """Start answering heartbeats. An earlier agent may have renewed each noted lease until just now.
 
         The next commit turns these leases into plain rows, which age. If the notes stayed, each crash would
-        give a dead holder its whole lease again. A living holder gets a new note with its next beat.
+        give a dead holder its whole lease again. A live holder gets a new note with its next heartbeat.
         """
         notes, left_ms = writer.noted_leases()
         self.memory.kept = {
@@ -200,14 +207,18 @@ class HeartbeatVoter:
         self._reader = reader
 
     def _abandon(self) -> None:
-        """Once the lock is free, another agent may renew the leases whose notes are left."""
+        """Stop answering and clear the memory.
+
+        Once the lock is released, another agent may renew the leases that still have notes.
+        """
         self._reader = None
         self.memory.kept = {}
 
     def save_due(self, writer: Ledger, *, is_last: bool = False) -> float:
-        """Write what is due, in one commit. Returns the seconds until the next call, unless a beat wakes it.
+        """Write all pending changes in one commit, and return the seconds until the next call is due.
 
-        The last call leaves a ledger without notes and bound, as if the agent had never kept a beat.
+        A heartbeat can wake the writer earlier. The last call removes all notes and the bound, as if the
+        agent had never accepted a heartbeat.
         """
         kept = self.memory.kept
         released = writer.released_notes() if kept else {}
@@ -267,7 +278,10 @@ def _log_end(rest: RunningLease) -> None:
 
 
 def _may_be_kept(lease: RunningLease, register: m.Register) -> bool:
-    """A voter that has missed the election may keep the lease: it would not show a later tenure either."""
+    """Return whether the lease is valid for heartbeats, and the register has no conflicting tenure.
+
+    A voter that missed the election may accept the lease, because it would not report a later tenure either.
+    """
     is_usual = lease.role > bound.NOTES[1] and 0 < lease.left_ms <= 1000 * MAX_HEARTBEAT_LEASE_S
     return is_usual and all(
         tenure.term < lease.term or (tenure.term, tenure.holder) == (lease.term, lease.node)

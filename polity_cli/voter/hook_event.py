@@ -35,7 +35,7 @@ _NAME_VARIABLES = {"query": "SERF_QUERY_NAME", "user": "SERF_USER_EVENT"}
 """The environment variable that has the event's name, by kind of event."""
 _NODE_NAME_BYTES = 128
 _RECONCILE_EVERY_S = 60.0
-"""Queries start the process that checks the electorate at most this often."""
+"""Queries start the process that checks the voter list at most this often."""
 
 
 def handle(answer_fd: int, has_orphaned_roles: Callable[[str, str, str], bool]) -> None:
@@ -112,7 +112,7 @@ def _read_stdin(limit: int) -> bytes:
 def _announces_vacancy(message: m.Message, ledger: Ledger) -> bool:
     """Return whether the message announces a vacancy in a role for which this node is a candidate.
 
-    The ledger shows whether the announcement is the newest one, and belongs to this polity.
+    The ledger shows whether the announcement is the newest one, and belongs to this cluster.
     """
     if not isinstance(message, m.Announce) or not message.tenure.is_vacant:
         return False
@@ -122,9 +122,9 @@ def _announces_vacancy(message: m.Message, ledger: Ledger) -> bool:
 
 
 def _triggers_reconciling(message: m.Message, serial_entries: bytes) -> bool:
-    """Return whether a query may start a check of the electorate.
+    """Return whether a query may start a check of the voter list.
 
-    Commands that change the electorate, and the check itself, prevent that by sending NO_CHECK. Their long
+    Commands that change the voter list, and the check itself, prevent that by sending NO_CHECK. Their long
     messages may have no room for NO_CHECK, so these kinds of message never start a check.
     """
     is_long = isinstance(message, m.Offer | m.Delta | m.PrepareMany | m.AcceptMany | m.RenewMany)
@@ -132,7 +132,7 @@ def _triggers_reconciling(message: m.Message, serial_entries: bytes) -> bool:
 
 
 def _reconcile_if_due(state_dir: str, namespace: str, node: str) -> None:
-    """Start a check of the electorate, unless a check is running or was started recently.
+    """Start a check of the voter list, unless a check is running or was started recently.
 
     Errors are only logged, because the answer to the query must not depend on the check.
     """
@@ -156,7 +156,7 @@ def _reconcile_if_due(state_dir: str, namespace: str, node: str) -> None:
 
 
 def _has_run_records(state_dir: str) -> bool:
-    """Return whether any run file names a role, which is much cheaper than asking whether its run lives."""
+    """Return whether any run file lists a role. This is much cheaper than checking its process."""
     with os.scandir(state_dir) as entries:
         return any(entry.name.endswith(".run") and _has_content(entry) for entry in entries)
 
@@ -169,7 +169,7 @@ def _has_content(entry: os.DirEntry[str]) -> bool:
 
 
 def _start_failover(state_dir: str, namespace: str, event: str) -> None:
-    """Start the process that takes roles over where that is due."""
+    """Start the failover process, which takes over any roles that are due."""
     # Without a state directory the process would conclude that this node was removed, and exit.
     make_private_folder(state_dir)
     command = [sys.executable, "-P", "-m", "polity_cli.failover.hook_process", state_dir, namespace, event]
@@ -177,7 +177,7 @@ def _start_failover(state_dir: str, namespace: str, event: str) -> None:
 
 
 def _start_rejoining(state_dir: str, namespace: str, node: str) -> None:
-    """Start the process that calls absent voters, unless that process or the agent is running."""
+    """Start the process that reconnects to absent voters, unless that process or the agent is running."""
     if os.environ.get("POLITY_TEND") != "0" and not is_locked(
         AddressBook(state_dir, namespace, node).lock_path
     ):

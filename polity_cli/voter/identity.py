@@ -22,11 +22,14 @@ _MACHINE_ID_FILE = "/etc/machine-id"
 _INTERFACES = "/sys/class/net"
 _MOUNTS = "/proc/self/mounts"
 _PERMANENT = "0"
-"""The `addr_assign_type` of a MAC address that the card has brought along."""
+"""The `addr_assign_type` of a network interface's permanent MAC address."""
 
 
 class Marks(NamedTuple):
-    """A mark that is unknown is empty. `first_host` is the host name when the node was last set up."""
+    """The identifiers of a machine. Unknown values are empty.
+
+    `cards` has the MAC addresses. `first_host` is the host name when the node was last set up.
+    """
 
     host: str = ""
     machine_id: str = ""
@@ -61,12 +64,12 @@ class Identity:
             raise error
 
     def follow(self) -> None:
-        """Raise Unfit if this machine is a copy, and else keep the record up to date. For the voter."""
+        """Raise Unfit if this machine is a copy, and otherwise update the record. The voter calls this."""
         self.refuse_copy()
         old = self._read()
         now = _marks()
         new = now
-        if old is not None:  # a card may be missing early in a boot
+        if old is not None:  # a network interface may be missing early in a boot
             new = Marks(*(mark or kept for mark, kept in zip(now, old, strict=True)))
             new = new._replace(first_host=old.first_host)
         if new != old:
@@ -79,7 +82,7 @@ class Identity:
             self._write(marks)
 
     def doubt(self) -> str:
-        """Return the one change that a copy and a machine that has moved would both show; "" if none."""
+        """Describe a change that could mean either a clone or a moved machine, or return "" if none."""
         old = self._read() or Marks(first_host=self.node)
         if self._is_other_host(old.first_host):
             return f"is called {_host()}"
@@ -90,7 +93,10 @@ class Identity:
         return _is_alike(os.uname().nodename, self.node)
 
     def hint(self, join: str = "") -> str:
-        """Return the two ways out. `join` is `polity join` with the address of another node, if known."""
+        """Return a hint with the two possible fixes.
+
+        `join` is `polity join` with the address of another node, if known.
+        """
         command = f"{join or 'polity join ADDRESS'} --new-node"
         if self.is_named_like_host:
             command += " --name NAME"
@@ -100,7 +106,11 @@ class Identity:
         )
 
     def _is_other_host(self, recorded: str) -> bool:
-        """A machine that is called like the node is never another: it may have the disk of a dead machine."""
+        """Return whether the host name differs from the recorded one.
+
+        This is False for a machine that has the node's name, because it may have received the disk of a dead
+        machine.
+        """
         host = _host()
         return bool(host and recorded) and not _is_alike(host, recorded) and not self.is_named_like_host
 
@@ -119,12 +129,19 @@ def _marks() -> Marks:
 
 
 def _host() -> str:
-    """A container's runtime mounts the file, and may invent a new name for each start."""
+    """Return the host name, or "" if /etc/hostname is a mount point.
+
+    Container runtimes mount that file, and may generate a new name at each start.
+    """
     return "" if _is_mounted(_HOST_NAME_FILE) else os.uname().nodename.strip()
 
 
 def _machine_id() -> str:
-    """systemd mounts an id that lasts for one boot. machine-id(5) asks programs to store only a hash."""
+    """Return a hash of the machine ID, or "" if there is no permanent one.
+
+    If the file is a mount point, systemd has generated an ID for this boot only. machine-id(5) asks programs
+    to store only a hash.
+    """
     text = "" if _is_mounted(_MACHINE_ID_FILE) else _text(_MACHINE_ID_FILE)
     if text in ("", "uninitialized"):
         return ""
@@ -132,7 +149,7 @@ def _machine_id() -> str:
 
 
 def _mac_addresses() -> list[str]:
-    """Return the MAC addresses of real and emulated cards, which a hypervisor changes for a clone."""
+    """Return the MAC addresses of physical and emulated interfaces. A hypervisor changes them for a clone."""
     with suppress(OSError):
         return sorted(
             _text(f"{_INTERFACES}/{name}/address")
@@ -149,12 +166,12 @@ def _has_other_interfaces(old: Marks) -> bool:
 
 
 def _is_mounted(path: str) -> bool:
-    """Not `os.path.ismount`, which takes the files of an overlay for mount points."""
+    """Return whether `path` is a mount point. `os.path.ismount` is wrong for files on an overlay."""
     return f" {path} " in _text(_MOUNTS)
 
 
 def _is_alike(one: str, other: str) -> bool:
-    """Whether two names are equal, or one is the other with a domain."""
+    """Return whether two names are equal, or one is the other with a domain."""
     short, long = sorted((f"{one.lower()}.", f"{other.lower()}."), key=len)
     return long.startswith(short)
 

@@ -34,18 +34,21 @@ _SELECT_RELEASED = """
 SELECT register.role, confirmed_term FROM lease JOIN register ON register.role = ltrim(lease.role, ?1)
 WHERE confirmed_released AND confirmed_term > lease.term AND
 """
-"""For rows and for notes alike."""
+"""This query works for both ordinary leases and notes."""
 _IS_NOTE = "lease.role BETWEEN ?1 AND ?2"
 _SAVE = "INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?, ?, ?)"
 _DELETE_OLD_PLACES = "DELETE FROM lease WHERE role BETWEEN ?1 AND ?2 AND abs(at_ms - ?3) > 86400000"
 _PLACES = places.PREFIX, places.AFTER_ALL
 _AGE_EVERY_S = 60
-"""A reboot adds at most this to a long lease. A shorter time would cost a quiet voter more commits."""
+"""A reboot extends a long lease by at most this. A lower value would make an idle voter commit more."""
 _IS_OUTDATED = f"""
 at_ms > ?1 OR (boot != '' AND boot != ?2 AND ?2 != '')
 OR (lasts_s > 0 AND (at_ms + 1000 * min(lasts_s, {_AGE_EVERY_S}) <= ?1 OR {_IS_RELEASED}))
 """
-"""The leases that `age` rewrites: those of an earlier boot, and those that have ended or aged unrecorded."""
+"""Selects the leases that `age` rewrites.
+
+They are from an earlier boot, or have ended or aged since they were saved.
+"""
 
 
 class _LeaseRow(NamedTuple):
@@ -58,7 +61,10 @@ class _LeaseRow(NamedTuple):
 
     @classmethod
     def of(cls, lease: RunningLease, now_ms: int, boot: str) -> "_LeaseRow":
-        """The length of a row is whole seconds, so the row starts up to a second ago."""
+        """Return the row for a lease.
+
+        The duration is rounded up to whole seconds, so the start is moved back by up to a second.
+        """
         lasts_s = _seconds(lease.left_ms)
         return cls(lease.role, lease.node, lease.term, lasts_s, now_ms + lease.left_ms - lasts_s * 1000, boot)
 
@@ -67,14 +73,14 @@ class _LeaseRow(NamedTuple):
         return self.at_ms > now_ms or bool(boot and self.boot and self.boot != boot)
 
     def left_ms(self, now_ms: int) -> int:
-        """What is left of the lease at this time of its own boot."""
+        """Return the remaining time at `now_ms`, which must be from the same boot as the row."""
         return max(0, self.at_ms + self.lasts_s * 1000 - now_ms)
 
 
 def give(db: LedgerDb, query: Renew | RenewMany) -> None:
     """Save each lease of the query, counted from now, if it replaces the stored lease."""
     with db.transaction():
-        # The voter may have changed its polity or epoch while we waited for the write lock.
+        # The voter may have changed its cluster or epoch while we waited for the write lock.
         if _is_in(db, query.polity, query.epoch):
             for lease in asked_by(query):
                 _give(db, lease)
@@ -97,10 +103,11 @@ def _save(db: LedgerDb, lease: RunningLease) -> None:
 
 
 class NoteChange(NamedTuple):
-    """What an agent writes for its beats. `ended` has what is left of each lease whose note goes.
+    """The changes that an agent writes for its heartbeat leases.
 
-    The `wanted` leases are noted only in this polity and epoch. A bound that is shorter than `least_ms` is
-    then raised to `raised_ms`.
+    `ended` has the remainder of each lease whose note is deleted. The `wanted` leases are noted only if the
+    voter is still in this cluster and epoch. A bound that is shorter than `least_ms` is then raised to
+    `raised_ms`.
     """
 
     ended: Collection[RunningLease]
@@ -112,23 +119,27 @@ class NoteChange(NamedTuple):
 
 
 def noted(db: LedgerDb) -> tuple[list[RunningLease], int]:
-    """Return the noted leases with their whole lengths, and the milliseconds that are left of the bound."""
+    """Return the noted leases with their full durations, and the bound's remaining milliseconds."""
     rows = _notes_and_bound(db)
     return list(bound.notes(rows)), bound.left_ms(rows)
 
 
 def is_noted(db: LedgerDb, role: str) -> bool:
-    """Whether the role has a note that still counts."""
+    """Return whether the role has a note that still counts."""
     rows = _load(db, "role IN (?, '')", name := bound.note_name(role))
     return name in rows and bound.left_ms(rows) > 0
 
 
 def change_notes(db: LedgerDb, change: NoteChange) -> bool:
-    """Returns whether the wanted leases are noted now. The bound goes with the last note."""
+    """Apply the change, and return whether the wanted leases are now noted.
+
+    The bound is removed together with the last note.
+    """
     with db.transaction():
         rows = _notes_and_bound(db)
         for lease in change.ended:
-            # Without its note the lease is of a polity that this voter has left, and its term means nothing.
+            # If the note is missing, the lease belongs to a cluster that this voter has left, and its term is
+            # meaningless.
             if rows.pop(name := bound.note_name(lease.role), None):
                 db.execute("DELETE FROM lease WHERE role = ?", (name,))
                 _give(db, lease)
@@ -164,7 +175,7 @@ def replaces(lease: RunningLease, term: int, left_ms: int) -> bool:
     """Return whether a query's lease replaces the stored lease, which has `term` and lasts `left_ms` more.
 
     It does not if the stored lease has a higher term, or the same term and expires later: the query may have
-    been delayed, and the same run may have a longer lease by now.
+    been delayed, and the same process may have a longer lease by now.
     """
     return (lease.term, lease.left_ms) >= (term, left_ms)
 
@@ -189,7 +200,7 @@ def queue(db: LedgerDb, memory: LeaseMemory, role: str, tenure: Tenure) -> place
 
 
 def waiters(db: LedgerDb) -> dict[str, tuple[places.Place, ...]]:
-    """Return the waiters of all roles that have any, by `places.key_of` the role."""
+    """Return the waiters of all roles that have any, keyed by `places.key_of`."""
     by_key: dict[str, Leases] = {}
     for name, lease in _load(db, "role BETWEEN ? AND ?", *_PLACES).items():
         by_key.setdefault(name[: places.KEY_LENGTH], {})[name] = lease
@@ -223,7 +234,7 @@ def longest_s(db: LedgerDb, memory: LeaseMemory) -> int:
 
 def anonymize(db: LedgerDb) -> None:
     """Within a transaction, replace all leases by one that says only how long any command may still run."""
-    # Beats are kept until the commit, so only the bound covers them.
+    # Heartbeats are accepted until the commit, so only the bound covers them.
     left_s = max(longest_s(db, LeaseMemory()), _seconds(noted(db)[1]))
     db.execute("DELETE FROM lease")
     values = ELECTORATE, left_s, _now_ms(), boot_id()
@@ -231,7 +242,10 @@ def anonymize(db: LedgerDb) -> None:
 
 
 def age(db: LedgerDb) -> None:
-    """Resume the leases of an earlier boot, and record which leases are over. Writes only if that is due."""
+    """Resume the leases of an earlier boot, and record which leases have expired.
+
+    Writes only if that is due.
+    """
     if db.execute(f"SELECT 1 FROM lease WHERE {_IS_OUTDATED} LIMIT 1", (_now_ms(), boot_id())):
         with db.without_waiting():  # a stalled writer must not delay the answers to reads
             _save_remainders(db)

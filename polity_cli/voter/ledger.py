@@ -99,7 +99,7 @@ class Ledger:
         self.path = db.path
         self._db = db
         self.memory = LeaseMemory()
-        """The agent sets the memory of its beats here (`heartbeats.py`)."""
+        """The agent replaces this with its in-memory leases (`heartbeats.py`)."""
         self._recent = register_table.Snapshot(VoterIdentity(b"", NO_POLITY, 0, b""), ZERO, {})
         """Caches what `change_registers` saved last, as the next message is often about the same roles."""
 
@@ -141,7 +141,7 @@ class Ledger:
         return _view(self._db, role)[:2]
 
     def me(self) -> VoterIdentity:
-        """Return this voter's identity and the electorate it has entered."""
+        """Return this voter's identity and the version of the voter list that it has entered."""
         return self.view(ELECTORATE)[0]
 
     def register(self, role: str) -> Register:
@@ -217,7 +217,7 @@ class Ledger:
         )
 
     def record(self, digest: bytes) -> bytes | None:
-        """Return the encoded electorate record with this digest, or None if any of its pages is missing."""
+        """Return the encoded voter list with this digest, or None if any of its pages is missing."""
         return page_table.load(self._db, digest)
 
     def known_serials(self) -> dict[tuple[str, bytes], int]:
@@ -242,20 +242,20 @@ class Ledger:
         self._db.rewrite_header()
 
     def last_end(self, role: str) -> int:
-        """Return the latest term in which a run of the role has ended on this node, or 0."""
+        """Return the latest term in which a command for the role exited on this node, or 0."""
         rows = self._db.execute("SELECT term FROM ended WHERE role = ?", (role,), (int,))
         return rows[0][0] if rows else 0
 
     def save_end(self, role: str, term: int, polity: bytes) -> None:
-        """Save durably that a run of the role has ended in this term. No vote depends on it.
+        """Save durably that a command for the role exited in this term. No vote depends on it.
 
-        Nothing is saved if this voter no longer belongs to `polity`, since another polity counts its own
+        Nothing is saved if this voter no longer belongs to `polity`, since another cluster counts its own
         terms.
         """
         self._db.execute(_SAVE_END, (role, term, polity))
 
     def give_lease(self, query: Renew | RenewMany) -> None:
-        """Save durably leases that start now, unless later leases are stored or the query's epoch differs.
+        """Durably save leases that start now, unless later ones are stored or the query's epoch differs.
 
         No vote depends on a lease, so the serial stays the same.
         """
@@ -283,7 +283,7 @@ class Ledger:
         return leases.queue(self._db, self.memory, role, tenure)
 
     def waiters(self) -> dict[str, tuple[Place, ...]]:
-        """Return the waiters of all roles that have any, in serving order, by `places.key_of` the role."""
+        """Return the waiters of all roles that have any, in serving order, keyed by `places.key_of`."""
         return leases.waiters(self._db)
 
     def running_leases(self) -> list[RunningLease]:
@@ -303,7 +303,7 @@ class Ledger:
         return leases.noted(self._db)
 
     def has_heartbeats(self, role: str) -> bool:
-        """Return whether an agent keeps the role's lease. That agent has news when the lease ends."""
+        """Return whether an agent renews the role's lease in memory, and so will announce when it ends."""
         return leases.is_noted(self._db, role)
 
     def released_notes(self) -> dict[str, int]:
@@ -334,7 +334,7 @@ class Ledger:
 
 
 def _view(db: LedgerDb, role: str) -> tuple[VoterIdentity, Register, Ballot]:
-    """Return the identity, the register of a role, and the ballot promised for the electorate."""
+    """Return the identity, the register of a role, and the ballot promised in the membership register."""
     rows = db.execute(_SELECT_VIEW, (role,))
     if len(rows) != 1:
         raise db.damaged(f"its first table has {len(rows)} rows instead of one")
@@ -354,9 +354,9 @@ def _view(db: LedgerDb, role: str) -> tuple[VoterIdentity, Register, Ballot]:
 class Transaction:
     """A transaction on the ledger: the voter's identity and one register, read under the write lock.
 
-    `promised` is the ballot promised for the electorate. In a transaction on the electorate's register,
-    `held` has the digests of all complete electorate records. A transaction with changes increases the
-    serial, and `me` has the new serial after the `with` block.
+    `promised` is the ballot promised in the membership register. In a transaction on that register, `held`
+    has the digests of all complete voter lists. A transaction with changes increases the serial, and `me` has
+    the new serial after the `with` block.
     """
 
     def __init__(self, db: LedgerDb, role: str) -> None:
@@ -416,7 +416,7 @@ class Transaction:
         self.register = register
 
     def become(self, identity: VoterIdentity, record: bytes, registers: Mapping[str, Register]) -> None:
-        """Become the voter `identity` in the electorate `record`, or in none, with only these registers.
+        """Reset the ledger to the voter `identity`, the voter list `record` (if any) and these registers.
 
         The stored serials of other voters are kept, because they do not depend on this voter's identity.
         """
@@ -439,14 +439,14 @@ class Transaction:
         self.register = registers.get(self._role, Register())
 
     def save_page(self, digest: bytes, page: int, pages: int, data: bytes) -> bool:
-        """Save a page of an electorate record, and return whether the record is complete."""
+        """Save a page of a voter list, and return whether the list is complete."""
         if not page_table.save(self._db, digest, page, pages, data):
             return False
         self.held |= {digest}
         return True
 
     def enter(self, identity: VoterIdentity) -> None:
-        """Enter the electorate that `identity` names, and carry the votes of older epochs over to its epoch.
+        """Switch to the voter list of `identity`, and carry the votes of older epochs over to its epoch.
 
         Writes nothing if `identity` is the current identity.
         """

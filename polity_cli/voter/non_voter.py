@@ -13,7 +13,7 @@ from polity_cli.wire import electorate_codec
 
 
 def is_listed(ledger: Ledger) -> bool:
-    """Whether the record that the ledger has entered lists the ledger's voter."""
+    """Return whether the ledger's voter is on the ledger's current voter list."""
     me = ledger.me()
     data = ledger.record(me.digest) if me.polity != m.NO_POLITY else None
     return data is not None and me.voter in _voters_of(data)
@@ -35,13 +35,13 @@ def respond(ledger: Ledger, message: m.Message, serial_entries: bytes) -> bytes 
         case m.Announce() | m.AskEnd():  # Serf delivers an `AskEnd` only to the node that it names
             is_for_me = True
         case _:
-            # A founding or a newer record may list this node. A refusal makes the sender offer that record.
+            # A bootstrap or a newer record may list this node. A refusal makes the sender offer that record.
             is_for_me = message.polity == m.NO_POLITY or shows_newer_record(ledger, message)
     return handler.respond(ledger, message, serial_entries) if is_for_me else None
 
 
 def shows_newer_record(ledger: Ledger, message: m.Message) -> bool:
-    """Whether the sender of the message has a record that the ledger could enter."""
+    """Return whether the sender of the message has a record that the ledger could enter."""
     if isinstance(message, m.Offer | m.Delta | m.Fetch | m.QueueQuery | m.AskEnd):
         return False
     me = ledger.me()

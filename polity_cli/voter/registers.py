@@ -54,13 +54,16 @@ _INSERT = f"INSERT OR REPLACE INTO register VALUES ({', '.join('?' * len(_TYPES)
 _KEPT_TERMS = 400
 """The history of a role reaches back this many terms. About half of them are vacancies."""
 _KEPT_SLOTS = 14
-"""The tenures of this many slots stay however old they are, each with the next tenure: its end."""
+"""The number of recent slots whose tenures are kept regardless of age.
+
+The next tenure is kept too, because it shows how the slot ended.
+"""
 _TRIM_HISTORY = "DELETE FROM seen WHERE role = ? AND term < ?"
 _TRIM_ALL_BUT_SLOTS = f"""
 WITH slots AS (SELECT term FROM seen WHERE role = ? AND slot != '' ORDER BY term DESC LIMIT {_KEPT_SLOTS})
 {_TRIM_HISTORY} AND term NOT IN (SELECT term + column1 FROM slots, (VALUES (0), (1), (2)))
 """
-_TRIM_ALL_BUT_RUN = f"{_TRIM_HISTORY} AND term NOT IN (? - 1, ?)"
+_TRIM_ALL_BUT_FIRST_FAILURE = f"{_TRIM_HISTORY} AND term NOT IN (? - 1, ?)"
 _HAS_OLD_UNHEALTHY = f"SELECT 1 FROM seen WHERE role = ? AND term <= ? AND reason GLOB '{UNHEALTHY}*' LIMIT 1"
 _SAVE_HISTORY = """
 INSERT INTO seen VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)
@@ -78,7 +81,7 @@ _HISTORY_TYPES = (int, str, bytes, bytes, str, int, int, str)
 
 
 class Snapshot(NamedTuple):
-    """Some registers, and the ballot promised for the electorate.
+    """Some registers, and the ballot promised in the membership register.
 
     A snapshot is current as long as the ledger's identity equals `me`, because each change of the ledger
     increases the serial in its identity.
@@ -161,8 +164,8 @@ def save(
             db.execute(_TRIM_ALL_BUT_SLOTS, (role, role, oldest))
         elif db.execute(_HAS_OLD_UNHEALTHY, (role, oldest)) and (
             streak := unhealthy_streak(history(db, role, MAX_TERM, -1))
-        ):  # the first failure of a service often names the cause of all later ones
-            db.execute(_TRIM_ALL_BUT_RUN, (role, oldest, streak[-1].term, streak[-1].term))
+        ):  # the first failure of a service often shows the cause of all later ones
+            db.execute(_TRIM_ALL_BUT_FIRST_FAILURE, (role, oldest, streak[-1].term, streak[-1].term))
         else:
             db.execute(_TRIM_HISTORY, (role, oldest))
 

@@ -108,7 +108,10 @@ class DiskFull(LedgerError):
 
 
 FAULTS = (sqlite3.Error, OSError, UnicodeDecodeError)
-"""What using a ledger's file can raise. UnicodeDecodeError: SQLite's message quotes from a damaged file."""
+"""The errors that using a ledger file can raise.
+
+UnicodeDecodeError occurs when SQLite's message quotes from a damaged file.
+"""
 
 _OPEN_FILES = 3
 """How many files SQLite opens for a ledger: the database, its log, and the index of the log."""

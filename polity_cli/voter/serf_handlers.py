@@ -8,7 +8,10 @@ from polity_cli.config.settings import Settings
 from polity_cli.voter.departures import query_name
 
 WITHOUT_ROLES = f"POLITY_CONFIG={os.devnull} "
-"""Starts a handler that reads no configuration: the default file may list the roles of another namespace."""
+"""The command prefix for a handler that reads no configuration.
+
+The default file may list the roles of another namespace.
+"""
 _MEMBER_EVENTS = "member-join,member-failed,member-leave,member-reap"
 
 
@@ -28,7 +31,7 @@ def event_handlers(settings: Settings) -> list[str]:
 
 
 def member_handler(settings: Settings) -> str:
-    """Return the entry that notes who has left, and calls absent voters."""
+    """Return the entry that records departures, and reconnects to absent voters."""
     events = f"member-join,member-failed,member-leave,query:{query_name(settings.namespace)}"
     return f"{events}={WITHOUT_ROLES}{handler_command(settings)}"
 
