@@ -28,7 +28,7 @@ RESPONSE_BYTES = 650
 EVENT_BYTES = 440
 PAGE_BYTES = 512
 MAX_PAGES = 160
-"""Enough for the largest electorate: a joint record of twice 255 voters, whose names have 128 bytes each."""
+"""Enough for the largest voter list: a joint record of twice 255 voters, whose names have 128 bytes each."""
 DIGEST_BYTES = 16
 
 _AFTER_SIZES = (0, ID_BYTES, 2 * ID_BYTES)
@@ -134,7 +134,7 @@ def _roles(value: object) -> tuple[str, ...]:
 
 
 def _nonempty_roles(value: object) -> tuple[str, ...]:
-    """Decode one or more roles. The electorate's register, whose name is empty, is not allowed."""
+    """Decode one or more roles. The membership register, whose name is empty, is not allowed."""
     if not value:
         raise Garbled("at least one role was expected")
     return tuple(text(role, 1, MAX_ROLE_BYTES) for role in array(value))
@@ -216,7 +216,7 @@ def _queue(value: object) -> RoleQueue:
 _ROLE_HEAD = (_id, _id_or_none, _epoch, _role)
 _REPLY_HEAD = (_id, _id, _id_or_none, _epoch)
 
-# By the number of each kind of message: its class, and the check for each of its fields.
+# Maps the number of each kind of message to its class, and to the check for each of its fields.
 _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     1: (m.Read, _ROLE_HEAD),
     2: (m.Prepare, (*_ROLE_HEAD, _ballot)),

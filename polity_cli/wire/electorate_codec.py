@@ -74,7 +74,7 @@ def digest(record: bytes) -> bytes:
 
 
 def delta(base: bytes, record: bytes) -> bytes | None:
-    """Return the delta from `base` to `record`, both encoded; None if it does not fit into a message."""
+    """Return the delta from `base` to `record`, both encoded, or None if it does not fit into a message."""
     data = delta_of(base, record)
     return data if len(data) <= codec.PAGE_BYTES else None
 

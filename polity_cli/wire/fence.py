@@ -4,7 +4,7 @@ from enum import StrEnum
 
 
 class Fence(StrEnum):
-    """What lets another node start while the holder is silent."""
+    """The mechanism that allows another node to start the service while the holder is unreachable."""
 
     DISK = "disk"
     WATCHDOG = "watchdog"

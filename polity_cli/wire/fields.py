@@ -13,7 +13,7 @@ T = TypeVar("T")
 _MAX_ITEMS = 512
 
 _MIN_REGISTER_BYTES = 16
-"""The least size of an entry in a long list, which limits the number of entries."""
+"""The minimum size of an entry in a long list, which limits the number of entries."""
 
 _recent: deque[tuple[object, dict[object, Any]]] = deque(maxlen=4)
 """The cache of `each`. For each of the latest lists: its check, and its decoded entries by their bytes."""
@@ -56,7 +56,7 @@ def array(value: object, *sizes: int) -> list[object]:
 
 
 def check_version(version: object, spoken: int, what: str) -> None:
-    """Raise Garbled unless `version` is `spoken`; FutureVersion if it is newer."""
+    """Raise Garbled unless `version` is the supported one (`spoken`), or FutureVersion if it is newer."""
     if type(version) is not int or version < 1:
         raise Garbled(f"not {what} in polity's format")
     if version < spoken:

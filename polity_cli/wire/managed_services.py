@@ -9,14 +9,14 @@ from polity_cli.wire.report import NodeReport, Origin, WorkReport
 
 
 class Effect(StrEnum):
-    """What a flaw means for its node."""
+    """The consequence of a `ServiceProblem` for its node."""
 
     UNGUARDED = "unguarded"
-    """A member can start there without the role."""
+    """A resource can start on the node even if the node does not hold the role."""
     UNFIT = "unfit"
-    """The node cannot start the members, and so does not stand by."""
+    """The node cannot start the resources, so it is not eligible to take over."""
     DOUBTFUL = "doubtful"
-    """One of those may be so, now or after a boot."""
+    """One of the two effects above may apply, now or after a reboot."""
     UNWRITABLE = "unwritable"
     """A mounted file system is read-only, full or has failed."""
     LOW_SPACE = "low_space"
@@ -24,7 +24,7 @@ class Effect(StrEnum):
 
 
 class ServiceProblem(NamedTuple):
-    """Something that is wrong with a tie on one node. A later version may send another `effect`."""
+    """A problem with a managed service on one node. A later version may send an unknown `effect`."""
 
     effect: str
     text: str
@@ -40,7 +40,7 @@ class Disk(NamedTuple):
 
     @property
     def is_share(self) -> bool:
-        """Whether a server exports it, as by NFS or SMB."""
+        """Whether this is a network file system, such as NFS or SMB."""
         return ":/" in self.source or self.source.startswith("//")
 
 
@@ -62,7 +62,11 @@ class Findings(NamedTuple):
 def managed_services_by_role(
     reports: Mapping[str, NodeReport], *, only_running: bool = False
 ) -> dict[str, dict[str, WorkReport]]:
-    """Return the ties by role and node. One whose supervisor is stopped returns with the next boot."""
+    """Return the managed services by role and node.
+
+    Those with a stopped supervisor are included unless `only_running` is set, because they start again at the
+    next boot.
+    """
     services: dict[str, dict[str, WorkReport]] = {}
     for node, report in reports.items():
         for work in report.work:
@@ -86,7 +90,7 @@ def disks_in(work: WorkReport) -> list[Disk]:
 
 
 class Match(Enum):
-    """Whether two members are one thing."""
+    """How likely it is that two resources are the same disk or address."""
 
     SAME = auto()
     LIKELY = auto()
@@ -97,7 +101,7 @@ class Match(Enum):
 
 
 def compare(one: Disk, other: Disk) -> Match:
-    """Judge by the best evidence that both disks have: UUID, source, or mount point."""
+    """Compare two disks by the best identifier that both have: UUID, source or mount point."""
     has_same_point = one.unit == other.unit
     if one.uuid and other.uuid:
         return Match.SAME if one.uuid == other.uuid else Match.SEPARATE
@@ -160,5 +164,8 @@ class RoleResources(NamedTuple):
 
 
 def _has_more_detail(one: Disk, other: Disk) -> bool:
-    """Return whether `one` is `other` with further facts. Of a disk on LVM, only a holder reads the UUID."""
+    """Return whether `one` is the same disk as `other`, with more fields filled in.
+
+    For a disk on LVM, only the holder can read the UUID.
+    """
     return one != other and other in (Disk(one.unit), Disk(one.unit, one.source))

@@ -8,7 +8,7 @@ from polity_cli.wire.report import WorkReport
 
 
 class MirrorState(StrEnum):
-    """The values of `WorkReport.mirror_state`, the most telling first."""
+    """The values of `WorkReport.mirror_state`, the most significant first."""
 
     FROZEN = "frozen"
     DOWN = "down"
@@ -40,12 +40,12 @@ def disk_match(node: str, work: WorkReport) -> str:
 
 
 def has_mirror(work: WorkReport) -> bool:
-    """Return whether a supervisor keeps these facts current."""
+    """Return whether the service has a DRBD mirror whose state a running supervisor reports."""
     return bool(work.mirror) and work.fence == Fence.DISK and work.is_running
 
 
 def has_only_copy(node: str, work: WorkReport) -> bool:
-    """Return whether the other half lacks writes that this node has."""
+    """Return whether the other replica lacks writes that this node has."""
     is_ahead = work.mirror_state in (MirrorState.SENDING, MirrorState.PEER_DISKLESS)
     return has_mirror(work) and (is_ahead or work.only_copy_on == node)
 

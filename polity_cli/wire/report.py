@@ -21,7 +21,7 @@ QUORUM_ENDS = "quorum_ends"
 STEADY_S = 5.0
 """A start has succeeded once the service has been up this long. Most servers read their files sooner."""
 LONGEST_START_S = 600
-"""A service that is not up after this time hangs. A database may need minutes to recover."""
+"""A service that is not up after this time counts as hung. A database may need minutes to recover."""
 MOST_WORK = 2000
 _LOW_SHARE = 0.05
 _LOW_BYTES = 1 << 30
@@ -31,14 +31,17 @@ _MOST_MEMBERS = 64
 _MOST_KILLS = 20
 _LARGEST = 2**63
 _LAST_TIME = 2e11
-"""`datetime` ends soon after."""
+"""The highest Unix time that is accepted, which is just below the limit of `datetime`."""
 _LONGEST_NAME = 100
 _PUBLIC_OPTIONS = (
     *("--user", "--with", "--prefer", "--restarts", "--stop-timeout", "--retries", "--retry-delay"),
     *("--health-interval", "--health-timeout", "--health-retries", "--health-start-period", "--lease"),
     *("--start-within", "--max-runtime", "--stop-signal", "--check", "--grace", "--kill-grace", "--linger"),
 )
-"""Their values are no secret. Any other leaves the node as a hash, against which one can test guesses."""
+"""The options whose values are not secret.
+
+Any other value is sent only as a hash, although guesses can be tested against it.
+"""
 
 
 class Origin(StrEnum):
@@ -60,9 +63,9 @@ class Phase(StrEnum):
     STOPPING = "stopping"
     BLOCKED = "blocked"
     STOPPED = "stopped"
-    """A person has stopped a member of the tie."""
+    """An operator has stopped a resource of the managed service."""
     ENDED = "ended"
-    """No run is left on the node."""
+    """No process for the role is left on the node."""
 
 
 class ShutdownStage(StrEnum):
@@ -90,7 +93,7 @@ class ShutdownNotice(StrEnum):
 
 
 class LostQuorum(NamedTuple):
-    """A node has stopped the work of `term` at the Unix time `at`, because it reached no quorum."""
+    """Records that a node stopped the service of `term` at the Unix time `at`, for lack of a quorum."""
 
     term: int
     at: int
@@ -101,7 +104,7 @@ class LostQuorum(NamedTuple):
 
     @staticmethod
     def of(text: str) -> "LostQuorum | None":
-        """Read a `text`. Returns None for anything else."""
+        """Parse the format of the `text` property. Returns None for anything else."""
         term, _, at = text.partition(" ")
         if not (term.isdecimal() and at.isdecimal() and int(at) < _LAST_TIME):
             return None
@@ -115,14 +118,14 @@ class WorkReport(NamedTuple):
     kind: str = ""
     origin: str = ""
     command: str = ""
-    """A hash: no command travels between nodes."""
+    """A hash of the command. The command itself is never sent to other nodes."""
     lease_s: int = 0
     seats: int = 1
     members: tuple[str, ...] = ()
     fence: str = ""
     prefer: str = ""
     priority: int = 0
-    """From the node's own table [roles.ROLE], and so no part of the definition."""
+    """This comes from the node's own [roles.ROLE] table, so it is not part of the definition."""
     flaws: tuple[str, ...] = ()
     flaw_hints: tuple[str, ...] = ()
     disk_sources: tuple[str, ...] = ()
@@ -131,20 +134,20 @@ class WorkReport(NamedTuple):
     account_ids: tuple[str, ...] = ()
     """The uids and gids that the service uses on its disks. See `accounts.py`."""
     mirror: str = ""
-    """The resource of DRBD that --fence disk guards. `mirrors.py` has its states."""
+    """The DRBD resource that --fence disk protects. `mirrors.py` defines its states."""
     mirror_state: str = ""
     mirror_percent: int = 0
     mirror_obstacle: str = ""
-    """Why this node's copy could not start."""
+    """Why the service could not start on this node's replica."""
     only_copy_on: str = ""
     only_copy_at: int = 0
-    """The node with the only current copy, by the voters, and since when."""
+    """The node with the only current copy, according to the voters, and since when."""
     mirror_out_of_sync_kib: int = 0
     """How much data differs between two copies that are both up to date, as `drbdadm verify` has found."""
     mirror_disk_match: str = ""
     """Whether the attached disk is the one with the only current copy. Read it with `mirrors.disk_match`."""
     options: tuple[str, ...] = ()
-    """What `add` has stored, by `described`. Empty on a node of an earlier version."""
+    """The options that `add` stored, as encoded by `described`. Earlier versions do not report them."""
     line: str = ""
     zone: str = ""
     scheduled_at: int = 0
@@ -156,7 +159,7 @@ class WorkReport(NamedTuple):
     """The due, the latest and the next slot of an added job, for a reader that lacks its time zone."""
     with_service: str = ""
     children_ended_in: str = ""
-    """The latest slot, with its attempt, in which polity had to end processes that the job left behind."""
+    """The latest slot, with its attempt, in which polity had to stop processes that the job left behind."""
     retries: int = 0
     retry_delay_s: float = 0.0
     phase: str = ""
@@ -167,7 +170,7 @@ class WorkReport(NamedTuple):
     without_mount: tuple[str, ...] = ()
     """A service and a mount unit, while the service runs without that mount, or has files hidden under it."""
     is_down: bool = False
-    """Whether a member is down under a pin or during a job of --with, and nothing is starting.
+    """Whether a resource is down under a pin or during a `--with` job, and nothing is starting.
 
     With this or `without_mount`, the phase is STARTING, which readers of earlier versions know.
     """
@@ -188,14 +191,14 @@ class WorkReport(NamedTuple):
     mounted_beside: str = ""
     """A node that had the work lock while this node had the disk mounted. It stays until `polity clear`."""
     restarts: int = 0
-    """How often the holder has started a crashed member again, in the last ten minutes."""
+    """How often the holder has restarted a crashed resource in the last ten minutes."""
     is_pinned: bool = False
-    """Whether the work stays here without a quorum. The node then has no deadline, and is not reset."""
+    """Whether the service stays here without a quorum. The node then has no deadline, and is not reset."""
     pin_reason: str = ""
     lock_term: int = 0
-    """The latest term of the work lock whose pin, or lack of a pin, is in force on the node."""
+    """The latest term of the work lock whose pin state the node has applied."""
     killed_at: int = 0
-    """When this supervisor last had to kill its work."""
+    """When this supervisor last had to kill its service."""
     kills: tuple[str, ...] = ()
     """When the service was killed on this node, including earlier boots. Read it with `latest_kills`."""
     needs_quorum: bool = False
@@ -203,9 +206,9 @@ class WorkReport(NamedTuple):
     lost_quorums: tuple[str, ...] = ()
     """The node's latest stops of the service for lack of a quorum, oldest first. See `LostQuorum`."""
     can_reload: bool = False
-    """Whether the supervisor can replace itself under its work. Only such a supervisor knows pins."""
+    """Whether the supervisor can replace itself while the service runs. Only those support pins."""
     can_pin_disk: bool = False
-    """Whether the supervisor knows `run/disk_pins.py`. Any other would start the service."""
+    """Whether the supervisor supports `run/disk_pins.py`. Any other would start the service."""
     can_block_starts: bool = False
     """Whether the supervisor supports `polity pin --no-start`."""
     blocks_starts: bool = False
@@ -216,21 +219,24 @@ class WorkReport(NamedTuple):
     """Whether `polity service add` may still undo an adoption, and leave the resources running unmanaged."""
     reload_error: str = ""
     version: str = ""
-    """Of the supervisor, which may be older than the node's agent."""
+    """The version of the supervisor, which may be older than the node's agent."""
 
     @property
     def is_running(self) -> bool:
-        """Whether a run of this service is connected to the agent."""
+        """Whether a process for this service is connected to the agent."""
         return self.phase not in ("", Phase.ENDED)
 
     @property
     def is_starting(self) -> bool:
-        """Whether the service is on its way up, and needs no person for that."""
+        """Whether the service is starting, and needs no operator action to come up."""
         return self.phase == Phase.STARTING and not (self.is_down or self.without_mount)
 
     @property
     def has_withdrawn(self) -> bool:
-        """Whether its run has ended or was stopped, so that it does not stand by, whatever the queue says."""
+        """Whether the process has exited or the service was stopped.
+
+        The node is then not a standby, even if the queue still lists it.
+        """
         return self.phase in (Phase.ENDED, Phase.STOPPED)
 
     def data(self) -> dict[str, object]:
@@ -242,13 +248,13 @@ class WorkReport(NamedTuple):
 
 
 class NodeReport(NamedTuple):
-    """The facts about disk and configuration are from the agent's latest inspection."""
+    """A node's status. The disk and configuration fields come from the agent's latest inspection."""
 
     version: str = ""
     clock_at: float = 0.0
     zone: str = ""
     is_stale: bool = False
-    """Whether the asker wants a later inspection, which is under way."""
+    """Whether the requester asked for a more recent inspection, which is still in progress."""
     pending_s: float = 0.0
     """How long the inspection under way has waited for the disk."""
     write_error: str = ""
@@ -271,7 +277,7 @@ class NodeReport(NamedTuple):
     is_leaving: bool = False
     """Whether `polity leave` has been run on the node. The gossip about its tag may be late."""
     replaceable_voters: tuple[str, ...] = ()
-    """For nodes that joined after such a voter had died, and so never saw its tags."""
+    """The replaceable voters, for nodes that joined after one had died and so never saw its tags."""
 
     @property
     def disk_fault(self) -> str:
@@ -287,7 +293,7 @@ class NodeReport(NamedTuple):
 
     @property
     def fault(self) -> str:
-        """What speaks against any work on the node, or ""."""
+        """Why the node should not run any service or job, or ""."""
         return self.disk_fault or (self.config_error and "its configuration has an error")
 
     def data(self) -> dict[str, object]:
@@ -302,7 +308,7 @@ class NodeReport(NamedTuple):
 
 
 class OptionValue(NamedTuple):
-    """Nodes are compared by `digest`. `text` is empty if the value may be a secret."""
+    """A reported option value. Nodes are compared by `digest`. `text` is empty if it may be a secret."""
 
     digest: str
     text: str
