@@ -27,8 +27,11 @@ from polity_cli.transport.questions import Body
 from polity_cli.wire.report import REPORT, NodeReport
 
 SERF_DOWN_S = 45.0
-"""A holder cannot run an election without Serf. This is longer than a restart of Serf takes, and shorter than
-the interval of a cron job."""
+"""How long a holder's Serf agent must be down before the holder counts as gone.
+
+A holder cannot run an election without Serf. The time is longer than a restart of Serf, and shorter than the
+interval of a cron job.
+"""
 
 
 class TakeOverElection:
@@ -55,7 +58,7 @@ class TakeOverElection:
         self._absences = _AbsenceTimer(session)
 
     def run(self, role: str, *, deadline: Deadline, retry: bool = False) -> Outcome:
-        """Return the outcome of the election, in which a take-over counts as WON.
+        """Return the outcome of the election, in which a failover counts as WON.
 
         Raises the errors of an election, and NoQuorum if the holder's absence cannot be confirmed in time.
         """

@@ -198,7 +198,7 @@ class FailoverManager:
         if known is not None and known.tenure == tenure and boottime_s() < known.asked_s + again_after_s:
             return False
         needs_runs = False
-        with suppress(NoQuorum):  # a role that this node takes by mistake is given back
+        with suppress(NoQuorum):  # a role that this node takes by mistake is released
             needs_runs = uses.needs_runs(session, own_voter.name_of(session, role), Deadline(_OPERATION_S))
         if needs_runs and not (known and known.needs_runs):
             logger.info(
@@ -241,12 +241,12 @@ class FailoverManager:
             self._log_change(role, before, view, seen.status)
 
     def _newest(self, session: Session, role: str) -> tuple[Tenure, object] | None:
-        """Return the newest known tenure of a role, and its register in the ledger; None if not known."""
+        """Return the newest known tenure of a role, and its register in the ledger, or None if not known."""
         known, register = [], None
         if view := own_voter.view(session, own_voter.name_of(session, role)):
             me, register = view
             if me.polity != self._polity:
-                # Terms of different polities are not comparable.
+                # Terms of different clusters are not comparable.
                 self._polity = me.polity
                 self._decided.clear()
                 self._views.clear()
@@ -274,7 +274,7 @@ class FailoverManager:
             logger.info("%s: %s and is back; failover is cancelled", role, holder)
 
     def _read_members(self, session: Session) -> frozenset[str]:
-        """Return the nodes that Serf shows alive. If they include no quorum, take-overs are held back."""
+        """Return the nodes that Serf shows alive. If they include no quorum, failovers are delayed."""
         alive = frozenset(node.name for node in session.members() if node.status == MemberStatus.ALIVE)
         electorate = own_voter.electorate(session)
         if electorate is not None:

@@ -31,7 +31,10 @@ VACANCY_DELAY_S = 2.0
 UNLISTED_DELAY_S = 10.0
 """A Serf agent that has just started may not have heard of the holder's node yet."""
 SETTLE_S = 5.0
-"""An agent that has just joined the cluster may show nodes as failed that it has not heard from yet."""
+"""How long Serf must show a live quorum before its member list is trusted.
+
+A Serf agent that has just joined may report nodes as failed only because it has not heard from them yet.
+"""
 ATTEMPT_S = 3.0
 """How long to let another node's attempt run. An election among many or busy nodes takes seconds."""
 MAX_GAP_S = 15.0
@@ -45,7 +48,7 @@ _FIRST_STEPS = 3
 """How many steps the second candidate waits. By then it has seen the first candidate's attempt, although
 nodes notice a failure up to half a second apart."""
 _LONGEST_BACKOFF_S = 30.0
-"""Spares voters that are overloaded, and still takes a role over soon after they recover."""
+"""Long enough to relieve overloaded voters, and short enough to fail over soon after they recover."""
 
 
 class HolderState(Enum):
@@ -113,7 +116,7 @@ def update(before: RoleView | None, seen: Observation, node: str, now_s: float) 
 def next_action(
     view: RoleView, policy: FailoverPolicy, *, stagger_s: float, quorum_since_s: float
 ) -> tuple[Action, float] | None:
-    """Return what this node has to do about the role, and when; None if nothing.
+    """Return what this node has to do about the role, and when, or None if nothing.
 
     `quorum_since_s` is the time since which this node has continuously seen a quorum of the voters alive.
     """

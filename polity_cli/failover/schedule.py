@@ -18,11 +18,14 @@ _PER_ROLE_S = 2.0
 _PER_NODE_S = 4.0
 """However many nodes there are, the voters get one query for each role in this time on average."""
 _FIRST_S = 1.5
-"""Hooks have usually answered the other nodes' queries about the same event by then."""
+"""The longest delay before a hook process's first query, in a small cluster.
+
+Hooks have usually answered the other nodes' queries about the same event by then.
+"""
 _FIRST_PER_NODE_S = 0.3
 """One event starts a process on every node, and their queries must not reach the hooks at once."""
 RETRY_S = ANSWER_S
-"""The pause after any failure of failover. An earlier query may be answered until then."""
+"""The retry delay after any error during failover. An earlier query may still be answered in that time."""
 _MAX_TRIES = 2
 _HOOK_FACTOR = 10
 """Without agents the voters are hooks, and each query starts a process on every node."""
@@ -70,7 +73,7 @@ class QuerySchedule:
         return self._unanswered.get(role, 0) >= _MAX_TRIES
 
     def reset(self) -> None:
-        """Forget all times, because this node has joined another polity."""
+        """Forget all times, because this node has joined another cluster."""
         self._next_s.clear()
 
     def _pause_s(self) -> float:

@@ -78,7 +78,7 @@ class FailoverService:
                 self._stop.wait(RETRY_S)
 
     def run_once(self) -> bool:
-        """Manage the roles until they are settled; False if another process manages them.
+        """Manage the roles until they are settled. Returns False if another process manages them.
 
         Raises PolityError.
         """
@@ -121,7 +121,7 @@ class FailoverService:
         return self._manager.has_roles and not self._stop.is_set()
 
     def _manage(self) -> bool:
-        """Take the lock if necessary, and run the manager. False if another process has the lock."""
+        """Take the lock if necessary, and run the manager. Returns False if another process has the lock."""
         settings = self._client.settings
         with self._client.session(self._stop) as session:
             node = session.node
