@@ -17,7 +17,7 @@ DEFAULT_PORT = 7374
 
 
 class DirectSettings(NamedTuple):
-    """Without a host, the agent listens at the address that Serf announces for this node."""
+    """The [direct] table. Without a host, the agent listens on the address that Serf announces."""
 
     enabled: bool = True
     host: str = ""

@@ -96,7 +96,7 @@ def _is_valid(key: str, value: object) -> bool:
         case "priority":
             return type(value) is int and 0 <= value <= MAX_PRIORITY
         case _:
-            words = value if isinstance(value, list) else [value]
-            if not words or not all(isinstance(word, str) and "\0" not in word for word in words):
+            args = value if isinstance(value, list) else [value]
+            if not args or not all(isinstance(arg, str) and "\0" not in arg for arg in args):
                 return False
-            return bool(value.strip() if isinstance(value, str) else words[0])
+            return bool(value.strip() if isinstance(value, str) else args[0])

@@ -40,7 +40,7 @@ class FitnessCheck:
             os.set_blocking(self._process.stdout.fileno(), False)
 
     def poll(self) -> str | None:
-        """Return why this node is not fit, "" if it is fit, or None while the command runs."""
+        """Return why this node is not eligible, "" if it is, or None while the command is running."""
         if self._process is None or self._error:
             return self._error
         code = self._process.poll()
@@ -75,5 +75,5 @@ class FitnessCheck:
 
 
 def cause_of(problem: str) -> str:
-    """A result of `FitnessCheck.poll` without the command's output, which may differ each time."""
+    """Return a result of `FitnessCheck.poll` without the command's output, which may differ each time."""
     return problem.partition(": ")[0]

@@ -16,7 +16,7 @@ INSTALLED_RUNBOOKS = (DEFAULT_RUNBOOK, "docs/troubleshooting.md")
 
 
 class NotifySettings(NamedTuple):
-    """The names of the fields are the keys of the table. One of `url`, `url_file` and `exec` is set."""
+    """The [notify] table, with one field for each key. One of `url`, `url_file` and `exec` is set."""
 
     url: str | None = None
     url_file: str | None = None

@@ -41,8 +41,8 @@ def handler_command(settings: Settings) -> str:
         variables["SERF_RPC_ADDR"] = settings.rpc_addr
     if settings.rpc_auth_file:
         variables["POLITY_RPC_AUTH_FILE"] = os.path.abspath(settings.rpc_auth_file)
-    words = [f"{name}={shlex.quote(value)}" for name, value in variables.items()]
-    return " ".join([*words, shlex.quote(path)])
+    assignments = [f"{name}={shlex.quote(value)}" for name, value in variables.items()]
+    return " ".join([*assignments, shlex.quote(path)])
 
 
 def state_dir_obstacle(settings: Settings, serf_uid: int | None) -> str:

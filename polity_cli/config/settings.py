@@ -29,7 +29,7 @@ DEFAULT_LOG_LEVEL = "info"
 FEWEST_VOTERS = 3
 """The size of the smallest voter list that tolerates a failure."""
 _LOG_LEVELS = ("debug", "info", "warning", "error")
-"""Those of `system/log.py`, which the hook must not import for each event."""
+"""A copy of the levels in `system/log.py`, which the hook must not import for each event."""
 
 # The keys of the configuration file, and the environment variables that override them.
 _VARIABLES = {

@@ -9,7 +9,7 @@ from polity_cli.errors import BadInput
 
 
 class WatchSettings(NamedTuple):
-    """The names of the fields are the keys of the table. Without `roles` all roles are watched."""
+    """The [watch] table, with one field for each key. Without `roles`, all roles are watched."""
 
     roles: tuple[str, ...] = ()
     exec: str | None = None
