@@ -95,7 +95,7 @@ def a_rollback_counts_as_a_stop_by_hand(patch):
     patch.setattr(changes, "step_during_rollback", lambda progress, _: starts.StartStep(progress))
 
 
-@bug(RollbackRuns(draw_late_failure(0), "G10"))
+@bug(RollbackRuns(draw_late_failure(1), "G10"))
 def the_supervisor_undoes_an_adoption(patch):
     patch.setattr(PendingChange, "adopted", [])
 
