@@ -3,10 +3,12 @@
 Start with `managed_service.py`, which explains what systemd guarantees. Identifiers in this package use these
 terms:
 
-- A `tie` is a managed service: a role together with its resources on this node.
+- A *managed service* is a role together with its resources on this node.
 - Its `members` are those resources, which are systemd units and virtual IPs.
-- Its `line` is its definition, stored as the command line of its supervisor.
+- Its *definition* is stored as the command line of its supervisor. The units in it are the *listed* units.
 - The *work lock* is a second role, which a node keeps until all resources are confirmed to have stopped.
+- A *stray* is a resource that is active on a node that does not hold the role.
+- A service is *plain* if it is a single service unit, with no virtual IP, `--fence` or `--stop-timeout`.
 
 Each subpackage imports only from those listed after it:
 

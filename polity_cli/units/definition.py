@@ -7,7 +7,7 @@ from polity_cli.errors import Unfit
 from polity_cli.wire.fence import Fence
 
 SHORTEST_LEASE_S = 3
-"""systemd's timers may be a quarter of a second late, and its kill takes a shell and `systemctl`."""
+"""systemd's timers may be a quarter of a second late, and killing a service needs a shell and `systemctl`."""
 SHUTDOWN_STOP_S = 600.0
 """The stop timeout during a system shutdown, for a unit that has none of its own."""
 FAILED_STOP_S = 60.0
@@ -19,7 +19,10 @@ def is_mount(unit: str) -> bool:
 
 
 class Definition(NamedTuple):
-    """The `addresses` start first, and then the `units` in order. An option that was not given is None."""
+    """The resources and options of a managed service.
+
+    The `addresses` start first, and then the `units` in order. An option that was not given is None.
+    """
 
     role: str
     units: tuple[str, ...]
@@ -28,7 +31,7 @@ class Definition(NamedTuple):
     stop_timeout_s: float | None = None
     restarts: int | None = None
     interfaces: tuple[str, ...] = ()
-    """One network card for all addresses, or one for each."""
+    """One network interface for all addresses, or one for each."""
     prefer: str | None = None
 
     @property
@@ -41,7 +44,7 @@ class Definition(NamedTuple):
 
     @property
     def before_mounts(self) -> list[str]:
-        """The services that a later mount may need, so that they must outlast it."""
+        """The services listed before the last mount. A mount may need them, so they must stop after it."""
         if not self.mounts:
             return []
         earlier = self.units[: self.units.index(self.mounts[-1])]
@@ -58,7 +61,7 @@ class Definition(NamedTuple):
         return [unit for unit in self.services if unit not in self.before_mounts]
 
     def mounts_before(self, unit: str) -> list[str]:
-        """Return the mounts without which a named unit must not run."""
+        """Return the mounts without which a listed unit must not run."""
         return [earlier for earlier in self.units[: self.units.index(unit)] if is_mount(earlier)]
 
     @property
@@ -66,7 +69,7 @@ class Definition(NamedTuple):
         return *self.addresses, *self.units
 
     def has_any_of(self, *members: str) -> bool:
-        """Return whether one of these units or addresses is a member. An address may have any prefix."""
+        """Return whether any of these units or addresses is a member. Prefix lengths are ignored."""
         own = {member.partition("/")[0] for member in self.members}
         return any(member.partition("/")[0] in own for member in members)
 
@@ -76,13 +79,17 @@ class Definition(NamedTuple):
 
     @property
     def is_plain(self) -> bool:
-        """Whether standbys may be of a version that ignores the work lock, and waits only for the role."""
+        """Whether this is a single service unit, with no virtual IP, `--fence` or `--stop-timeout`.
+
+        The standbys of such a service may run a version that ignores the work lock and waits only for the
+        role.
+        """
         has_options = bool(self.addresses) or self.fence is not None or self.stop_timeout_s is not None
         return len(self.units) <= 1 and not self.mounts and not has_options
 
     @property
     def fence_kind(self) -> Fence:
-        """The fence in force. Raises Unfit for an unknown one, as a later version may have stored."""
+        """The configured fence. Raises Unfit for an unknown one, which a later version may have stored."""
         try:
             return Fence.NONE if self.fence is None else Fence(self.fence)
         except ValueError:
@@ -96,10 +103,10 @@ class Definition(NamedTuple):
         return self.fence not in (None, Fence.NONE)
 
     def fences(self, unit: str) -> bool:
-        """Return whether the fence keeps this unit of a silent node from doing harm."""
+        """Return whether the fence prevents this unit from doing harm on an unreachable node."""
         return unit in self.disk_layers if self.fence == Fence.DISK else self.is_fenced
 
     @property
     def wait_limit_s(self) -> float:
-        """How long a stop may take with a quorum, unless the tie is plain."""
+        """How long a stop may take while the node has a quorum. This does not apply to a plain service."""
         return inf if self.stop_timeout_s is None else self.stop_timeout_s

@@ -14,14 +14,14 @@ from time import monotonic
 from polity_cli.units.managed_service import ManagedService
 
 _TIME_BYTES = 24
-"""Each time is padded to this length, so that one write replaces the whole of another."""
+"""Timestamps are padded to this length, so that each write completely replaces the previous one."""
 
 
 @contextmanager
 def held(service: ManagedService) -> Iterator[None]:
-    """Count as a running job during this block."""
+    """Mark a job as running for the duration of the block."""
     with ExitStack() as stack:
-        with suppress(OSError):  # the supervisor has just ended, and its services with it
+        with suppress(OSError):  # the supervisor has just exited, which also stops its services
             fd = os.open(_path(service), os.O_RDWR | os.O_CREAT, 0o600)
             stack.callback(_leave, fd)
             fcntl.flock(fd, fcntl.LOCK_SH)
@@ -29,7 +29,10 @@ def held(service: ManagedService) -> Iterator[None]:
 
 
 def held_until_s(service: ManagedService) -> float:
-    """Return inf while a job runs, or else when the last one has ended, by `time.monotonic`; 0 if unknown."""
+    """Return when the last job finished, by `time.monotonic`.
+
+    The result is inf while a job is running, and 0 if the time is unknown.
+    """
     try:
         with open(_path(service), "rb") as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -26,7 +26,7 @@ from polity_cli.system.unit_files import args_of, read
 from polity_cli.units.definition import Definition
 
 HEALTH_OPTIONS = ("health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period")
-"""In the order of the fields of `HealthCheck`."""
+"""The health check options, in the order of the fields of `HealthCheck`."""
 _SUPERVISOR = "polity-service@"
 _TOMBSTONE = ".polity-gone@"
 """systemd ignores hidden files."""
@@ -40,13 +40,13 @@ _DEFAULTS = (
     f"--health-retries={_HEALTH.retries}",
     f"--health-start-period={_HEALTH.start_period_s}",
 )
-"""`add` stores these options although they were not given."""
+"""The default options, which `add` stores even if the user did not specify them."""
 _OF_THE_NODE = ("--interface", "--rpc-addr", "--rpc-auth-file", "--state-dir", "--namespace", "--config")
-_REPORTED_APART = ("--role", "--ip", "--fence", "--lease", "--max", "--prefer")
+_SEPARATELY_REPORTED = ("--role", "--ip", "--fence", "--lease", "--max", "--prefer")
 
 
 def _mount_hint(path: str) -> str:
-    """Name the unit of a mount point, as `systemd-escape --path` does."""
+    """Return a hint with the unit name of a mount point, escaped as by `systemd-escape --path`."""
     if not path.startswith("/"):
         path = "/srv/data"
     inner = os.fsencode(os.path.normpath(path).strip("/"))
@@ -56,7 +56,7 @@ def _mount_hint(path: str) -> str:
 
 
 def unit_named(name: str) -> str:
-    """Return the whole name of a unit that a user has typed. Raises BadInput."""
+    """Return the full name of a unit that a user has typed. Raises BadInput."""
     unit = name if name.endswith((".service", ".mount")) else f"{name}.service"
     if not re.fullmatch(r"[\w:.\\-]+(@[\w:.\\@-]*)?\.(service|mount)", unit, re.ASCII):
         hint = _mount_hint(name) if "/" in name else "`systemctl list-unit-files` lists the units"
@@ -82,7 +82,7 @@ class SupervisorCommand(NamedTuple):
 
     @staticmethod
     def of(command: Sequence[str]) -> "SupervisorCommand":
-        """Split a command. All parts are empty if it is not that of a supervisor."""
+        """Parse a command. All fields are empty if it is not a supervisor's command."""
         args = list(command)
         if "supervise" not in args or "--" not in args:
             return SupervisorCommand([], [], [])
@@ -94,7 +94,10 @@ class SupervisorCommand(NamedTuple):
     def for_add(
         program: list[str], job: Job, definition: Definition, location: Mapping[str, str]
     ) -> "SupervisorCommand":
-        """Return the line that `polity service add` stores. The same input must always give the same line."""
+        """Return the command that `polity service add` stores.
+
+        The same input must always produce the same command.
+        """
         values: dict[str, object] = {"role": definition.role, "lease": job.bounds.lease_s, "max": job.seats}
         if job.health is not None:
             values.update(zip(HEALTH_OPTIONS, job.health, strict=True))
@@ -122,16 +125,16 @@ class SupervisorCommand(NamedTuple):
         return values[-1] if values else None
 
     def add_args(self) -> list[str]:
-        """Return the arguments of the `polity` command that stores this line."""
+        """Return the arguments of the `polity` command that stores this definition."""
         args = ["service", "add", *(option for option in self.options if option not in _DEFAULTS)]
         return [*args, "--", *self.units] if self.units else args
 
     def shared_options(self) -> dict[str, list[str]]:
-        """Return the members, and the values of each further option that all nodes must agree on."""
+        """Return the members, and the values of the other options that all nodes must agree on."""
         options = {"members": [*sorted(self.values("ip")), *self.units]}
         for option in self.options:
             name, _, value = option.partition("=")
-            if option not in _DEFAULTS and name not in (*_OF_THE_NODE, *_REPORTED_APART):
+            if option not in _DEFAULTS and name not in (*_OF_THE_NODE, *_SEPARATELY_REPORTED):
                 options.setdefault(name, []).append(value)
         return options
 
@@ -151,27 +154,31 @@ class SupervisorCommand(NamedTuple):
 
 
 class ManagedService(NamedTuple):
-    """The names and paths of a tie. `unit` is what follows the @ in the name of its supervisor.
+    """The names and paths of a managed service. `unit` follows the @ in the name of its supervisor.
 
-    That name never changes, so it need not be a member's. A tie is known by its role and its present members.
+    That name never changes, so it may no longer match a member. Users refer to a service by its role or by
+    its current members.
     """
 
     unit: str
 
     @staticmethod
     def of(name: str) -> "ManagedService":
-        """Return the tie that is named after this unit. Raises BadInput."""
+        """Return the managed service that is named after this unit. Raises BadInput."""
         return ManagedService(f"{unit_named(name).removesuffix('.service')}.service")
 
     @staticmethod
     def named_after(definition: Definition) -> "ManagedService":
-        """Return the tie with the name of the last service, or else the last mount or the first address."""
+        """Return a service named after the last service unit, or else the last mount or first address."""
         units = definition.services or definition.mounts
         return ManagedService.of(units[-1] if units else definition.addresses[0].partition("/")[0])
 
     @staticmethod
     def new_for(definition: Definition) -> "ManagedService":
-        """Like `named_after`, but with a number if another tie has that name from a former member."""
+        """Return the result of `named_after`, with a numeric suffix if that name is taken.
+
+        Another service may still be named after a unit that it no longer contains.
+        """
         taken = ManagedService.all()
         service = plain = ManagedService.named_after(definition)
         number = 1
@@ -183,12 +190,12 @@ class ManagedService(NamedTuple):
 
     @staticmethod
     def all() -> list["ManagedService"]:
-        """Return the ties of this machine."""
+        """Return the managed services on this machine."""
         return _services_with_file(_SUPERVISOR)
 
     @staticmethod
     def partly_removed() -> list["ManagedService"]:
-        """Return the ties that have a tombstone."""
+        """Return the services whose removal is incomplete, as shown by their `tombstone` file."""
         return _services_with_file(_TOMBSTONE)
 
     @property
@@ -210,8 +217,11 @@ class ManagedService(NamedTuple):
 
     @property
     def runtime_folder(self) -> str:
-        """The folder of the permit and the like, which systemd removes when the supervisor ends."""
-        # In RuntimeDirectory=, a colon and a backslash have meanings.
+        """The directory for the permit and other runtime files.
+
+        systemd removes it when the supervisor exits.
+        """
+        # Colons and backslashes have a special meaning in RuntimeDirectory=.
         name = re.sub(r"^\.|[:\\]", lambda odd: f"+{ord(odd[0]):x}", self.stem)
         return f"/run/polity-service/{name}"
 
@@ -220,34 +230,41 @@ class ManagedService(NamedTuple):
         return f"{self.runtime_folder}/permit"
 
     def turn(self, number: int) -> str:
-        """Return the file that a unit needs beside the permit, and gets once the earlier units are up.
+        """Return the path of a unit's *turn* file, which is a start condition in addition to the permit.
 
-        Otherwise apt could start a service on an empty folder.
+        It is created once the earlier units are up. Otherwise apt could start a service on an empty mount
+        point.
         """
         return f"{self.runtime_folder}/turn-{number}"
 
     @property
     def members_file(self) -> str:
-        """The file that names the units that must end if the supervisor dies."""
+        """The file that lists the units to kill if the supervisor dies."""
         return f"{self.runtime_folder}/units"
 
     @property
     def unblock_file(self) -> str:
-        """The file that tells the supervisor of `polity service unblock` on its own node."""
+        """The file through which `polity service unblock` notifies the supervisor on the same node."""
         return f"{self.runtime_folder}/unblock"
 
     @property
     def stray_file(self) -> str:
-        """The file that says what the supervisor has last found on its node without the role."""
+        """The file that describes the last resource found active while this node did not hold the role."""
         return f"{self.runtime_folder}/stray"
 
     @property
     def stopped_file(self) -> str:
-        """The file that keeps a person's stop if the supervisor is killed. No unit has a comma."""
+        """The file that records an operator's stop, and survives if the supervisor is killed.
+
+        Unit names contain no comma, so the path cannot collide with another service's directory.
+        """
         return f"{self.runtime_folder},stopped"
 
     def command(self) -> list[str]:
-        """Read the words of the supervisor's ExecStart=, the one record of a tie. Empty without the file."""
+        """Return the arguments of the supervisor's ExecStart=, or [] if its unit file is missing.
+
+        This is the only place where the definition is stored.
+        """
         match = re.search(r"^ExecStart=(.*)", read(self.supervisor_file), re.MULTILINE)
         return args_of(match[1]) if match else []
 
@@ -255,7 +272,7 @@ class ManagedService(NamedTuple):
         return SupervisorCommand.of(self.command()).options
 
     def definition(self) -> Definition:
-        """Read what is tied. Without the supervisor's file, that is a guess from the tie's name."""
+        """Return the stored definition. If the supervisor's unit file is missing, guess it from the name."""
         command = SupervisorCommand.of(self.command())
         if not command.program:
             return Definition(self.stem, (self.unit,))
@@ -267,7 +284,7 @@ class ManagedService(NamedTuple):
 
 
 def service_of_role(role: str) -> ManagedService | None:
-    """Find the tie that has this role on this machine."""
+    """Return the managed service that uses this role on this machine, if any."""
     for service in ManagedService.all():
         if service.definition().role == role:
             return service
@@ -275,7 +292,7 @@ def service_of_role(role: str) -> ManagedService | None:
 
 
 def services_with(*members: str) -> list[ManagedService]:
-    """Find the ties of this machine that have any of these units or addresses."""
+    """Return the managed services on this machine that contain any of these units or addresses."""
     return [service for service in ManagedService.all() if service.definition().has_any_of(*members)]
 
 

@@ -63,7 +63,7 @@ class PendingChange(NamedTuple):
         return all(unit in self.running for unit in self.added_units)
 
     def leads_to(self, command: SupervisorCommand) -> bool:
-        """Return whether `command` is the new definition. A process may know its program by another path."""
+        """Return whether `command` is the new definition. The program is ignored, as its path may vary."""
         return (command.options, command.units) == (
             self.supervisor_command.options,
             self.supervisor_command.units,

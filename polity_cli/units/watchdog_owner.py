@@ -30,13 +30,13 @@ FOLDER = "/run/polity-watchdog"
 SOCKET = f"{FOLDER}/socket"
 _LAST_DEVICE = f"{FOLDER}/device"
 _FEED_S = 0.1
-"""A reset may come this much earlier than the lease demands."""
+"""The interval between feeds. A reset may happen this much earlier than the lease requires."""
 # From sys/mman.h.
 _LOCK_ALL_PAGES = 3
 
 
 class Claim(NamedTuple):
-    """`until_s` is by `boottime_s`, and holds for a device whose time-out is at most `timeout_s`."""
+    """Allows feeding the device until `until_s` (by `boottime_s`), if its timeout is at most `timeout_s`."""
 
     until_s: float
     timeout_s: int
@@ -48,7 +48,7 @@ def configured_device() -> str:
 
 
 class WatchdogSelector:
-    """Opens the device that the setting names, or else the best one. `opened` is the latest."""
+    """Opens the configured device, or else the best one. `opened` is the device that was opened last."""
 
     def __init__(self) -> None:
         self.opened: Candidate | None = None
@@ -81,7 +81,10 @@ def _last_opened() -> list[Candidate]:
 
 
 class Owner:
-    """Follows the claims with the device. `timeout_s` is 0 without a usable one, and `error` says why."""
+    """Controls the watchdog device according to the claims.
+
+    If there is no usable device, `timeout_s` is 0 and `error` gives the reason.
+    """
 
     def __init__(self, open_device: Callable[[], Device]) -> None:
         self.timeout_s = 0
@@ -90,11 +93,11 @@ class Owner:
         self._device: Device | None = None
 
     def step(self, claims: list[Claim]) -> bool:
-        """Arm, feed or disarm. Returns whether the device was fed, and is armed as the claims ask."""
+        """Arm, feed or disarm the device. Return whether it was fed and is armed as the claims require."""
         if any(boottime_s() > claim.until_s for claim in claims):
             self.error = "this node is about to be reset"
             return False
-        # Without claims this tries the device, and disarms it if an earlier owner has left it armed.
+        # Without claims this tests the device, and disarms it if an earlier owner has left it armed.
         if self._device is None and (claims or not self.timeout_s):
             try:
                 self._device = self._open_device()
@@ -103,12 +106,12 @@ class Owner:
                 self.error = str(error.strerror)
                 return False
             self.timeout_s = self._device.timeout_s
-        is_fitting = all(self.timeout_s <= claim.timeout_s for claim in claims)
-        self.error = "" if is_fitting else "its timeout has changed"
+        is_timeout_allowed = all(self.timeout_s <= claim.timeout_s for claim in claims)
+        self.error = "" if is_timeout_allowed else "its timeout has changed"
         if self._device is not None and not claims:
             self._device.disarm()
             self._device = None
-        if self._device is None or not is_fitting:
+        if self._device is None or not is_timeout_allowed:
             return False
         self._device.feed()
         return True
@@ -124,11 +127,11 @@ def claims() -> list[Claim]:
 
 
 def serve(open_device: Callable[[], Device] | None = None) -> NoReturn:
-    """Answer each supervisor that connects, after a step that has seen its claim."""
+    """Run the main loop. A supervisor that connects gets its answer after its claim has been applied."""
     with suppress(OSError):  # a busy machine must not be reset because this process waits for a processor
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
-    chooser = WatchdogSelector()
-    owner = Owner(open_device or chooser.open)
+    selector = WatchdogSelector()
+    owner = Owner(open_device or selector.open)
     caller = None
     with suppress(FileNotFoundError):
         os.unlink(SOCKET)
@@ -138,11 +141,11 @@ def serve(open_device: Callable[[], Device] | None = None) -> NoReturn:
     while True:
         current = claims()
         is_armed = owner.step(current)
-        if not current and chooser.look():
+        if not current and selector.look():
             owner.timeout_s = 0  # so that the step tries the devices again
             owner.step([])
         if caller is not None:
-            path = chooser.opened.path if chooser.opened else ""
+            path = selector.opened.path if selector.opened else ""
             answer = [is_armed, owner.timeout_s, owner.error, path]
             with caller, suppress(OSError):
                 caller.send(json.dumps(answer).encode(), socket.MSG_DONTWAIT)

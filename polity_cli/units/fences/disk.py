@@ -4,4 +4,7 @@ from polity_cli.units.fences.interface import Fencing
 
 
 class DiskFence(Fencing):
-    """Has no timer. Storage may hang, so its part is in `storage/`, and runs in a thread."""
+    """The disk fence, which needs no timer.
+
+    Disks may hang, so they are handled in a separate thread, by the code in `storage/`.
+    """

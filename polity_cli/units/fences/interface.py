@@ -9,7 +9,7 @@ from polity_cli.wire.managed_services import ServiceProblem
 
 
 class FenceTiming(NamedTuple):
-    """The latest confirmation of a work lock, by `boottime_s`, the lock's bounds and the fence's time-out."""
+    """When a work lock was last confirmed (by `boottime_s`), the lock's bounds, and the fence's timeout."""
 
     confirmed_s: float
     bounds: Bounds
@@ -17,24 +17,24 @@ class FenceTiming(NamedTuple):
 
 
 class Fencing:
-    """One fence, for one tie."""
+    """The base class of the fences. Each instance belongs to one managed service."""
 
     lapses = True
-    """Whether the work lock of a silent node ends by itself."""
+    """Whether the work lock of an unreachable node expires automatically."""
 
     # For `add`, `remove` and the inspection
 
     def check_new(self) -> None:
-        """Raise Unfit if a tie must not begin to rely on the fence on this node."""
+        """Raise Unfit if a service must not start using this fence on this node."""
 
     def problems(self) -> Iterator[ServiceProblem]:
-        """Yield what is wrong with the fence of a standing tie. Raises Unfit, OSError."""
+        """Yield the problems with the fence of an existing service. Raises Unfit, OSError."""
         yield from ()
 
     def shared_units(self) -> dict[str, str]:
         """Return the text of each unit that must run before the supervisor, by its name.
 
-        All ties with this fence share these units, and the last one removes them.
+        All services with this fence share these units, which are removed with the last such service.
         """
         return {}
 
@@ -43,29 +43,32 @@ class Fencing:
         return {f"{systemd.FOLDER}/{unit}": text for unit, text in self.shared_units().items()}
 
     def stop_without_quorum(self, role: Bounds) -> str:
-        """Say how long a stop may take, in words that follow "without a quorum,"."""
+        """Return a description of how long a stop may take, worded to follow "without a quorum,"."""
         kill = f"the service has {role.kill_grace_s:g} s to stop before it is killed"
         return f"{kill}, and another node may start it after about {role.lease_s - role.grace_s:g} s"
 
     # For the supervisor
 
     def timeout_s(self) -> int:
-        """Return how long a reset takes; 0 if there is none. Raises Unfit if the fence is unusable now."""
+        """Return how long a reset takes, or 0 if this fence does not reset the node.
+
+        Raises Unfit if the fence is currently unusable.
+        """
         return 0
 
     def lock_bounds(self, role: Bounds, timeout_s: int) -> Bounds:
-        """Return the bounds of the work lock, which must outlast the work of a silent node."""
+        """Return the bounds of the work lock, which must outlast the service on an unreachable node."""
         return role
 
     def arm(self, timing: FenceTiming) -> None:
-        """Put the fence in force, before any member starts. Raises Unfit, OSError."""
+        """Activate the fence before any resource starts. Raises Unfit, OSError."""
 
     def extend(self, timing: FenceTiming) -> None:
-        """Move the fence's deadline after a confirmation of the lock. Raises Unfit, OSError."""
+        """Extend the fence's deadline after the work lock has been confirmed. Raises Unfit, OSError."""
 
     def disarm(self) -> None:
-        """Take the fence out of force, if it is in force."""
+        """Deactivate the fence if it is active."""
 
     def armed_timeout_s(self) -> int:
-        """Return the time-out with which the fence is armed, perhaps by an earlier supervisor; else 0."""
+        """Return the timeout with which this or an earlier supervisor armed the fence, or 0 if unarmed."""
         return 0

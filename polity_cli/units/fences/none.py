@@ -4,4 +4,4 @@ from polity_cli.units.fences.interface import Fencing
 
 
 class NoFence(Fencing):
-    """Has all the defaults."""
+    """A fence that keeps the default behaviour of `Fencing`, and does nothing on the node."""

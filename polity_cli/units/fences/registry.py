@@ -11,7 +11,7 @@ from polity_cli.wire.fence import Fence
 
 
 def fences_of(service: ManagedService) -> dict[Fence, Fencing]:
-    """Return each fence for this tie. An earlier line of the tie may have left any of them armed."""
+    """Return every fence for this service. An earlier definition may have left any of them armed."""
     return {
         Fence.DISK: DiskFence(),
         Fence.WATCHDOG: WatchdogFence(Watchdog(service.stem)),
@@ -21,10 +21,10 @@ def fences_of(service: ManagedService) -> dict[Fence, Fencing]:
 
 
 def fence_of(service: ManagedService, definition: Definition) -> Fencing:
-    """Return the fence that a line names. Raises Unfit for an unknown one."""
+    """Return the fence that a definition selects. Raises Unfit for an unknown one."""
     return fences_of(service)[definition.fence_kind]
 
 
 def shared_files(service: ManagedService) -> list[str]:
-    """Return the paths of all fences' units, which belong to no single tie."""
+    """Return the paths of the unit files of all fences. These files are shared between services."""
     return [path for fence in fences_of(service).values() for path in fence.shared_files()]

@@ -15,7 +15,7 @@ _CONFIGURED = re.compile(r"^(?:\s*options\s+softdog\b.*\s|softdog\.)soft[_-]nobo
 
 
 def has_noboot(folder: str) -> bool:
-    """Return whether the softdog with this folder in sysfs would only log its time-out."""
+    """Return whether the softdog with this sysfs directory would only log a timeout instead of resetting."""
     try:
         return _has_noboot(folder, os.stat(folder).st_ino)
     except FileNotFoundError:  # the module was just unloaded
@@ -24,7 +24,10 @@ def has_noboot(folder: str) -> bool:
 
 @cache
 def _has_noboot(_folder: str, _inode: int) -> bool:
-    """Read the kernel's log, or the configuration if the log has lost the line. Each load has a new inode."""
+    """Look up soft_noboot in the kernel log, or in the configuration if the log no longer has it.
+
+    The arguments are only the cache key. The inode changes each time the module is loaded.
+    """
     values = _logged_values() or _CONFIGURED.findall(_module_options())
     return bool(values) and values[-1] != "0"
 

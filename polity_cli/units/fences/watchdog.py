@@ -37,22 +37,22 @@ _OTHER_DEVICE = (
 )
 _SWITCH_DEVICE = "to switch to a better device, drain the node and run `polity service reload` there"
 _ANSWER_S = 1.0
-"""The owner answers from memory, and at a high priority."""
+"""The timeout for a reply from the watchdog owner, which needs no disk and runs at a high priority."""
 
 
 class Watchdog:
-    """The claim of the tie with this name. The simulation replaces this class."""
+    """Manages the watchdog claim of one service. The simulation replaces this class."""
 
     def __init__(self, name: str) -> None:
         self._path = f"{FOLDER}/{name}.claim"
 
     @property
     def claim(self) -> Claim | None:
-        """The claim in force, which an earlier supervisor may have left."""
+        """The current claim, which an earlier supervisor may have left."""
         return read_claim(self._path)
 
     def timeout_s(self) -> int:
-        """Return the time-out of the device. Raises Unfit without a usable device."""
+        """Return the timeout of the device. Raises Unfit without a usable device."""
         answer = _ask()
         if answer.error:
             raise unusable(answer.error)
@@ -77,7 +77,10 @@ class Watchdog:
 
 
 class WatchdogFence(Fencing):
-    """With a time-out of 0, as for a stop on a node that has no claim, this fence does nothing."""
+    """The watchdog fence.
+
+    It does nothing if the timeout is 0, as it is during a stop on a node that has no claim.
+    """
 
     def __init__(self, watchdog: Watchdog) -> None:
         self._watchdog = watchdog
@@ -122,10 +125,11 @@ class WatchdogFence(Fencing):
 
 
 def fenced_bounds(role: Bounds, timeout_s: int) -> Bounds:
-    """Return the bounds of a work lock on a node whose watchdog device has this time-out.
+    """Return the bounds of a work lock on a node whose watchdog device has this timeout.
 
-    After the grace, a stop gets 0.3 of the role's lease, and KILL comes after two thirds of that. The lock
-    outlasts the reset by one more time-out, because the kernel feeds the device when its owner is killed.
+    After the grace period, a stop may take 30% of the role's lease, and SIGKILL follows after two thirds of
+    that time. The lock outlasts the reset by one more timeout, because the kernel feeds the device when its
+    owner is killed.
     """
     stop_s = max(timeout_s, 0.3 * role.lease_s)
     lease_s = ceil(CLOCKS_DIFFER * (role.grace_s + stop_s + timeout_s))
@@ -142,7 +146,7 @@ def _claim_for(timing: FenceTiming) -> Claim:
 
 
 class _OwnerAnswer(NamedTuple):
-    """An owner of an earlier version names no `device`."""
+    """The reply of the watchdog owner process. Earlier versions do not report `device`."""
 
     is_armed: bool
     timeout_s: int
@@ -165,7 +169,7 @@ def unusable(why: str) -> Unfit:
 
 
 def check_trusted() -> None:
-    """Raise Unfit if a new tie would get a device that is known not to reset."""
+    """Raise Unfit if a new service would use a device that is known not to reset the machine reliably."""
     candidates = watchdog_devices.candidates(configured_device())
     usable = [device for device in candidates if not device.obstacle]
     if usable and usable[0].doubt:
@@ -173,7 +177,7 @@ def check_trusted() -> None:
 
 
 def problems() -> Iterator[ServiceProblem]:
-    """Yield a flaw if the owner's device is known not to reset. The tie keeps running on it."""
+    """Yield a problem if the owner's device is known to be unreliable. The service keeps using it."""
     answer = _ask()
     usable = [candidate for candidate in watchdog_devices.listed() if not candidate.obstacle]
     # An owner of an earlier version takes the first device.
@@ -199,13 +203,13 @@ def _doubt_of(device: Candidate) -> str:
 
 
 def renew_owner() -> None:
-    """Have systemd start the installed version of an old owner, unless its device is armed. Raises Unfit."""
+    """Restart an outdated owner with the installed version, unless its device is armed. Raises Unfit."""
     if _ask().device is None and not claims():
         systemd.systemctl("kill", "--", UNIT)
 
 
 def _owner_unit() -> str:
-    """Return the unit of `watchdog_owner.py`."""
+    """Return the text of the unit that runs `watchdog_owner.py`."""
     return f"""[Unit]
 Description=polity: owns the watchdog device for --fence watchdog
 # While this node works under that fence, a stop of this unit resets the machine.

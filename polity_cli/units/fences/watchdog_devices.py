@@ -14,10 +14,10 @@ from polity_cli.units.fences import softdog
 
 SYS = "/sys"
 TIMEOUTS_S = range(2, 61)
-"""The shortest that the device accepts is used. With 1 s, a restart of the owner could cause a reset."""
+"""The timeouts to try, shortest first. With 1 s, a restart of the owner could cause a reset."""
 _IPMI = "IPMI"
 _IPMI_TIMEOUT_S = 10
-"""The driver accepts any time-out, but each feeding is a message to a slow controller."""
+"""The driver accepts any timeout, but each feeding is a message to a slow controller."""
 _IPMI_FEED_S = 1.0
 # From linux/watchdog.h.
 _GETSUPPORT = 0x80285700
@@ -26,7 +26,11 @@ _MAGICCLOSE = 0x100
 
 
 class Candidate(NamedTuple):
-    """A device. It is never used if it has an `obstacle`, and with a `doubt` only if there is no other."""
+    """A watchdog device.
+
+    `obstacle` is a reason why it cannot be used. `doubt` is a reason why it may be unreliable, in which case
+    it is used only if there is no other.
+    """
 
     path: str
     identity: str
@@ -41,7 +45,7 @@ class Candidate(NamedTuple):
 def listed() -> list[Candidate]:
     """Return all devices, in the kernel's order."""
     devices = [_described(folder) for folder in sorted(glob(f"{SYS}/class/watchdog/*"))]
-    # This driver has no entry in that class, and only the old common name.
+    # The IPMI driver has no entry in /sys/class/watchdog, and provides only the legacy /dev/watchdog.
     parameters = f"{SYS}/module/ipmi_watchdog/parameters"
     if os.path.isdir(parameters):
         devices.append(Candidate("/dev/watchdog", _IPMI, _ipmi_obstacle(parameters, devices)))
@@ -49,7 +53,11 @@ def listed() -> list[Candidate]:
 
 
 def candidates(choice: str) -> list[Candidate]:
-    """Return the devices to try, the best first. A person's `choice` of path or identity ends a doubt."""
+    """Return the devices to try, best first.
+
+    `choice` is a path or identity that the operator has configured. It selects a device and clears its
+    `doubt`.
+    """
     if choice:
         return [device._replace(doubt="") for device in listed() if choice in (device.path, device.identity)]
     return sorted(listed(), key=lambda device: bool(device.doubt))
@@ -87,7 +95,10 @@ def is_virtual() -> bool:
 
 
 class Device:
-    """An open watchdog device, which is armed once it was fed. Raises OSError, and is disarmed then."""
+    """An open watchdog device, which is armed once it has been fed.
+
+    If the device is unusable, the constructor disarms it and raises OSError.
+    """
 
     def __init__(self, candidate: Candidate) -> None:
         if candidate.obstacle:
@@ -99,7 +110,8 @@ class Device:
         with ExitStack() as on_error:
             on_error.callback(self.disarm)
             (options,) = struct.unpack_from("I", fcntl.ioctl(self._fd, _GETSUPPORT, bytes(40)))
-            if not (options & _MAGICCLOSE or self._is_ipmi):  # that driver has it, but declares no options
+            # The IPMI driver supports magic close, but does not advertise it.
+            if not (options & _MAGICCLOSE or self._is_ipmi):
                 raise OSError(0, "it is disarmed when the process that opened it is killed")
             self.timeout_s = self._set_timeout()
             on_error.pop_all()
@@ -123,7 +135,7 @@ class Device:
 
 
 def open_first(devices: list[Candidate], choice: str) -> Device:
-    """Open the first usable device. Raises OSError, which says what is wrong with each."""
+    """Open the first usable device. If there is none, raise OSError with the reason for each."""
     problems = []
     for candidate in devices:
         try:

@@ -27,7 +27,7 @@ _DISK_ERRORS = (errno.EIO, errno.ESTALE, errno.ENOTCONN, errno.EHOSTDOWN)
 _PROBE = 'stat --printf= -- "$0" && exec stat --file-system --format="%S %a %b %d %c" -- "$0"'
 """XFS still reports its free space after it has shut down, but fails a plain `stat`."""
 
-# Each limit is a share and a size, of which the smaller counts, so that it suits both tiny and huge disks.
+# Each limit is the smaller of a fraction and an absolute size, so that it suits both tiny and huge disks.
 _FULL_SHARE, _FULL_BYTES = 0.01, 1 << 20
 _LOW_SHARE, _LOW_BYTES = 0.1, 10 << 30
 
@@ -76,7 +76,10 @@ class DataDisk:
         return problem if mount_table.type_and_options(self._point) else None
 
     def _is_configured_read_only(self) -> bool:
-        """Read the unit's files, because `systemctl show` reports the kernel's current options."""
+        """Return whether the unit's files specify `ro`.
+
+        `systemctl show` would report the kernel's current options instead.
+        """
         options = dict(systemd.settings(self._unit, "Mount")).get("Options", "").split(",")
         modes = [option for option in options if option in ("ro", "rw")]
         return bool(modes) and modes[-1] == "ro"

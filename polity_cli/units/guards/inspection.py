@@ -43,7 +43,7 @@ _RESETS_CONDITIONS = re.compile(r"^\s*Condition\w+\s*=\s*$", re.MULTILINE)
 
 
 def check_systemd(*, as_root: bool) -> None:
-    """Raise Unfit unless this process can tie units."""
+    """Raise Unfit unless this process can manage systemd units."""
     if not systemd.is_running() or cgroup.mount() is None:
         raise Unfit(
             "this machine is not running systemd",
@@ -54,7 +54,10 @@ def check_systemd(*, as_root: bool) -> None:
 
 
 def find(names: Sequence[str]) -> dict[str, State]:
-    """Look up the units that these names or aliases mean, even missing ones. Raises BadInput, Unfit."""
+    """Return the states of the units with these names or aliases, including missing units.
+
+    Raises BadInput, Unfit.
+    """
     states = look([unit_named(name) for name in names])
     states_by_name = {unit_named(state["Id"]): state for state in states.values()}
     if len(states_by_name) < len(names):
@@ -70,7 +73,7 @@ def look(units: Sequence[str]) -> dict[str, State]:
 def inspect(
     service: ManagedService, definition: Definition, states: Mapping[str, State]
 ) -> Iterator[ServiceProblem]:
-    """Yield all flaws of an existing tie. Raises Unfit, OSError."""
+    """Yield all problems with an existing service. Raises Unfit, OSError."""
     supervisor = shell_word(service.supervisor)
     repeat = f"repeat `polity service add`, with the options in `systemctl cat {supervisor}`"
     for unit in unguarded(service, states):
@@ -86,7 +89,8 @@ def inspect(
                 repeat,
             )
     yield from problems_of_members(definition, states)
-    if definition.is_plain:  # `add` accepts such a container with a warning, so this is no error either
+    # `add` only warns about a container's restart policy here, so this is not an error either.
+    if definition.is_plain:
         for unit, state in states.items():
             for problem in kind_of(unit, state).revivals(definition, state):
                 yield problem._replace(effect=Effect.DOUBTFUL)
@@ -101,7 +105,7 @@ def inspect(
 
 
 def _failed_change(service: ManagedService) -> Iterator[ServiceProblem]:
-    """Report a change that failed when `polity service add` was no longer there to say so."""
+    """Report a change that failed after `polity service add` had exited."""
     change = pending_change.read(service)
     if change is None or not change.failure or os.path.exists(f"/proc/{change.add_pid}"):
         return
@@ -114,7 +118,7 @@ def _problems_of_storage(definition: Definition) -> Iterator[ServiceProblem]:
     if definition.fence == Fence.DISK:
         yield from storage_of(definition).problems()
         return
-    with suppress(Unfit, OSError):  # most disks cannot fence
+    with suppress(Unfit, OSError):  # most disks do not support fencing
         storage = storage_of(definition)
         yield from storage.problems_without_fence()
         if definition.mounts and storage.is_fenced():
@@ -127,7 +131,7 @@ def _problems_of_storage(definition: Definition) -> Iterator[ServiceProblem]:
 
 
 def unguarded(service: ManagedService, states: Mapping[str, State]) -> list[str]:
-    """Return the members and companions for which systemd does not demand the permit. Raises Unfit."""
+    """Return the members and companions that systemd would start without the permit. Raises Unfit."""
     companions = [name for unit, state in states.items() for name in kind_of(unit, state).companions(state)]
     units = {**states, **look(companions)}
     return [unit for unit, state in units.items() if _is_loaded(state) and not _is_guarded(service, state)]
@@ -160,7 +164,7 @@ def _problems_of_supervisor(service: ManagedService, definition: Definition) -> 
 
 
 def _missing_files(definition: Definition, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
-    """Yield the programs and the device that are missing, unless an earlier step may bring them."""
+    """Yield a problem for each missing program or device, unless an earlier unit may provide it."""
     for unit, state in states.items():
         kind = kind_of(unit, state)
         path = kind.needed_file(state) if _is_loaded(state) else ""
@@ -173,7 +177,10 @@ def _missing_files(definition: Definition, states: Mapping[str, State]) -> Itera
 
 
 def problems_of_members(definition: Definition, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
-    """Yield the flaws that polity's files cannot remove, and that `add` refuses. Raises Unfit, OSError."""
+    """Yield the problems that polity's drop-ins cannot fix, and that make `add` refuse a service.
+
+    Raises Unfit, OSError.
+    """
     for unit, state in states.items():
         kind = kind_of(unit, state)
         if problem := kind.problem_of_file(state):
@@ -189,7 +196,10 @@ def problems_of_members(definition: Definition, states: Mapping[str, State]) -> 
 
 
 def _sessions_of_followers(definition: Definition, state: State) -> Iterator[ServiceProblem]:
-    """Yield the followers that leave daemons in login sessions. Only a member's drop-in marks those."""
+    """Yield a problem for each follower that leaves daemons in login sessions.
+
+    Only the drop-in of a listed unit marks such sessions.
+    """
     followers = {*related(state, "BoundBy"), *parts_of(state)} - set(definition.units)
     services = sorted(name for name in followers if name.endswith(".service"))
     for name, follower in look(services).items():
@@ -208,9 +218,9 @@ def _loose_parts(definition: Definition, unit: str, states: Mapping[str, State])
     guarded = {*definition.units, *(part for state in states.values() for part in parts_of(state))}
     for other in loosely_bound(states[unit]):
         is_companion = other.endswith(".socket") or other.startswith(DISK_WRITERS)
-        # A service that a new line leaves out still has polity's drop-in.
-        was_named = f"\nPartOf={unit}\n" in read(f"{systemd.FOLDER}/{other}.d/{DROP_IN}")
-        if not (is_companion or was_named or other in guarded):
+        # A service that a new definition leaves out still has polity's drop-in.
+        was_listed = f"\nPartOf={unit}\n" in read(f"{systemd.FOLDER}/{other}.d/{DROP_IN}")
+        if not (is_companion or was_listed or other in guarded):
             hint = _hint_for_loose_part(definition, unit, other, states)
             yield ServiceProblem(
                 Effect.DOUBTFUL, f"{other} belongs to {unit}, but could start without it", hint
@@ -229,7 +239,7 @@ def _hint_for_loose_part(definition: Definition, unit: str, other: str, states: 
 
 
 def _missing_requirements(definition: Definition, unit: str, state: State) -> Iterator[ServiceProblem]:
-    """Yield the required units without which systemd refuses the start."""
+    """Yield a problem for each required unit that is not loaded, because systemd would refuse the start."""
     required = [
         name
         for name in related(state, "Requires", "BindsTo")
@@ -244,5 +254,5 @@ def _missing_requirements(definition: Definition, unit: str, state: State) -> It
 
 
 def caveats(definition: Definition, state: State) -> Iterator[str]:
-    """Yield what a tie cannot do for this unit."""
+    """Yield warnings about what polity cannot guarantee for this unit."""
     return kind_of(state["Id"], state).caveats(definition, state)

@@ -21,17 +21,20 @@ from polity_cli.units.members import disks
 from polity_cli.wire.managed_services import Disk, Effect, Findings, ServiceProblem
 
 _AT_REST_S = 120.0
-"""Between two inspections, unless systemd reloads. Each costs about five processes, and more for a disk."""
+"""The interval between inspections, unless systemd reloads.
+
+Each one starts about five processes, and more if the service has a disk.
+"""
 _WITH_PROBLEM_S = 15.0
-"""Not each correction comes with a reload."""
+"""The interval while there is a problem. It is shorter, because not every fix involves a reload."""
 _DISK_CHECK_S = 10.0
 """The interval between checks of the data disks. A check costs two small processes for each mounted disk."""
 _PAUSE_S = 1.0
-"""The least time between two inspections. An upgrade of packages reloads systemd many times."""
+"""The minimum time between inspections. A package upgrade reloads systemd many times."""
 
 
 class ServiceInspector:
-    """Keeps the latest findings about a tie. The simulation replaces this class."""
+    """Inspects a service and keeps the latest findings. The simulation replaces this class."""
 
     def __init__(self, service: ManagedService, definition: Definition) -> None:
         self._service = service
@@ -85,13 +88,13 @@ class ServiceInspector:
         try:
             states = inspection.look(self._definition.units)
             if self._repair.is_due(states):
-                if not self._repair.attempt():  # files that `add` is changing are no flaw
+                if not self._repair.attempt():  # do not report files that `add` is changing
                     self._wakeup.wake()
                     return self._findings.problems
                 states = inspection.look(self._definition.units)
             return (*inspection.inspect(self._service, self._definition, states), *self._repair.problems)
         except (Unfit, OSError, ValueError) as error:
-            # Silence is not "well", so what was found stays.
+            # A failed inspection does not show that the earlier problems are fixed, so keep them.
             failure = ServiceProblem(
                 Effect.DOUBTFUL,
                 "polity cannot inspect the service's units",
@@ -103,7 +106,11 @@ class ServiceInspector:
             return (*self._findings.problems, failure)
 
     def _find_disks(self) -> tuple[Disk, ...]:
-        """Describe the disks. One that has become unreadable, as on LVM after a move, keeps its UUID."""
+        """Return a description of each disk.
+
+        A disk that has become unreadable, as an LVM volume does after a switchover, keeps its last known
+        UUID.
+        """
         earlier = {disk._replace(uuid=""): disk for disk in self._findings.disks}
         return tuple(earlier.get(disk, disk) for disk in map(disks.disk_of, self._definition.mounts))
 

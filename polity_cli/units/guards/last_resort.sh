@@ -1,5 +1,5 @@
 #!/bin/sh
-# Ends a tie's services and addresses when its supervisor has died. Python would start too slowly.
+# Kills the services and removes the virtual IPs when a supervisor has died. Python would start too slowly.
 # unit_texts.py copies this script into ExecStopPost=, so it works while polity's files are being replaced.
 #
 # Usage: last_resort.sh RUNTIME_FOLDER KILL_GRACE_SECONDS CGROUP_ROOT [ADDRESS...]
@@ -42,7 +42,7 @@ for address in "$@"; do
     ip address flush to $address
 done
 
-# After a checked stop, the supervisor has removed its list of units.
+# After a verified stop, the supervisor has removed its list of units.
 test -s $folder/units || exit 0
 units=$(cat $folder/units)
 

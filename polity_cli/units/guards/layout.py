@@ -29,7 +29,7 @@ class FilesBusy(Unfit):
 
 @contextmanager
 def changing(timeout_s: float = 120) -> Iterator[None]:
-    """Keep other processes from changing the files of this machine's ties. Raises Unfit."""
+    """Prevent other processes from changing the files of any managed service. Raises Unfit."""
     try:
         lock = locks.acquire(_LOCK, timeout_s)
     except OSError as error:
@@ -59,7 +59,7 @@ def wanted_files(
         kind = kind_of(unit, state)
         drop_ins[f"{unit}.d/{DROP_IN}"] = unit_texts.member(service, definition, unit, state)
         for companion in kind.companions(state):
-            # A named unit keeps its own drop-in, and a companion of two members starts with the first.
+            # A listed unit keeps its own drop-in, and a companion of two members starts with the first.
             drop_ins.setdefault(f"{companion}.d/{DROP_IN}", unit_texts.guard(service, definition, unit))
         drop_ins |= kind.other_drop_ins(service, state)
 
@@ -84,7 +84,7 @@ def _is_read_only(path: str) -> bool:
 
 
 def plan(service: ManagedService, wanted: Mapping[str, str]) -> FileChanges:
-    """Compare this machine's files of the tie with the `wanted` ones."""
+    """Return the changes that turn the service's installed files into the `wanted` ones."""
     written = {path: text for path, text in wanted.items() if read(path) != text}
     deleted = [path for path in _present_files(service) if path not in wanted]
     if wanted:  # a copy in /usr/local that cannot be deleted is hidden by the one in /etc
@@ -93,7 +93,7 @@ def plan(service: ManagedService, wanted: Mapping[str, str]) -> FileChanges:
 
 
 def drop_ins_of(service: ManagedService) -> list[str]:
-    """Return the paths of the drop-ins that this machine has for the tie."""
+    """Return the paths of the drop-ins that this machine has for the service."""
     paths = []
     for folder in (LASTING_FOLDER, systemd.FOLDER):
         drop_ins = sorted(glob(f"{folder}/*.d/zz-polity*.conf"))

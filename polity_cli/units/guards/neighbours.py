@@ -47,7 +47,7 @@ def advice_on_what_stays(
 ) -> Iterator[Advice]:
     """Yield advice on each unit, disk layer and container that does not move with the role. Raises Unfit.
 
-    `states` are those of the tie's units. The supervisor's `options` go into the suggested lines.
+    `states` describes the service's units. The supervisor's `options` are included in the suggested commands.
     """
     parts = [part for state in states.values() for part in parts_of(state)]
     moving = systemd.closure({*definition.units, *parts}, ["BoundBy"], _PROPERTIES)
@@ -71,15 +71,18 @@ def _needed_units(
                 "disk, this can destroy it",
                 f"for a shared disk, {remedy}",
             )
-        elif _leaves_work(name, state) and (units := _units_with(name, definition, is_needed=True)):
+        elif _leaves_state(name, state) and (units := _units_with(name, definition, is_needed=True)):
             yield Advice(
                 f"{member} needs {name}, which stays active when the role moves",
                 f"if it should be active on only one node, run {_add_command(units, options)}",
             )
 
 
-def _leaves_work(name: str, state: State) -> bool:
-    """Return whether a service sets up something lasting, other than a module or the like for the machine."""
+def _leaves_state(name: str, state: State) -> bool:
+    """Return whether a oneshot service sets up lasting state.
+
+    Machine-wide setup, such as loading a kernel module, does not count.
+    """
     if state["Type"] != ServiceType.ONESHOT or is_task(state) or name.startswith("systemd-"):
         return False
     return state["DefaultDependencies"] != "no" or bool(state["ExecStop"] or state["ExecStopPost"])
@@ -117,21 +120,21 @@ def _hint_for_job(job: str, member: str, definition: Definition) -> str:
 
 
 def _units_with(name: str, definition: Definition, *, is_needed: bool) -> Sequence[str]:
-    """Return the units with one more, in an order that `add` accepts; none if there is no such order.
+    """Return the units with `name` inserted in an order that `add` accepts, or () if there is none.
 
-    A unit that a member needs comes as early as it can, and any other as late.
+    A unit that a member needs is placed as early as possible, and any other as late as possible.
     """
     units = definition.units
     ordering = Ordering(inspection.look([*units, name]))
-    lines = [(*units[:position], name, *units[position:]) for position in range(len(units) + 1)]
-    for line in lines if is_needed else reversed(lines):
-        if ordering.refusal(definition._replace(units=line)) is None:
-            return line
+    orders = [(*units[:position], name, *units[position:]) for position in range(len(units) + 1)]
+    for order in orders if is_needed else reversed(orders):
+        if ordering.refusal(definition._replace(units=order)) is None:
+            return order
     return ()
 
 
 def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Advice]:
-    """Yield the layers below the mounts that no member's stop command seems to close."""
+    """Yield advice on each storage layer below the mounts that no member's stop command seems to close."""
     stop_commands = " ".join(
         states[unit][key] for unit in definition.before_mounts for key in ("ExecStop", "ExecStopPost")
     )
@@ -165,19 +168,19 @@ def _related(state: State, relations: Sequence[str]) -> list[str]:
 
 
 def _reached(members: Mapping[str, State], relations: Sequence[str]) -> Iterator[_RelatedUnit]:
-    """Yield each service and mount that chains of these relations lead to."""
+    """Yield each service and mount that is transitively reachable through these relations."""
     seen = set(members)
     pending = list(members.items())
     while pending:
         member, state = pending.pop(0)
         new = sorted({name for name in _related(state, relations) if _is_searched(name)} - seen)
         seen.update(new)
-        for name, found in zip(new, systemd.show(new, _PROPERTIES), strict=True):
-            if found["LoadState"] == LoadState.LOADED and not is_of_the_system(found["Where"]):
-                pending.append((member, found))
-                yield _RelatedUnit(name, found, member)
+        for name, other in zip(new, systemd.show(new, _PROPERTIES), strict=True):
+            if other["LoadState"] == LoadState.LOADED and not is_of_the_system(other["Where"]):
+                pending.append((member, other))
+                yield _RelatedUnit(name, other, member)
 
 
 def _is_searched(unit: str) -> bool:
-    """Return False for targets and supervisors, behind which lies the whole system."""
+    """Return whether to follow a unit's relations. Targets and supervisors would lead to the whole system."""
     return unit.endswith((".service", ".mount")) and not unit.startswith("polity-service@")

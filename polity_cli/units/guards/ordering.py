@@ -24,7 +24,7 @@ _AFTER_SUPERVISOR = "multi-user.target"
 
 
 class Ordering:
-    """systemd's order around the units of `states`, for any line of them. Each method may raise Unfit."""
+    """Checks definitions against systemd's ordering of the units in `states`. Each method may raise Unfit."""
 
     def __init__(self, states: Mapping[str, State]) -> None:
         self._states = states
@@ -37,7 +37,7 @@ class Ordering:
                 self._after[later].add(name)
 
     def refusal(self, definition: Definition) -> BadInput | None:
-        """Return why the units cannot start in the order of this line."""
+        """Return an error if the units cannot start in the order of this definition."""
         return next(self._refusals(definition), None)
 
     def can_follow(self, other: str, member: str, definition: Definition) -> bool:
@@ -92,7 +92,7 @@ class Ordering:
         return needs
 
     def _started_before(self, units: Collection[str], members: Collection[str]) -> set[str]:
-        """Return what systemd starts before these units, apart from the order that a new line replaces."""
+        """Return the units that start before these, ignoring orderings that a new definition replaces."""
         result: set[str] = set()
         pending = list(units)
         while pending:

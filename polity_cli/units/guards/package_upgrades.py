@@ -32,7 +32,10 @@ def upgrade_risks(states: Mapping[str, State]) -> Iterator[ServiceProblem]:
 
 
 def _postgresql_risks(unit: str, start_conf: str) -> Iterator[ServiceProblem]:
-    """The package starts only postgresql.service, which pulls in the clusters that are set to `auto`."""
+    """Yield the upgrade risks of a PostgreSQL cluster.
+
+    The package starts only postgresql.service, which pulls in the clusters that are set to `auto`.
+    """
     if os.path.exists(start_conf) and re.sub("#.*", "", read(start_conf)).strip() != "auto":
         fix = f"echo auto >{shell_word(start_conf)} && systemctl daemon-reload"
         yield _risk(unit, "its start.conf is not set to auto", fix)
@@ -44,7 +47,10 @@ def _postgresql_risks(unit: str, start_conf: str) -> Iterator[ServiceProblem]:
 
 
 def _is_stopped_before_upgrade(unit: str) -> bool:
-    """Most packages restart their server after the upgrade instead, which does not move the service."""
+    """Return whether a package's preinst script stops this unit.
+
+    Most packages restart their server after the upgrade instead, which does not move the service.
+    """
     name = rf"""(?<=[ '"]){re.escape(unit.removesuffix(".service"))}(\.service)?(?![\w.@-])"""
     stops = re.compile(
         rf"(?m)^[^#\n]*(invoke-rc\.d.*{name}.* stop|(deb-systemd-invoke|systemctl) stop.*{name})"

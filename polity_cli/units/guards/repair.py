@@ -16,7 +16,11 @@ from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 
 class Repair:
-    """Make this when the supervisor starts, so that it knows the line and the code that run."""
+    """Repairs the systemd files of one service.
+
+    Create it when the supervisor starts, so that it records the definition and the installation that are
+    running.
+    """
 
     def __init__(self, service: ManagedService) -> None:
         self.problems: list[ServiceProblem] = []
@@ -25,7 +29,10 @@ class Repair:
         self._command = service.command()
         self._installed_at = _installed_at()
         self._reloaded_for: list[str] = []
-        """Unguarded units that a reload has not helped. Each reload causes another inspection."""
+        """The unguarded units that a reload did not fix.
+
+        Reloading again would loop, because each reload triggers an inspection.
+        """
 
     def is_due(self, states: Mapping[str, State]) -> bool:
         """Return whether a file is wrong, or systemd may not have read one. Raises Unfit."""
@@ -35,7 +42,7 @@ class Repair:
         return bool(self.problems or unguarded != self._reloaded_for or self.changes(states).paths)
 
     def attempt(self) -> bool:
-        """Repair the files, and reload systemd. Returns False if another process is changing ties."""
+        """Repair the files and reload systemd. Return False if another process is changing a service."""
         self.problems = []
         try:
             with layout.changing(timeout_s=0):
@@ -55,7 +62,7 @@ class Repair:
         unguarded = inspection.unguarded(self._service, states)
         try:
             unit_files.apply(changes)
-        finally:  # after a failure too, the files that were written should be in force
+        finally:  # even after a failure, the files that were written should take effect
             left = self.changes(states).paths
             repaired = [path for path in changes.paths if path not in left]
             if repaired:
@@ -66,7 +73,7 @@ class Repair:
 
     def changes(self, states: Mapping[str, State]) -> FileChanges:
         """Return the changes that this supervisor may make. Raises Unfit."""
-        # With another line the tie was changed or removed, and these files are no longer wanted.
+        # A different command means that the service was changed or removed, so these files are obsolete.
         if not SupervisorCommand.of(self._command).value("lease") or self._service.command() != self._command:
             return FileChanges({}, [])
         planned = layout.plan(self._service, layout.wanted_files(self._service, self._command, states))
@@ -79,7 +86,7 @@ class Repair:
         return FileChanges(missing, [])
 
     def _knows_best(self, states: Mapping[str, State]) -> bool:
-        """Return whether the wanted text of a file is better than any other."""
+        """Return whether the text that this process generates may replace the content of existing files."""
         if _installed_at() != self._installed_at:  # newer code may have written the file
             return False
         # A masked or missing unit does not show its type, its sockets or its disk.
@@ -88,7 +95,10 @@ class Repair:
         )
 
     def _is_foreign(self, path: str, wanted: str) -> bool:
-        """Return whether another supervisor wants the file as it is. The two would repair it for ever."""
+        """Return whether another supervisor needs the file as it is.
+
+        Without this check, the two would keep overwriting each other's changes.
+        """
         text = read(path)
         others = [service for service in ManagedService.all() if service != self._service]
         if path in shared_files(self._service):

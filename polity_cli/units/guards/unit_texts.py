@@ -22,13 +22,14 @@ _LAST_RESORT = _FIND_SESSIONS + Path(__file__).with_name("last_resort.sh").read_
 
 
 def supervisor(service: ManagedService, command: Sequence[str], members: Iterable[State]) -> str:
-    """Return the unit of the supervisor, which runs `command`."""
+    """Return the text of the supervisor's unit, which runs `command`."""
     supervisor_command = SupervisorCommand.of(command)
     definition = supervisor_command.definition(default_role=service.stem)
     bounds = Bounds.of_lease(int(supervisor_command.values("lease")[-1]))
     ips = [address.partition("/")[0] for address in definition.addresses]
     arguments = [service.runtime_folder, f"{bounds.kill_grace_s:g}", str(cgroup.mount()), *ips]
-    # Bound services stop before the supervisor. Mounts, and the services below them, stop in its time.
+    # Bound services stop before the supervisor. Mounts, and the services that they need, have to stop within
+    # the supervisor's own stop timeout.
     stop_time = "TimeoutStopSec=infinity\n" if definition.mounts else ""
     return f"""[Unit]
 Description=polity: runs {service.stem} while this node holds its role
@@ -74,13 +75,15 @@ def guard(service: ManagedService, definition: Definition, unit: str) -> str:
     """Return a drop-in that lets a unit start only when this member may."""
     text = f"[Unit]\n{service.condition}"
     position = definition.units.index(unit)
-    if position > 0 or unit in definition.mounts:  # a mount has no turn over a running service
+    # Even the first unit needs a turn file if it is a mount, so that it cannot hide a running service's
+    # files.
+    if position > 0 or unit in definition.mounts:
         text += f"ConditionPathExists={service.turn(position)}\n"
     return text
 
 
 def member(service: ManagedService, definition: Definition, unit: str, state: State) -> str:
-    """Return the drop-in of a named unit."""
+    """Return the drop-in of a listed unit."""
     text = guard(service, definition, unit) + kind_of(unit, state).drop_in(service, definition, state)
     if unit in definition.services and _needs_session_cleanup(unit, state):
         arguments = [unit, service.permit, str(cgroup.mount()), str(login_sessions.GRACE_S)]

@@ -25,11 +25,14 @@ from polity_cli.system.waker import Waker
 from polity_cli.units.members.addresses import Address, NetworkInterfaces, NoInterface, remove_all
 
 RESTART_S = 15.0
-"""How long a restart of the network may take: a card negotiates its link, and then asks for a DHCP lease."""
+"""How long a network restart may take, including link negotiation and a DHCP request."""
 _SETTLE_S = 0.1
 """Changes come in bursts, and `ip address flush` fails if an address keeps coming back."""
 _ROUNDING_S = 0.5
-"""The kernel counts whole seconds. Even with a lease of 2 s, the next holder waits 0.6 s beyond the cover."""
+"""The kernel counts lifetimes in whole seconds, so an address may outlast its deadline by this much.
+
+That is safe: even with a lease of 2 s, the next holder waits 0.6 s beyond the deadline.
+"""
 
 
 class _AddressOrder(NamedTuple):
@@ -38,30 +41,37 @@ class _AddressOrder(NamedTuple):
 
 
 class _AddressFailure(NamedTuple):
-    """Why an address is not on its card, and from when on that ends the term."""
+    """Why an address could not be assigned, and the time from which this failure ends the term."""
 
     error: NoInterface | OSError
     counts_at_s: float
 
 
 def lifetime_within(cover_s: float) -> int:
-    """Return the lifetime for an address that the lock covers this long; 0 if it must not be set."""
+    """Return the lifetime for an address that the work lock covers for `cover_s` more seconds.
+
+    A result of 0 means that the address must not be assigned.
+    """
     return max(1, floor(cover_s)) if cover_s >= _ROUNDING_S else 0
 
 
 class AddressKeeper:
-    """Touches nothing before the first order. `keep`, `drop` and `is_kept` neither wait nor grow."""
+    """Assigns, renews and removes virtual IPs.
+
+    It changes nothing before the first request. `keep`, `drop` and `is_kept` never block, and their cost does
+    not grow with the number of addresses.
+    """
 
     def __init__(self, addresses: Sequence[Address]) -> None:
         self.on_change: Callable[[], object] = lambda: None
-        """Is called when `is_set` has changed."""
+        """Called when `is_set` changes."""
         self._addresses = addresses
         self._order: _AddressOrder | None = None
         self._obeyed: _AddressOrder | None = None
         self._must_remove = False
         self._changing = threading.Lock()
         self._were_all_set = False
-        """Since their last removal."""
+        """Whether all addresses have been assigned at some point since their last removal."""
         self._failure: _AddressFailure | None = None
         self._interface_names: dict[Address, str] = {}
         self._switched_off_s: dict[str, float] = {}
@@ -71,18 +81,19 @@ class AddressKeeper:
 
     @property
     def is_kept(self) -> bool:
-        """Whether each address that is here has the lifetime of the latest `keep`."""
+        """Whether each assigned address has the lifetime requested by the latest call of `keep`."""
         return self._order in (None, self._obeyed)
 
     @property
     def is_set(self) -> bool:
-        """Whether all addresses were on their cards at the latest renewal."""
+        """Whether all addresses were assigned at the latest renewal."""
         return not self._addresses or (self._were_all_set and self._failure is None)
 
     def keep(self, lifetime_s: float, *, may_add: bool) -> None:
-        """Have the addresses last this long from now, also if that is shorter than before.
+        """Set the remaining lifetime of the addresses, even if that shortens it.
 
-        Raises NoInterface or OSError while an address cannot be set. The order stands all the same.
+        Raises NoInterface or OSError while an address cannot be assigned. The request still remains in
+        effect.
         """
         if not self._addresses:
             return
@@ -101,13 +112,13 @@ class AddressKeeper:
                 self._wake()
 
     def remove(self) -> None:
-        """Remove the addresses now. Only `presence` tells whether that has worked."""
+        """Remove the addresses now. Errors are ignored, so use `presence` to check the result."""
         self._order = None
         with self._changing:
             self._remove()
 
     def leave(self) -> None:
-        """Make the addresses that are here permanent, and stop renewing them. Raises OSError."""
+        """Make the assigned addresses permanent, and stop renewing them. Raises OSError."""
         self._order = None
         with self._changing:
             network_interfaces = NetworkInterfaces(self._addresses)
@@ -116,13 +127,13 @@ class AddressKeeper:
                     network_interfaces.set(address, entry.interface, interfaces.FOR_EVER)
 
     def check_interfaces(self) -> None:
-        """Raise NoInterface unless each address has a card with a link. Raises OSError."""
+        """Raise NoInterface unless each address has an interface with a link. Raises OSError."""
         network_interfaces = NetworkInterfaces(self._addresses)
         for address in self._addresses:
             network_interfaces.interface_for(address)
 
     def presence(self) -> str:
-        """Name an address that is here; "" if none is. Raises OSError."""
+        """Return a message about an address that is still assigned, or "" if none is. Raises OSError."""
         network_interfaces = NetworkInterfaces(self._addresses)
         for address in self._addresses:
             if network_interfaces.entries_of(address):
@@ -130,7 +141,7 @@ class AddressKeeper:
         return ""
 
     def _wake(self) -> None:
-        """Wake or start the thread. Raises what has ended an earlier thread."""
+        """Wake or start the thread. If an earlier thread failed, raise its exception."""
         if self._waker is None:
             self._waker = Waker()
         earlier = self._thread
@@ -156,7 +167,7 @@ class AddressKeeper:
             waker.sleep_until(inf)
 
     def _sleep(self, waker: Waker, changes: interfaces.LinkEvents, due_s: float) -> None:
-        """Sleep until `due_s`, a new order, or a change of the network."""
+        """Sleep until `due_s`, a new request, or a change of the network."""
         while self.is_kept and self._order is not None and not self._must_remove and boottime_s() < due_s:
             waker.sleep_until(due_s, changes.fileno())
             if changes.read():
@@ -173,14 +184,14 @@ class AddressKeeper:
         self._were_all_set = False
 
     def _obey(self) -> float:
-        """Carry out the latest order. Returns when to repeat that."""
+        """Apply the latest request, and return the time at which to apply it again."""
         if self._must_remove:
             self._remove()
         order = self._order
         if order is None:
             return inf
         network_interfaces = NetworkInterfaces(self._addresses)
-        troubles = []
+        failures = []
         first_end_s = inf
         for address in self._addresses:
             lifetime_s = self._lifetime_s()
@@ -191,11 +202,11 @@ class AddressKeeper:
             if not order.may_add:
                 _renew(network_interfaces, address, lifetime_s)
             elif failure := self._set(network_interfaces, address, lifetime_s):
-                troubles.append(failure)
+                failures.append(failure)
         if order.may_add:
-            self._note(troubles)
+            self._note(failures)
         self._obeyed = order
-        # A lifetime was rounded down, so the rest of the cover needs one more renewal.
+        # If a lifetime was rounded down, one more renewal is needed to reach `until_s`.
         return first_end_s - _ROUNDING_S if first_end_s < order.until_s else inf
 
     def _lifetime_s(self) -> int:
@@ -212,12 +223,13 @@ class AddressKeeper:
         except (NoInterface, OSError) as error:
             _renew(network_interfaces, address, lifetime_s)
             return _AddressFailure(error, boottime_s() + self._wait_limit_s(address))
-        with suppress(OSError):  # the next renewal tries again, and neighbours also ask by themselves
+        # After an error, the next renewal tries again. Neighbours also refresh their caches by themselves.
+        with suppress(OSError):
             self._announcer.announce(address.ip, interface)
         return None
 
     def _wait_limit_s(self, address: Address) -> float:
-        """Return how long to wait for a card. A restart of the network is worth that, a pulled cable not."""
+        """Return how long to wait for an interface: only for a network restart, not an unplugged cable."""
         if not self._were_all_set:
             return 0.0
         name = self._interface_names[address]
@@ -242,7 +254,7 @@ class AddressKeeper:
 
 
 def _renew(network_interfaces: NetworkInterfaces, address: Address, lifetime_s: int) -> None:
-    """Give an address this lifetime wherever it is, and add it nowhere."""
+    """Set the lifetime of an address wherever it is already assigned, without adding it anywhere."""
     for entry in network_interfaces.entries_of(address):
-        with suppress(OSError):  # its card has gone
+        with suppress(OSError):  # its interface has disappeared
             interfaces.assign(entry.address, entry.interface, lifetime_s)

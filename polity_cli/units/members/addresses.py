@@ -1,4 +1,4 @@
-"""Parses virtual IPs, chooses their network interfaces (`interface`), and assigns and removes them.
+"""Parses virtual IPs, chooses their network interfaces, and assigns and removes them.
 
 This uses netlink directly, so that removing an address never has to wait for a program to start.
 """
@@ -20,11 +20,14 @@ _INTERFACE_NAME = re.compile(r"[^\s/:]{1,15}")
 
 
 class NoInterface(Unfit):
-    """No card can carry an address just now. That says nothing against the node once its network is back."""
+    """No interface is currently usable for an address.
+
+    The node is eligible again once its network is back.
+    """
 
 
 class Address:
-    """An address such as 10.0.0.100/24, and the name of its card if the user has given one.
+    """An address such as 10.0.0.100/24, and the name of its interface if the user has given one.
 
     Without a prefix it is a /32 or /128. Raises BadInput.
     """
@@ -50,12 +53,15 @@ class Address:
         return NetworkInterfaces([self]).entries_of(self)
 
     def remove(self) -> None:
-        """Remove this address from all cards. Only `present` tells whether that has worked."""
+        """Remove this address from all interfaces. Errors are ignored, so check the result with `present`."""
         remove_all([self])
 
 
 def distinct(texts: Sequence[str]) -> tuple[str, ...]:
-    """Return the values of --ip in one spelling, each address once, with its last prefix. Raises BadInput."""
+    """Return the values of --ip in canonical form, without duplicates.
+
+    If an address is repeated, its last prefix length is used. Raises BadInput.
+    """
     by_ip = {address.ip: str(address) for address in map(Address, texts)}
     return tuple(by_ip.values())
 
@@ -81,7 +87,7 @@ def addresses_of(texts: Sequence[str], interface_names: Sequence[str]) -> list[A
 
 
 def remove_all(addresses: Collection[Address]) -> None:
-    """Remove these addresses from all cards. Only another reading tells whether that has worked."""
+    """Remove these addresses from all interfaces. Errors are ignored, so the caller must check the result."""
     with suppress(OSError):
         network_interfaces = NetworkInterfaces(addresses)
         for address in addresses:
@@ -91,13 +97,13 @@ def remove_all(addresses: Collection[Address]) -> None:
 
 
 class NetworkInterfaces:
-    """One reading of the machine's addresses, which serves any number of `floating` ones. Raises OSError."""
+    """A snapshot of the machine's addresses, for use with any number of virtual IPs. Raises OSError."""
 
     def __init__(self, virtual_ips: Collection[Address]) -> None:
         ips = {address.ip for address in virtual_ips}
         entries = interfaces.assigned() if ips else []
         self.own: list[Assigned] = []
-        """The addresses that stay with the machine."""
+        """The machine's own addresses, as opposed to virtual IPs."""
         self._virtual_ips: defaultdict[IP, list[Assigned]] = defaultdict(list)
         self._positions = {entry: number for number, entry in enumerate(entries)}
         for entry in entries:
@@ -110,11 +116,11 @@ class NetworkInterfaces:
         return self._virtual_ips[address.ip]
 
     def near(self, address: Address) -> list[Assigned]:
-        """Return the machine's own addresses whose subnet has this address."""
+        """Return the machine's own addresses whose subnet contains this address."""
         return [entry for entry in self.own if address.ip in entry.address.network]
 
     def is_first_of_subnet(self, entry: Assigned) -> bool:
-        """Whether the machine would lose a subnet, or its card's only address, together with this entry."""
+        """Return whether removing this entry would remove a subnet, or its interface's only address."""
         subnet = entry.address.network
         beside = [own for own in self.own if own.interface == entry.interface and own.is_global]
         if subnet.num_addresses == 1:
@@ -125,7 +131,10 @@ class NetworkInterfaces:
         return True
 
     def interface_for(self, address: Address) -> int:
-        """Return the index of the address's card, which has a link. Raises NoInterface, OSError."""
+        """Return the index of the address's interface, which must have a link.
+
+        Raises NoInterface, OSError.
+        """
         interface = (
             _named_interface(address) if address.interface_name else self._interface_of_subnet(address)
         )
@@ -150,7 +159,7 @@ class NetworkInterfaces:
         return best.interface
 
     def set(self, address: Address, interface: int, lifetime_s: int) -> None:
-        """Put an address on this card alone, or renew it there. Raises OSError."""
+        """Assign or renew an address on this interface, and remove it from all others. Raises OSError."""
         needs_route = self._needs_route(address, interface)
         wanted = address.with_prefix if needs_route else interfaces.as_virtual_ip(address.with_prefix)
         present = [
@@ -158,15 +167,15 @@ class NetworkInterfaces:
         ]
         if needs_route and wanted.version == 4 and (wanted, interface) not in present:
             # Another role, or the machine itself, may get an address of this subnet later. The kernel
-            # announces the setting as a change of the card, so a renewal must not repeat it.
+            # announces the setting as a change of the interface, so a renewal must not repeat it.
             interfaces.promote_secondaries(interface)
         outdated = []
         for entry in self.entries_of(address):
-            # In IPv6 a card has an address only once, whatever its prefix.
+            # In IPv6 an interface has an address only once, whatever its prefix.
             if entry.interface != interface or (wanted.version == 4 and entry.address != wanted):
                 outdated.append(entry)
             elif self._is_ahead_of_own(entry):
-                interfaces.unassign(entry)  # connections outlast that moment
+                interfaces.unassign(entry)  # connections survive this brief gap
         if needs_route:
             interfaces.assign_with_route(wanted, interface, lifetime_s)
         else:
@@ -179,7 +188,10 @@ class NetworkInterfaces:
         return has_subnet and all(entry.interface != interface for entry in self.near(address))
 
     def _is_ahead_of_own(self, entry: Assigned) -> bool:
-        """Whether the card's own IPv4 address was set later. Some routes send from a card's first address."""
+        """Return whether a virtual IP precedes the interface's own IPv4 address.
+
+        That matters because some routes use an interface's first address as the source address.
+        """
         if entry.address.version != 4 or not entry.is_virtual_ip:
             return False
         for own in self.own:

@@ -18,7 +18,7 @@ def mount() -> str | None:
 
 
 def processes_in(groups: Iterable[str]) -> set[int]:
-    """Return the processes in and below these groups, which are named as by systemd's ControlGroup."""
+    """Return the processes in and below these groups, given as values of systemd's ControlGroup property."""
     root = mount()
     pids: set[int] = set()
     for group in groups:
@@ -30,7 +30,10 @@ def processes_in(groups: Iterable[str]) -> set[int]:
 
 
 def kill(groups: Iterable[str]) -> set[int]:
-    """Kill the processes, also those that are forked meanwhile, but no stop command. Returns the killed."""
+    """Kill the processes in these groups, and return their IDs.
+
+    This includes processes that are forked in the meantime, but not stop commands.
+    """
     groups = list(groups)
     killed: set[int] = set()
     # 0 stands for a process that this PID namespace cannot see.

@@ -25,15 +25,15 @@ _OPTION_OF_UP = re.compile(
 _DETACHES = re.compile(r" (-\w*d\w*|--detach|--wait)\b")
 _CHANGE_OF_FOLDER = re.compile(r" (?:cd|pushd|-C|--chdir)[= ]([^;&|]+)")
 _EXPANDED = re.compile(r"""[$`~*"']""")
-_FURTHER_STEP = re.compile(r"docker[ -]compose\b.* run(?!.* (-d|--detach) ) ")
+_ONE_OFF_STEP = re.compile(r"docker[ -]compose\b.* run(?!.* (-d|--detach) ) ")
 
 
 class ComposeCommand(NamedTuple):
-    """`project` and `files` are empty if the unit leaves them to Compose."""
+    """A parsed Compose command. `project` and `files` are empty if the unit relies on Compose's defaults."""
 
     engine: str
     args: tuple[str, ...]
-    """The program and its options, up to the verb."""
+    """The program and its options, up to the subcommand."""
     working_folder: str
     project: str
     project_folder: str
@@ -45,11 +45,14 @@ class ComposeCommand(NamedTuple):
     env_file: str
     """Where Compose 1 looks for variables."""
     variables: tuple[tuple[str, str], ...]
-    """The environment for a call as root: of another user's unit, only Compose's own settings."""
+    """The environment for running Compose as root.
+
+    If the unit runs as another user, this contains only the COMPOSE_ variables.
+    """
 
     @staticmethod
     def of(state: State) -> "ComposeCommand | None":
-        """Return the unit's command, if it starts just one stack, in plain words, and with root's Docker."""
+        """Return the unit's command if it starts a single stack, with literal arguments on root's Docker."""
         if not uses_engine(state):
             return None
         only_follows = not STARTS_CONTAINER.search(state["ExecStart"])  # as `compose logs -f` does
@@ -68,8 +71,8 @@ class ComposeCommand(NamedTuple):
         return self.args == other.args and self.working_folder == other.working_folder
 
     def is_all_that_ends(self, line: str) -> bool:
-        """Return whether a command does nothing but end this stack."""
-        if self.services or self.profiles:  # it may end more than polity has checked
+        """Return whether a command does nothing but stop this stack."""
+        if self.services or self.profiles:  # the command may stop more containers than polity has checked
             return False
         shell = rf"^\S*sh -\w+ (cd {re.escape(self.working_folder)}/? ?(&&|;) )?(exec )?"
         match = _END.fullmatch(re.sub(shell, "", line))
@@ -77,7 +80,7 @@ class ComposeCommand(NamedTuple):
 
     @property
     def program(self) -> tuple[str, ...]:
-        """The words that call Compose, without its options."""
+        """The command that invokes Compose, without its options."""
         return tuple(takewhile(lambda word: not word.startswith("-"), self.args))
 
     @property
@@ -86,12 +89,12 @@ class ComposeCommand(NamedTuple):
 
 
 def project_name(text: str) -> str:
-    """Return the name that Compose makes of a text."""
+    """Return `text` normalized in the way that Compose normalizes a project name."""
     return re.sub("[^-_a-z0-9]", "", text.lower())
 
 
 def _variables_in(path: str) -> dict[str, str]:
-    """Read the plain assignments of a file of variables; none if it is missing."""
+    """Return the simple assignments in an environment file, or {} if it is missing."""
     assignments = re.findall(r"^\s*(?:export )?(\w+)=(.*)", _text_of(path), re.MULTILINE)
     return {name: value.strip().strip("'\"") for name, value in assignments}
 
@@ -103,11 +106,11 @@ def _text_of(path: str) -> str:
 
 
 def _starting_lines(setting: str) -> list[str]:
-    """Return the commands that start containers, without such steps as `compose run migrate`."""
+    """Return the commands that start containers, except for one-off steps such as `compose run migrate`."""
     lines = [
         command.line for command in systemd.commands_in(setting) if STARTS_CONTAINER.search(command.line)
     ]
-    return [line for line in lines if _START.search(line) or not _FURTHER_STEP.search(line)]
+    return [line for line in lines if _START.search(line) or not _ONE_OFF_STEP.search(line)]
 
 
 def _parse(line: str, state: State) -> ComposeCommand | None:

@@ -12,7 +12,10 @@ from polity_cli.units.members.compose_command import ComposeCommand, project_nam
 from polity_cli.units.members.containers import REVIVING
 
 ANSWER_S = 20.0
-"""Enough for a busy machine. At systemd's socket, a client would wait for ever for a daemon that has died."""
+"""The timeout for a client, long enough for a busy machine.
+
+With socket activation, a client would otherwise wait forever for a daemon that has died.
+"""
 _RESTART_POLICY = re.compile(rf"^(    restart|        condition): ['\"]?(any|{REVIVING})", re.MULTILINE)
 _VARIABLES_FILE = os.path.join(os.path.dirname(__file__), "compose_variables.yaml")
 
@@ -20,11 +23,11 @@ _VARIABLES_FILE = os.path.join(os.path.dirname(__file__), "compose_variables.yam
 class ComposeConfig(NamedTuple):
     project: str
     services: Mapping[str, str]
-    """The settings of those that the command starts. All versions indent them alike."""
+    """The YAML settings of each service that the command starts. All Compose versions indent them alike."""
 
     @staticmethod
     def of(command: ComposeCommand) -> "ComposeConfig | None":
-        """Return None if Compose cannot read its files, as on a standby without the disk."""
+        """Return the configuration, or None if Compose cannot read it, as on a standby without the disk."""
         try:
             config = _resolve(command)
         except Unfit:
@@ -55,7 +58,10 @@ def _resolve(command: ComposeCommand) -> ComposeConfig:
 
 
 def _config_text(command: ComposeCommand) -> str:
-    """Pass on the named services, because they activate their profiles. Compose 1 rejects them."""
+    """Return the output of `compose config`.
+
+    The command's services are passed on, because they activate their profiles. Compose 1 rejects them.
+    """
     if command.services:
         with suppress(Unfit):
             text = _run(command, *command.args, "config", *command.services)

@@ -24,12 +24,12 @@ STARTS_CONTAINER = re.compile(r"\b(docker|podman)(-compose)? ([^;&|]*? )??(run|s
 _OTHER_ENGINE = re.compile(r"\b((DOCKER|CONTAINER)_(HOST|CONTEXT)|runuser|su|sudo|setpriv|ssh)\b")
 _OPTION = r"( -\S+| (?!--rm |--init |-[it]+ )-[^=\s]+ [^-\s]\S*)"
 _DETACHES = re.compile(rf" run{_OPTION}* (-[it]*d[itP]*p?|--detach(=true)?) ")
-"""Options with at most one value each, and then -d. A later -d belongs to the container's command."""
+"""Matches -d after options with at most one value each. A later -d belongs to the container's command."""
 _ATTACHES = re.compile(r" (-[ai]+|--attach|--interactive)\b")
 REVIVING = "always|unless-stopped|on-failure"
 DOWN = ("created", "configured", "initialized", "exited", "stopped", "dead")
 _ENDING = ("stopping", "removing")
-"""Podman stays in these states for good if systemd ends the process that cleans up after a container."""
+"""Podman stays in these states forever if systemd kills the process that cleans up after a container."""
 
 
 def uses_engine(state: State) -> bool:
@@ -37,8 +37,9 @@ def uses_engine(state: State) -> bool:
 
 
 def uses_other_engine(state: State, earlier_words: str) -> bool:
-    """Return whether a client after these words may talk to the engine of another user or machine."""
-    variables = re.sub(rf"{MARK_VARIABLE}=\S+", "", state["Environment"])  # the mark has the unit's name
+    """Return whether a client preceded by `earlier_words` may use the engine of another user or machine."""
+    # The session mark contains the unit's name, which could match by accident.
+    variables = re.sub(rf"{MARK_VARIABLE}=\S+", "", state["Environment"])
     return bool(_OTHER_ENGINE.search(f"{variables} {earlier_words}"))
 
 
@@ -48,7 +49,7 @@ class Container(NamedTuple):
 
     @staticmethod
     def of(state: State) -> "Container | None":
-        """Return the unit's container, if it starts just one, by a plain name, and with root's engine."""
+        """Return the unit's container if it starts exactly one, with a literal name and root's engine."""
         commands = systemd.commands_in(state["ExecStart"])
         lines = [command.line for command in commands if _ENGINE.search(command.line)]
         match = _START.search(lines[0]) if len(lines) == 1 else None
@@ -61,19 +62,22 @@ class Container(NamedTuple):
         return Container(match["engine"], match["new"] or match["existing"])
 
     def is_all_that_ends(self, line: str) -> bool:
-        """Return whether a command does nothing but end this container."""
+        """Return whether a command does nothing but stop this container."""
         ends = rf"\S*(docker|podman) (container )?(stop|kill|rm)( -\S+| \d+| /\S+| {re.escape(self.name)})+"
         return bool(re.fullmatch(ends, line))
 
     def presence(self) -> str:
-        """Return the container's status in words; "" if it does not run. Raises Unfit if that is unknown."""
+        """Return a description of the container's status, or "" if it is not running.
+
+        Raises Unfit if the status is unknown.
+        """
         status = self._inspect("State.Status")
         if status in _ENDING and self._has_no_process():
             return ""
         return "" if status is None or status in DOWN else f"the container {self.name} is {status}"
 
     def pid(self) -> int:
-        """Return the container's first process, or 0 if the engine names none."""
+        """Return the ID of the container's main process, or 0 if the engine reports none."""
         with suppress(Unfit, ValueError):
             return int(self._inspect("State.Pid") or 0)
         return 0
@@ -110,23 +114,26 @@ class Container(NamedTuple):
 
 class ContainerState(Enum):
     NONE = auto()
-    """The unit has no container that could end without it."""
+    """The unit has no container that could exit while the unit stays active."""
     RUNS = auto()
     ENDED = auto()
     UNKNOWN = auto()
 
 
 class ContainerWatch:
-    """Watches containers that a unit has started and left, so that systemd does not see their end."""
+    """Watches detached containers, whose exit systemd does not notice."""
 
     def __init__(self) -> None:
         self._processes: dict[Container, tuple[int, str]] = {}
-        """The id and the start time of each first process. While that lives, the engine is not asked."""
+        """The ID and start time of each container's main process.
+
+        While it lives, the engine is not queried.
+        """
         self._tasks: set[Container] = set()
-        """Those that their unit has run to their end."""
+        """The one-off containers, which their unit has run to completion."""
 
     def observe(self, state: State) -> ContainerState:
-        """Return what has become of the container of this unit."""
+        """Return the state of this unit's container."""
         container = Container.of(state)
         has_left_it = is_up(state) and state["SubState"] == SubState.EXITED
         if container is None or container in self._tasks or not has_left_it:
@@ -154,7 +161,7 @@ class ContainerWatch:
 
 
 def _detaches(state: State) -> bool:
-    """Return whether the unit's command plainly leaves its container running."""
+    """Return whether the unit's command clearly leaves its container running in the background."""
     for command in systemd.commands_in(state["ExecStart"]):
         if match := _START.search(command.line):
             words = command.line[match.start() :]
@@ -170,7 +177,7 @@ def is_unchanged(state: State) -> bool:
 
 
 def start_time(pid: int) -> str:
-    """Return when a process has started, see proc(5); "" if it has ended."""
+    """Return the start time of a process (see proc(5)), or "" if it has exited."""
     with suppress(OSError, IndexError), open(f"/proc/{pid}/stat", errors="replace") as file:
         fields = file.read().rpartition(")")[2].split()
         return "" if fields[0] == "Z" else fields[19]

@@ -20,7 +20,11 @@ _PROBE_S = 5.0
 
 
 class LayerKind(NamedTuple):
-    """`programs` is a pattern for the commands that close such a layer, as the unit `sample` does, if any."""
+    """A type of storage layer.
+
+    `programs` is a pattern for the commands that close such a layer. `sample` is the name of a sample unit
+    that does so, if there is one.
+    """
 
     title: str
     programs: str
@@ -46,7 +50,7 @@ def source_of(unit: str) -> str:
 
 
 def path_of(what: str) -> str:
-    """Return udev's path for LABEL=data and the like, and any other source as it is."""
+    """Return udev's path for a tag such as LABEL=data. Any other source is returned unchanged."""
     if tag := re.fullmatch(r'((?:PART)?(?:UUID|LABEL))="?(.*?)"?', what):
         return f"/dev/disk/by-{tag[1].lower()}/{tag[2]}"
     return what
@@ -62,7 +66,7 @@ def disk_of(unit: str) -> Disk:
 
 
 def common_name(source: str) -> str:
-    """Return one spelling for the usual names of a source, without a password."""
+    """Return the canonical name of a mount source, without any password."""
     if volume := re.fullmatch(r"/dev/mapper/((?:[^-]|--)+)-((?:[^-]|--)+)", source):
         return f"/dev/{volume[1]}/{volume[2]}".replace("--", "-")
     without_login = re.sub(r"[^/]*:[^/]*@", "", source)
@@ -70,7 +74,10 @@ def common_name(source: str) -> str:
 
 
 def _uuid_of(source: str) -> str:
-    """Read the disk itself, because udev does not notice that another node has formatted it."""
+    """Return the file system's UUID, or "" if it is unknown.
+
+    This reads the disk itself, because udev does not notice when another node formats it.
+    """
     if source.startswith(_BY_UUID):
         return source.removeprefix(_BY_UUID).lower()
     blkid = shutil.which("blkid", path=SYSTEM_PATH)

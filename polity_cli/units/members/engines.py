@@ -15,16 +15,16 @@ DOCKER = "docker.service"
 _DOCKER_FOLDERS = ("/run/docker/runtime-runc/moby", "/run/containerd/io.containerd.runtime.v2.task/moby")
 """runc and containerd have an entry here for each container that Docker has started, named by its ID."""
 _TRACES = (*_DOCKER_FOLDERS, "/run/crun", "/run/runc", "/run/docker.pid")
-"""One of these changes whenever a container or Docker's daemon starts or ends."""
+"""One of these changes whenever a container or Docker's daemon starts or exits."""
 _CONTAINER_ID = re.compile("[0-9a-f]{64}")
 _LONGEST_VALID_S = 120.0
-"""For a runtime that keeps its files elsewhere, and an engine that hangs."""
+"""The maximum age of a cached answer, in case a runtime keeps its files elsewhere or an engine hangs."""
 
 
 class Throttle:
-    """Says when the engine must be asked again: after each change of its traces, and then ever more rarely.
+    """Decides when to query the engine: after each change of its runtime files, then at growing intervals.
 
-    One question for each change would not do, because an engine's answers lag behind its runtime.
+    One query per change would not be enough, because an engine's answers lag behind its runtime.
     """
 
     def __init__(self) -> None:
@@ -32,7 +32,7 @@ class Throttle:
         self._valid_until_s = -inf
 
     def is_due(self) -> bool:
-        """Return whether to ask now. That stays so until `note_answer`."""
+        """Return whether a query is due. It remains due until `note_answer` is called."""
         traces = _modification_times()
         if traces != self._traces:
             self._traces = traces
@@ -47,7 +47,10 @@ class Throttle:
         self._valid_until_s = -inf
 
     def presence(self, ask: Callable[[], str], *, is_thorough: bool) -> str:
-        """Return what `ask` finds. Only an absence is remembered, and a thorough check never relies on it."""
+        """Return the result of `ask`.
+
+        Only an empty result is cached, and a thorough check ignores the cache.
+        """
         if not self.is_due() and not is_thorough:
             return ""
         self.expire()
@@ -66,7 +69,7 @@ def _modification_times() -> dict[str, float]:
 
 
 def docker_processes() -> set[int]:
-    """Return the processes of all containers of Docker, also if its daemon is down."""
+    """Return the processes of all Docker containers, even if the daemon is down."""
     ids = {name for folder in _DOCKER_FOLDERS for name in glob("*", root_dir=folder)}
     root = cgroup.mount()
     if not ids or root is None:

@@ -12,13 +12,13 @@ class ResourceGoal(Enum):
     LEAVE = auto()
     """Change nothing."""
     MONITOR = auto()
-    """No member should be here. Clear the traces of a stop, and look for strays."""
+    """No resource should be active on this node. Clean up after a stop, and look for strays."""
     RUN = auto()
-    """Give the permit, and look at the units."""
+    """Create the permit, and monitor the units."""
     STOP = auto()
-    """Take the permit away, and remove the members."""
+    """Remove the permit, and stop the resources."""
     LET_GO = auto()
-    """Make the addresses permanent, and keep the supervisor's end from ending the units."""
+    """Make the addresses permanent, and let the units keep running when the supervisor exits."""
 
 
 class Start(NamedTuple):
@@ -28,22 +28,22 @@ class Start(NamedTuple):
 
 
 class ResourceRequest(NamedTuple):
-    """What one step of the supervisor wants of the members."""
+    """The actions that one step of the supervisor requests for the resources."""
 
     goal: ResourceGoal = ResourceGoal.LEAVE
 
     # For RUN
     turns: frozenset[str] | None = None
-    """The named units that anybody may start. None leaves that as it is."""
+    """The listed units that are allowed to start, whoever starts them. None means no change."""
     blocks_starts: bool = False
-    """Whether only the layers of the disk may start, regardless of `turns`."""
+    """Whether only `Definition.disk_layers` may start, regardless of `turns`."""
     starts: tuple[Start, ...] = ()
     crashed: str = ""
     """A unit whose restart in place is to be counted."""
     remains: str = ""
-    """A crashed service whose remaining processes must end."""
+    """A crashed service whose remaining processes must be stopped."""
     since_s: float = 0.0
-    """Nobody asks why a service has gone down before this time, by `time.monotonic`."""
+    """Stops before this time, by `time.monotonic`, are not examined for their cause."""
     looks_again: bool = False
 
     # For STOP
@@ -57,7 +57,7 @@ class ResourceRequest(NamedTuple):
 
 
 class StopFacts(NamedTuple):
-    """How far a `Removal` has come."""
+    """The progress of a `Removal`."""
 
     is_gone: bool = False
     left: str = ""
@@ -69,20 +69,20 @@ class StopFacts(NamedTuple):
 class MemberFacts(NamedTuple):
     goal: ResourceGoal
     now_s: float
-    """By `time.monotonic`, which is systemd's clock."""
+    """The current time by `time.monotonic`, which is also systemd's clock."""
     snapshot: UnitSnapshot | None
-    """The latest under RUN. Under STOP, how the term has left the units."""
+    """The latest snapshot if the goal is RUN. For STOP, the state of the units when the term ended."""
     standby_snapshot: StandbySnapshot | None
-    """The latest under PATROL."""
+    """The latest snapshot if the goal is MONITOR."""
     stop: StopFacts
     is_current: bool
-    """Whether the snapshot has begun after all that the supervisor has asked for."""
+    """Whether the snapshot was started after the supervisor's latest request."""
     is_silent: bool
-    """Whether systemd, an engine or a disk has long kept a snapshot waiting."""
+    """Whether a snapshot is overdue, because systemd, a container engine or a disk is not responding."""
     are_addresses_set: bool
     cleared: str
     """The service of `ResourceRequest.remains`, once it can start again."""
     refusals: Mapping[str, str]
     """The error of each unit whose latest start systemd has refused."""
     restarts: Mapping[str, int]
-    """The restarts in place of the last ten minutes."""
+    """How often each unit was restarted in place during the last ten minutes."""

@@ -33,13 +33,16 @@ from polity_cli.units.members.snapshot_reader import SnapshotReader
 from polity_cli.units.members.unit_watcher import UnitWatcher
 
 _REFUSED_S = 1.0
-"""Before a start that systemd has refused is tried again. Each attempt costs three processes."""
+"""The delay before retrying a start that systemd has refused. Each attempt costs three processes."""
 _SILENT_S = 30.0
-"""systemd answers nobody while it reloads, which takes a slow machine many seconds."""
+"""When a snapshot counts as overdue.
+
+systemd does not respond during a reload, which can take many seconds on a slow machine.
+"""
 
 
 class _MemberFinding(NamedTuple):
-    """What the thread has seen after `refresh` was made."""
+    """What the background thread observed after `refresh` was created."""
 
     refresh: Stop | None = None
     snapshot: UnitSnapshot | None = None
@@ -48,13 +51,13 @@ class _MemberFinding(NamedTuple):
 
 
 class _ResourceGoalPeriod:
-    """The time under one duty. What the thread finds for an earlier shift counts for nothing."""
+    """The state for a period with a single goal. Findings that belong to an earlier period are ignored."""
 
     def __init__(self, request: ResourceRequest) -> None:
         self.request = request
         self.over = Stop()
         self.refresh = Stop(self.over)
-        """Is set, and replaced, whenever the supervisor asks for something."""
+        """Set and replaced whenever the supervisor requests something."""
         self.starts: deque[Start] = deque()
         self.turns: frozenset[str] | None = None
         self.blocks_starts: bool | None = None
@@ -62,16 +65,19 @@ class _ResourceGoalPeriod:
         self.refusals: dict[str, str] = {}
         self.finding = _MemberFinding()
         self.asked_s = monotonic()
-        """Since when a snapshot is awaited."""
+        """When the wait for the pending snapshot began."""
         self.removal: Removal | None = None
 
 
 class Group:
-    """`wake` is called whenever `facts` has news. Only `tidy_up` waits for systemd."""
+    """Controls the resources of one service.
+
+    `wake` is called whenever the result of `facts` changes. Only `tidy_up` waits for systemd.
+    """
 
     def __init__(self, service: ManagedService, definition: Definition, wake: Callable[..., object]) -> None:
         self.on_standby_snapshot: Callable[[], object] = lambda: None
-        """Is called after each search for strays, in the thread that makes it."""
+        """Called in the background thread after each search for strays."""
         self._service = service
         self._members = Members(service, definition)
         self.addresses = self._members.address_keeper
@@ -82,7 +88,7 @@ class Group:
         self._wake = wake
         self._period = _ResourceGoalPeriod(ResourceRequest())
         self._starting = threading.Lock()
-        """A start must not follow the last snapshot of a stop."""
+        """Ensures that no unit is started after the final snapshot of a stop."""
         self._thread: Future[None] = run_in_thread("polity units", self._serve)
         self._thread.add_done_callback(wake)
 
@@ -95,11 +101,12 @@ class Group:
         return self._members.mounted_s
 
     def facts(self) -> MemberFacts:
-        """Return the latest findings. Raises what has ended the thread."""
+        """Return the latest findings. If the background thread has failed, raise its exception."""
         if self._thread.done():
             self._thread.result()
         period = self._period
-        stop = _facts_of(period.removal)  # first, so that the end of a stop never comes without its snapshot
+        # Read this first, so that a finished stop is never reported without its snapshot.
+        stop = _facts_of(period.removal)
         finding = period.finding
         now_s = monotonic()
         return MemberFacts(
@@ -117,7 +124,7 @@ class Group:
         )
 
     def apply(self, request: ResourceRequest, environment: Mapping[str, str]) -> None:
-        """Begin to fulfil a wish. The units get the `environment`. Raises OSError."""
+        """Start carrying out a request. `environment` is passed to the units. Raises OSError."""
         if request.goal is not self._period.request.goal:
             self._begin_period(request)
         period = self._period
@@ -138,14 +145,14 @@ class Group:
             period.removal.hurry()
 
     def look_again(self) -> None:
-        """Let no snapshot count as current that has begun before this call."""
+        """Request a new snapshot. Snapshots started before this call no longer count as current."""
         period = self._period
         earlier = period.refresh
         period.refresh = Stop(period.over)
         earlier.set()
 
     def tidy_up(self) -> None:
-        """Clear the traces of a checked stop."""
+        """Clean up after a stop that has been verified."""
         _unlink(self._service.members_file)
         self._members.reset_failed()
 
@@ -154,11 +161,11 @@ class Group:
         return [unit for number, unit in enumerate(units) if os.path.exists(self._service.turn(number))]
 
     def noted_stop_s(self) -> float:
-        """Return the time of `note_stop`, also if an earlier supervisor has noted it."""
+        """Return the time that this or an earlier supervisor recorded with `note_stop`, or 0."""
         return float(read(self._service.stopped_file) or 0)
 
     def note_stop(self, stopped_s: float) -> None:
-        """Keep the time of a person's stop until the next boot. 0 removes it."""
+        """Record the time of an operator's stop until the next boot. A time of 0 deletes the record."""
         with suppress(OSError):  # then only this process knows
             if stopped_s:
                 files.replace(self._service.stopped_file, repr(stopped_s).encode(), 0o644)
@@ -208,7 +215,7 @@ class Group:
                 members.set_turn(unit, may_start=False)
 
     def _set_permit(self, environment: Mapping[str, str], *, blocks_starts: bool) -> None:
-        """Allow the units to start, or only the layers of the disk. Raises OSError."""
+        """Allow all units to start, or only the disk layers if `blocks_starts` is set. Raises OSError."""
         definition = self._members.definition
         period = self._period
         if blocks_starts and not definition.disk_layers:  # the permit is the first service's only condition
@@ -228,7 +235,7 @@ class Group:
         if turns == period.turns:
             return
         period.turns = None
-        with suppress(OSError):  # the next step tries again, and a start without its turn fails
+        with suppress(OSError):  # the next step tries again, and a start without its turn file fails
             for unit in self._members.definition.units:
                 self._members.set_turn(unit, may_start=unit in turns)
             period.turns = turns
@@ -261,7 +268,7 @@ class Group:
                 self._watcher.wake()
             try:
                 finding = read()._replace(refresh=refresh)
-            except (Unfit, OSError) as error:  # systemd refuses calls while it executes itself again
+            except (Unfit, OSError) as error:  # systemd refuses calls during a daemon-reexec
                 logger.debug(
                     "%s: cannot read the state of the units: %s", self._members.definition.role, error
                 )

@@ -48,7 +48,7 @@ _BACKGROUND_S = 10.0
 class LeftoverWorkers:
     """Stops the processes that outlive their service in login sessions, while the node keeps the role.
 
-    `stop_sessions.sh` usually gets there first, but only named services that are known to need it have it.
+    `stop_sessions.sh` usually gets there first, but only listed services that are known to need it have it.
     """
 
     def __init__(self) -> None:
@@ -56,7 +56,7 @@ class LeftoverWorkers:
         """When the latest SIGKILL became due, or 0."""
         self._began_s = monotonic()
         self._kill_at_s: dict[str, float] = {}
-        """By the control group of each session that has received SIGTERM."""
+        """When SIGKILL is due for each session that has received SIGTERM, by its control group."""
 
     def stop(self, states: Iterable[State]) -> bool:
         """Send the signals that are due, and return whether any worker was left. Raises OSError."""
@@ -92,7 +92,7 @@ def are_used_by(state: State) -> bool:
 
 
 def mark_setting(unit: str, state: State) -> str:
-    """Return the line of the drop-in that marks a unit's sessions; "" if the unit names a real desktop."""
+    """Return the drop-in line that marks a unit's sessions, or "" if the unit sets the variable itself."""
     if re.search(rf"\b{MARK_VARIABLE}=(?!{_MARK_PREFIX})", state["Environment"]):
         return ""
     return f"Environment={MARK_VARIABLE}={_mark_of(unit)}\n"
@@ -104,7 +104,7 @@ def processes_of(state: State) -> set[int]:
 
 
 def kill(state: State) -> set[int]:
-    """Kill the processes in a service's sessions, but no stop command. Returns the killed."""
+    """Kill the processes in a service's sessions, except for stop commands, and return their IDs."""
     with suppress(OSError):  # the stop tries again, and meanwhile counts the service as present
         # su clears the environment of its command, so only the leader shows that it is a stop command.
         to_kill = [session for session in _sessions_of(state) if not cgroup.is_stop_command(session.leader)]
@@ -113,7 +113,7 @@ def kill(state: State) -> set[int]:
 
 
 def claim(state: State) -> None:
-    """Note the unmarked sessions of a service, because their descent ends with its main process."""
+    """Record a service's unmarked sessions, because their ancestry is lost when its main process exits."""
     with suppress(OSError):  # the next observation tries again
         for session in _sessions_of(state):
             if not _recorded_mark(session):
@@ -141,13 +141,14 @@ def unproven_processes(state: State) -> set[int]:
         return set()
     if state["PAMName"] or _calls_su(state):
         return _processes_in(orphans)
-    if state["SubState"] == SubState.EXITED:  # a script that the start has called may call su
+    # The start command may call su indirectly, through another script.
+    if state["SubState"] == SubState.EXITED:
         return _processes_in(session for session in orphans if _opened_at_start(session, state, 0))
     return set()
 
 
 def problems(state: State) -> Iterator[ServiceProblem]:
-    """Yield a flaw while a service seems to have processes that polity would not end. Raises OSError."""
+    """Yield a problem if a service seems to have processes that polity would not stop. Raises OSError."""
     if pids := unproven_processes(state):
         unit = state["Id"]
         yield ServiceProblem(
@@ -170,7 +171,7 @@ def _sessions_of(state: State) -> list[LoginSession]:
 
 
 def _candidates(state: State) -> Iterator[LoginSession]:
-    """Yield the sessions of a sort that this unit could have opened for its own work."""
+    """Yield the sessions that, judging by their type, this unit could have opened for its own processes."""
     if not state["Id"].endswith(".service"):
         return
     for session in logind.sessions():
@@ -217,7 +218,7 @@ def _opened_at_start(session: LoginSession, state: State, margin_s: float) -> bo
 
 
 def _calls_su(state: State) -> bool:
-    """Return whether a start command, or a script that it names, mentions su or its like."""
+    """Return whether a start command, or a script that it refers to, mentions su, runuser or sudo."""
     commands = systemd.commands_in(f"{state['ExecStartPre']} {state['ExecStart']} {state['ExecStartPost']}")
     lines = [command.line for command in commands]
     scripts = [_script_at(arg) for line in lines for arg in line.split() if arg.startswith("/")]

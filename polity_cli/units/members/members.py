@@ -26,7 +26,7 @@ from polity_cli.units.members.mounts import Mount
 from polity_cli.units.members.observation import ResourceObservation
 
 UNCHECKED = "cannot check"
-"""The first words about a member that counts as present only because nothing answers."""
+"""The prefix of the message about a resource that is assumed to be active because its check failed."""
 _PROPERTIES = (
     "WorkingDirectory",
     "EnvironmentFiles",
@@ -48,11 +48,11 @@ class Members:
         self.addresses = addresses_of(definition.addresses, definition.interfaces)
         self.address_keeper = AddressKeeper(self.addresses)
         self.states: dict[str, State] = {}
-        """Of the latest poll."""
+        """The unit states from the latest poll."""
         self.stages: list[list[str]] = [[unit] for unit in definition.units]
-        """Each named unit, and then its followers."""
+        """One list for each listed unit, containing that unit and then its followers."""
         self.mounted_s = -inf
-        """When a stop has last found a named disk mounted, by `boottime_s`."""
+        """When a stop last found a listed disk still mounted, by `boottime_s`."""
         self._cgroups: dict[str, str] = {}
         self._mounts: dict[str, Mount] = {}
         self._kinds: dict[tuple[str, type[MemberKind]], MemberKind] = {}
@@ -62,7 +62,7 @@ class Members:
         return [name for stage in self.stages for name in stage]
 
     def look(self) -> dict[str, State]:
-        """Return the state of each unit, also of followers that were unknown so far. Raises Unfit."""
+        """Return the state of each unit, including newly discovered followers. Raises Unfit."""
         while names := self.names:
             states = dict(zip(names, systemd.show(names, _PROPERTIES), strict=True))
             self.states = states
@@ -75,7 +75,7 @@ class Members:
         return {}
 
     def _find_stages(self, states: dict[str, State]) -> list[list[str]]:
-        """Return the stages. A follower of two named units joins the later one, to stop before both."""
+        """Return the stages. A follower of two listed units joins the later one, to stop before both."""
         stages: list[list[str]] = []
         seen = set(self.definition.units)
         for unit in reversed(self.definition.units):
@@ -91,12 +91,15 @@ class Members:
         return stages
 
     def kind(self, name: str, state: State) -> MemberKind:
-        """Return the same object for a unit throughout a term, unless an edit gives the unit another kind."""
+        """Return the unit's `MemberKind`, which is cached for the term unless an edit changes the kind."""
         kind = kind_of(name, state)
         return self._kinds.setdefault((name, type(kind)), kind)
 
     def mount(self, name: str) -> Mount:
-        """Return a unit's mount. Only the first mount of a device answers for it. Raises Unfit, OSError."""
+        """Return a unit's mount.
+
+        If several mounts share a device, only the first one checks the device itself. Raises Unfit, OSError.
+        """
         if name not in self._mounts:
             state = self.states[name]
             mount = Mount.of(name) if state["FragmentPath"] else Mount(state["Where"])
@@ -106,26 +109,29 @@ class Members:
         return self._mounts[name]
 
     def begin_term(self) -> None:
-        """Forget what was seen. Call this only before a term: a stop must check what was here."""
+        """Clear the cached observations.
+
+        Call this only before a term, because a stop needs them to check what was active.
+        """
         self._mounts = {}
         self._kinds = {}
 
     def observe(self, name: str, state: State) -> ResourceObservation:
-        """Return what systemd's state does not tell of a unit, and note what its stop must check."""
+        """Return what systemd's state does not show about a unit, and record what its stop must check."""
         return self.kind(name, state).observe(self, state)
 
     def prepare_start(self, name: str) -> None:
-        """Note what the stop of a unit must check, before its start. Raises Unfit, OSError."""
+        """Before a unit starts, record what its stop will have to check. Raises Unfit, OSError."""
         self.kind(name, self.states[name]).prepare_start(self)
 
     def start_args(self, name: str, args: tuple[str, ...]) -> tuple[str, ...]:
-        """Return a verb of `systemctl` and its options, with those that the unit's kind needs."""
+        """Return the `systemctl` arguments `args`, plus any options that the unit's kind needs."""
         if args != ("restart",):
             return args
         return *args, *self.kind(name, self.states[name]).restart_options
 
     def end_remains(self, name: str, state: State) -> bool:
-        """End what a crashed unit has left. Returns whether it can start again. Raises Unfit."""
+        """Stop whatever a crashed unit has left behind. Return whether it can start again. Raises Unfit."""
         return self.kind(name, state).end_remains(self, state)
 
     def has_hidden_files(self, service: str, mount: str) -> bool:
@@ -134,7 +140,10 @@ class Members:
         return self.mount(mount).hides_files_of({main_pid, *self.processes_of(service)} - {0})
 
     def presence(self, name: str, state: State, *, is_thorough: bool = True) -> str:
-        """Return what shows that a unit is still here; "" if nothing does. Silence counts as here."""
+        """Return evidence that a unit is still active, or "" if there is none.
+
+        A failed check counts as evidence.
+        """
         try:
             return self.kind(name, state).presence(self, state, is_thorough=is_thorough)
         except (Unfit, OSError) as error:
@@ -148,7 +157,7 @@ class Members:
         return pids
 
     def kill(self, names: Collection[str] = ()) -> set[str]:
-        """Kill the processes of services, but no stop command. Returns the services that had any.
+        """Kill the processes of services, except for stop commands. Return the services that had any.
 
         Without `names`, this spares the services that a mount may still need.
         """
@@ -167,7 +176,7 @@ class Members:
         return killed
 
     def set_turn(self, unit: str, *, may_start: bool) -> None:
-        """Create or remove the file that a named unit needs beside the permit. Raises OSError."""
+        """Create or remove the turn file, which a listed unit needs as well as the permit. Raises OSError."""
         path = self.service.turn(self.definition.units.index(unit))
         if not may_start:
             with suppress(FileNotFoundError):
@@ -176,15 +185,16 @@ class Members:
             files.replace(path, b"", 0o644)
 
     def list_for_last_resort(self) -> None:
-        """Tell the supervisor's ExecStopPost= which units to end. Raises OSError."""
+        """Write the list of units that the supervisor's ExecStopPost= must kill. Raises OSError."""
         early = self.definition.before_mounts
         names = (name for name in self.names if not is_mount(name) and name not in early)
         files.replace(self.service.members_file, "\n".join(names).encode(), 0o644)
 
     def reset_failed(self) -> None:
-        """Clear the failures that the role's log has, because a standby that shows them would seem sick.
+        """Reset failed units, so that a standby does not look unhealthy. The role's log keeps the failures.
 
-        A bound job, as of a timer, keeps its failure, which that log lacks.
+        A bound job, such as one started by a timer, stays failed, because that log does not record its
+        failure.
         """
         states = self.states
         own = set(self.definition.units)

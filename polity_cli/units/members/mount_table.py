@@ -13,7 +13,7 @@ _IN_MEMORY = ("tmpfs", "ramfs", "overlay")
 
 
 class MountLocation(NamedTuple):
-    """The number of a file system, and a path from its root. These are the same in each namespace."""
+    """A file system's device number, and a path from its root. These are the same in every namespace."""
 
     number: str
     path: str
@@ -34,7 +34,10 @@ class MountEntry(NamedTuple):
         return MountLocation(self.number, os.path.normpath(os.path.join(self.root, inner)))
 
     def comes_from(self, source: str) -> bool:
-        """Return whether this is a mount of that export or dataset. A mere label, as of tmpfs, is none."""
+        """Return whether this is a mount of that export or dataset.
+
+        A source that is only a label, such as that of a tmpfs, never matches.
+        """
         labels = ("", "none", "/dev/fuse", *self.type.split("."))
         if self.type in _IN_MEMORY or source in labels:
             return False
@@ -110,7 +113,7 @@ def paths_in_use(pid: int) -> list[str]:
 
 
 def hidden_at(point: str, entries: list[MountEntry]) -> MountLocation | None:
-    """Return the folder that a mount at this point hides; None if nothing is hidden."""
+    """Return the folder that a mount at this point hides, or None if nothing is hidden."""
     on_top = [entry for entry in entries if entry.point == point]
     around = [entry for entry in entries if entry.point != point and is_within(point, entry.point)]
     if not on_top or not around:
@@ -140,7 +143,10 @@ def places_in_use(pid: int, folder: str) -> list[MountLocation]:
 
 
 def _path_and_mount_id(link: str) -> tuple[str, str]:
-    """Read both from one descriptor, because the process may reuse its own at any time."""
+    """Return the path and mount ID behind a link in /proc.
+
+    Both are read from a new descriptor, because the process may reuse its own at any time.
+    """
     fd = os.open(link, os.O_PATH)  # this does not open the file itself
     try:
         with open(f"/proc/self/fdinfo/{fd}") as file:

@@ -21,9 +21,9 @@ _REFUSED_BY_DRBD = (errno.EMEDIUMTYPE, errno.EROFS, errno.ENODATA, errno.EAGAIN)
 
 
 class Mount:
-    """`device` is empty unless the mount has a block device to itself.
+    """A file system and its mount point. `device` is empty unless the mount has a block device to itself.
 
-    `source` is any other origin, such as an image, an export of NFS or a dataset of ZFS.
+    `source` is any other origin, such as an image file, an NFS export or a ZFS dataset.
     """
 
     def __init__(self, point: str, device: str = "", source: str = "") -> None:
@@ -31,11 +31,15 @@ class Mount:
         self.device = device
         self.source = source
         self._seen: frozenset[MountEntry] = frozenset()
-        """What was mounted at `point`, and may have copies left."""
+        """The entries last seen at `point`. Copies of them may remain in other namespaces."""
 
     @staticmethod
     def of(unit: str) -> "Mount":
-        """Read the unit's files: for an active bind mount, systemd shows the disk below it. Raises Unfit."""
+        """Return the mount that a unit's files describe.
+
+        systemd's own state is not used for the source, because for an active bind mount it shows the
+        underlying disk. Raises Unfit.
+        """
         settings = dict(systemd.settings(unit, "Mount"))
         point = systemd.show([unit], ["Where"])[0]["Where"]
         what = disks.path_of(settings.get("What", ""))
@@ -43,7 +47,7 @@ class Mount:
             is_bind = not {"bind", "rbind"}.isdisjoint(settings.get("Options", "").split(","))
             return Mount(point) if is_bind else Mount(point, source=what)
         mount = Mount(point, device=what)
-        is_on_system_disk = any(map(is_of_the_system, mount.points_of_device()))  # as a subvolume may be
+        is_on_system_disk = any(map(is_of_the_system, mount.points_of_device()))  # for example, a subvolume
         return Mount(point) if is_on_system_disk else mount
 
     @property
@@ -61,7 +65,7 @@ class Mount:
         return bool(self.device) and os.path.realpath(self.device) == os.path.realpath(other.device)
 
     def note_presence(self) -> bool:
-        """Note what is mounted now, to know its copies later. Returns whether anything is. Raises OSError."""
+        """Return whether anything is mounted, and record it to recognize its copies later. Raises OSError."""
         entries = [entry for entry in mount_table.own_entries() if entry.point == self.point]
         if not entries:
             return False
@@ -71,7 +75,7 @@ class Mount:
         return True
 
     def presence(self, *, is_thorough: bool = True) -> str:
-        """Return what shows that the file system is in use here; "" if nothing does. Raises OSError.
+        """Return evidence that the file system is in use here, or "" if there is none. Raises OSError.
 
         Only a thorough check reads the mount tables of all processes.
         """
@@ -84,11 +88,11 @@ class Mount:
             for namespace in mount_table.namespaces():
                 if self._copies_in(namespace):
                     return f"{self.point} is still mounted in the namespace of process {namespace.pids[0]}"
-        self._seen = frozenset()  # the kernel gives these numbers to other file systems now
+        self._seen = frozenset()  # the kernel may now reuse these device numbers
         return ""
 
     def hides_files_of(self, pids: Iterable[int]) -> bool:
-        """Return whether one of these processes uses what lies under the mount. Raises OSError."""
+        """Return whether one of these processes uses files that the mount hides. Raises OSError."""
         hidden = mount_table.hidden_at(self.point, mount_table.own_entries())
         if hidden is None:
             return False
@@ -140,13 +144,13 @@ class Mount:
         return entry.point == self.point or not self._is_source_shared()
 
     def _is_source_shared(self) -> bool:
-        """Return whether the machine also mounts the source for other work, which must be left alone."""
+        """Return whether the machine also mounts the source elsewhere. Such mounts must be left alone."""
         elsewhere = [entry for entry in mount_table.own_entries() if not is_within(entry.point, self.point)]
         return any(entry.comes_from(self.source) for entry in elsewhere)
 
 
 def point_of(unit: str) -> str:
-    """Return the Where= of a mount unit. Its name says that, even while the unit is missing."""
+    """Return the Where= of a mount unit. It is derived from the name, so the unit need not exist."""
     escaped = os.fsencode(unit.removesuffix(".mount").replace("-", "/").lstrip("/"))
     return "/" + os.fsdecode(re.sub(rb"\\x([0-9a-f]{2})", lambda code: bytes([int(code[1], 16)]), escaped))
 
@@ -156,7 +160,7 @@ def is_of_the_system(point: str) -> bool:
 
 
 def _is_busy(device: str) -> bool:
-    """Return whether a block device is mounted in any namespace, also after a lazy unmount."""
+    """Return whether a block device is mounted in any namespace, even after a lazy unmount."""
     try:
         os.close(os.open(device, os.O_RDONLY | os.O_EXCL | os.O_NONBLOCK))
     except OSError as error:

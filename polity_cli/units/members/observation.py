@@ -4,9 +4,9 @@ from typing import NamedTuple
 
 
 class ResourceObservation(NamedTuple):
-    """Both texts are empty if nothing speaks against systemd's word."""
+    """Evidence that contradicts a unit's state in systemd. Both fields are empty if there is none."""
 
     lost: str = ""
-    """What has ended although systemd calls the unit active."""
+    """What has stopped even though systemd reports the unit as active."""
     doubt: str = ""
-    """Why the member cannot be seen to be up."""
+    """Why polity cannot confirm that the resource is up."""

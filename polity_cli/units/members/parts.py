@@ -21,7 +21,8 @@ def parts_of(state: State) -> list[str]:
         return []
     started = [name for name in related(state, *STARTS) if name.endswith(".service")]
     triggers = [name for name in related(state, "TriggeredBy") if name.endswith((".path", ".timer"))]
-    alternatives = related(state, "Conflicts")  # as Debian 13's postfix@-, which would run the same server
+    # An example is Debian 13's postfix@-, which would run the same server.
+    alternatives = related(state, "Conflicts")
     return [name for name in loosely_bound(state) if name in (*started, *triggers, *alternatives)]
 
 
@@ -32,5 +33,5 @@ def loosely_bound(state: State) -> list[str]:
 
 
 def is_umbrella(state: State) -> bool:
-    """Return whether a service has no work of its own, as postgresql.service, which only groups others."""
+    """Return whether a service only groups other units, as postgresql.service does."""
     return state["Type"] == ServiceType.ONESHOT and not (state["ExecStop"] or state["ExecStopPost"])

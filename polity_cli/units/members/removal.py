@@ -29,23 +29,26 @@ from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 from polity_cli.units.members.unit_watcher import pause_since
 
 BLOCKED_S = 5.0
-"""A stop that takes longer is reported, unless systemd is still at it."""
+"""A stop that takes longer is reported as blocked, unless systemd is still working on it."""
 _BUSY_POLL_S = 0.2
-"""The longest pause while a stop is under way, which each planned move and each race with a reset pays."""
+"""The longest polling interval during a stop.
+
+It delays every switchover, and every stop that has to finish before a watchdog reset.
+"""
 _BETWEEN_STEPS_S = 2.0
-"""For so long after a unit has gone down, the stop is under way even if systemd shows no next step yet."""
+"""For this long after a unit has stopped, the stop counts as in progress even if systemd looks idle."""
 _STUCK_S = 2 * LONGEST_RETRY_S
-"""Within this time without any change, each remedy has had its turn, also KILL."""
+"""After this long without any change, every way of stopping has been tried, including SIGKILL."""
 
 
 class Removal:
-    """One stop of all members, which begins at once. The permit must be gone, or a member could start again.
+    """Stops all resources, starting immediately. Remove the permit first, or a unit could start again.
 
-    `left` says what is still here, and the future `gone` becomes True when nothing is.
-    `wait_for_starts` returns once no other thread can ask for a start. For `is_unhealthy`, see
+    `left` describes what is still active, and the future `gone` becomes True when nothing is.
+    `wait_for_starts` must return once no other thread can request a start. For `is_unhealthy`, see
     `pending_commands_of`. `default_timeout_s` is the stop timeout for each service that has none of its own.
-    For `failed_units` it is `FAILED_STOP_S` instead. `on_first_states` gets the states before any of them is
-    this stop's doing.
+    For `failed_units` it is `FAILED_STOP_S` instead. `on_first_states` receives the unit states before this
+    stop has changed any of them.
     """
 
     def __init__(
@@ -72,7 +75,7 @@ class Removal:
         self._advanced_s = -inf
         self._changed_s = monotonic()
         self._within_time: set[str] = set()
-        """The units that were seen before any time-out, so that a later one belongs to this stop."""
+        """The units that were seen without a timeout result, so that a later timeout belongs to this stop."""
         self._has_systemd_killed = False
         self._waits_for_job = False
         self._closed = Stop()
@@ -92,7 +95,7 @@ class Removal:
 
     @property
     def has_killed(self) -> bool:
-        """Whether the work got KILL during this stop, from polity or after systemd's TimeoutStopSec=."""
+        """Whether SIGKILL was sent during this stop, by polity or by systemd after TimeoutStopSec=."""
         return bool(self._steps.killed) or self._has_systemd_killed
 
     def hurry(self) -> None:
@@ -105,7 +108,7 @@ class Removal:
             self._wakeup.wake()
 
     def kill(self) -> None:
-        """Kill the work and drop its addresses now. This needs no answer of systemd."""
+        """Kill the processes and drop the virtual IPs now. This works even if systemd does not respond."""
         if not self._steps.is_killed:
             self._steps.is_hurried = True
             self._steps.is_killed = True
@@ -118,9 +121,9 @@ class Removal:
                 logger.warning("%s did not stop in time, and was killed", self._members.definition.text)
 
     def silence(self) -> None:
-        """Return once no process can tell a client of a write to the mounts. Raises Unfit, OSError.
+        """Ensure that no process can acknowledge a write on the mounts to a client. Raises Unfit, OSError.
 
-        The addresses go too, because the kernel's NFS server has no process to kill.
+        The virtual IPs are removed too, because the kernel's NFS server has no process to kill.
         """
         members = self._members
         if not members.states:
@@ -134,7 +137,10 @@ class Removal:
             members.mount(unit).kill_users()
 
     def forgive(self) -> None:
-        """Take a person's word in place of the stop commands. All that can be seen is still checked."""
+        """Accept an operator's confirmation in place of successful stop commands.
+
+        Everything that polity can observe is still checked.
+        """
         self._steps.is_forgiven = True
         self._wakeup.wake()
 
@@ -171,7 +177,7 @@ class Removal:
         return states
 
     def _sweep(self, states: dict[str, State]) -> str:
-        """Take the next step for each member whose turn it is. Returns what is left."""
+        """Take the next step for each resource that is due to stop. Return what is still active."""
         members = self._members
         self._note_timeouts(states)
         self._kill_overdue(states)
@@ -189,7 +195,7 @@ class Removal:
         return members.address_keeper.presence()
 
     def _remove_units(self, states: dict[str, State]) -> list[str]:
-        """Go through the stages from the last, as far as their order allows. Returns what is left."""
+        """Stop the stages in reverse order, as far as is possible now. Return what is still active."""
         left: list[str] = []
         jobs = self._remaining_jobs()
         self._waits_for_job = bool(jobs)
@@ -223,13 +229,13 @@ class Removal:
         return [name for name in names if name not in parts_of(leader)]
 
     def _may_stop_early(self, unit: str) -> bool:
-        """Return whether a named unit may stop although something of a later one is left."""
+        """Return whether a listed unit may stop even though a later one has not stopped completely."""
         if unit in self._members.definition.before_mounts:
             return False
         return self._steps.is_killed if is_mount(unit) else self._steps.is_hurried
 
     def _is_under_way(self, states: dict[str, State]) -> bool:
-        """Return whether systemd, or the first attempt of a step, is still at work."""
+        """Return whether systemd, or the first attempt of a step, is still busy."""
         if any(attempt.number == 1 and not attempt.task.done() for attempt in self._steps.attempts.values()):
             return True
         return any(self._members.kind(name, state).is_stopping(state) for name, state in states.items())

@@ -41,5 +41,5 @@ class Restarts:
 
     def _save(self, restarts: list[_Restart]) -> None:
         self._all = restarts
-        with suppress(OSError):  # a full /run is no reason to move the work
+        with suppress(OSError):  # a full /run is no reason to move the service
             files.replace(self._path, json.dumps(restarts).encode(), 0o644)

@@ -12,20 +12,20 @@ from polity_cli.units.members.states import awaits_restart, is_dying, is_running
 
 
 class UnitSnapshot(NamedTuple):
-    """The snapshot of a holder. It is not atomic: systemd answers for one unit after the other."""
+    """The state of the units on the holder. It is not atomic, because systemd reports them one by one."""
 
     definition: Definition
     states: Mapping[str, State]
-    """Of the named units and their followers."""
+    """The states of the listed units and their followers."""
     observations: Mapping[str, ResourceObservation]
     jobs: Mapping[str, str]
-    """What is queued for each named service that is not down, such as start or stop."""
+    """The type of the queued job, such as start or stop, for each listed service that is not down."""
     failed_needs: Mapping[str, str]
-    """For a service that goes or has gone down: the unit whose failure has taken it along."""
+    """Maps a stopping or stopped service to the dependency whose failure stopped it."""
     hidden: tuple[str, ...]
     """A service, and a mount that hides its open files."""
     job_until_s: float = 0.0
-    """When the last job of `--with` has ended on this node; inf while one runs."""
+    """When the last `--with` job finished on this node, or inf while one is running."""
     has_leftovers: bool = False
     """Whether workers of a stopped service are still running in login sessions."""
     self_stopped: frozenset[str] = frozenset()
@@ -34,7 +34,7 @@ class UnitSnapshot(NamedTuple):
     """When a unit or its workers were last killed without ending the term, or 0."""
 
     def followers_of(self, unit: str) -> list[str]:
-        """Return the followers that start with a named unit. A job of a timer is none of them."""
+        """Return the followers that start with a listed unit. This excludes jobs started by a timer."""
         followers = self.states.keys() - self.definition.units
         return sorted(followers.intersection(related(self.states[unit], *STARTS)))
 
@@ -45,23 +45,23 @@ class UnitSnapshot(NamedTuple):
     def affected_by_failure(self, unit: str) -> frozenset[str]:
         """Return a failed unit, any others that have crashed, and the units that cannot work without them."""
         affected: set[str] = set()
-        found = {unit, *self.failed_needs, *filter(self.has_crashed, self.states)}
-        while found != affected:
-            affected = set(found)
+        reached = {unit, *self.failed_needs, *filter(self.has_crashed, self.states)}
+        while reached != affected:
+            affected = set(reached)
             for name, state in self.states.items():
                 if affected.intersection(related(state, "Requires", "BindsTo")):
-                    found.add(name)
+                    reached.add(name)
         return frozenset(affected)
 
     def has_dropped_out(self, follower: str, leader: str) -> bool:
-        """Return whether a follower that should last has run since its leader's start, and runs no longer."""
+        """Return whether a long-running follower has stopped since `leader` was started."""
         state = self.states[follower]
         if is_running(state) or is_task(state) or state["ConditionResult"] == "no":
             return False
         return time_of(state, "ActiveExit") > time_of(self.states[leader], "InactiveExit")
 
     def has_trigger(self, unit: str) -> bool:
-        """Return whether a start of this unit may come from a socket or a timer, and not from a person."""
+        """Return whether a start of this unit may come from a socket or a timer, rather than an operator."""
         triggers = names_in(self.states[unit]["TriggeredBy"])
         return any(name not in self.states or not is_down(self.states[name]) for name in triggers)
 
@@ -74,7 +74,7 @@ class UnitSnapshot(NamedTuple):
 
     @property
     def without_mount(self) -> tuple[str, ...]:
-        """A service that runs without an earlier mount, and that mount; empty if none does."""
+        """A service that runs without an earlier mount, and that mount, or empty if none does."""
         for mount in self.definition.mounts:
             for service in self.services_below(mount):
                 if (
@@ -86,7 +86,7 @@ class UnitSnapshot(NamedTuple):
 
     @property
     def why_not_up(self) -> str:
-        """The first unit that is not seen to be up, with the evidence; "" if all are."""
+        """A message about the first unit that is not confirmed to be up, or "" if all are up."""
         for unit in self.definition.units:
             if not is_running(self.states[unit]):
                 return f"{unit} is {self.states[unit]['ActiveState']}"
@@ -104,12 +104,12 @@ class UnitSnapshot(NamedTuple):
 
     @property
     def running_service(self) -> str:
-        """The first service after the mounts that is not at rest, or ""."""
+        """The first service after the mounts that is neither down nor awaiting a restart, or ""."""
         return next((unit for unit in self.definition.servers if not self._is_at_rest(unit)), "")
 
     @property
     def is_stopped(self) -> bool:
-        """Whether a named unit is down, and nothing is starting."""
+        """Whether a listed unit is down, and nothing is starting."""
         if self.has_leftovers:
             return False
         units = self.definition.units
@@ -126,12 +126,12 @@ class UnitSnapshot(NamedTuple):
         )
 
     def latest_s(self, *events: str) -> float:
-        """Return when one of these events has last happened to a unit that should last."""
+        """Return when any of these events last happened to a long-running unit."""
         names = list(self.definition.units)
         for unit in self.definition.units:
             names += [name for name in self.followers_of(unit) if not _recurs(self.states[name])]
         states = [self.states[name] for name in names]
-        # A start that systemd has skipped is none.
+        # A start that systemd skipped does not count.
         started = [state for state in states if is_running(state) or state["ConditionResult"] != "no"]
         return max((time_of(state, event) for state in started for event in events), default=0.0)
 
@@ -145,14 +145,17 @@ def _recurs(follower: State) -> bool:
 
 
 class StandbySnapshot(NamedTuple):
-    """The snapshot of a node on which no member should be."""
+    """The snapshot of a node on which no resource should be active."""
 
     stray: str = ""
-    """What is here all the same. It is "" also if systemd cannot be asked, so that is no proof."""
+    """A description of a resource that is active anyway.
+
+    It is also "" if systemd could not be queried, so an empty value proves nothing.
+    """
     tried_s: float = 0.0
-    """See `tried_s`."""
+    """The result of the function `tried_s`."""
 
 
 def tried_s(definition: Definition, states: Mapping[str, State]) -> float:
-    """Return when anything has last tried to start a service. Each attempt tests the unit's conditions."""
+    """Return the time of the latest attempt to start a service. Each attempt tests the unit's conditions."""
     return max((time_of(states[unit], "Condition") for unit in definition.services), default=0.0)

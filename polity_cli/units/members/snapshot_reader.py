@@ -23,7 +23,7 @@ from polity_cli.units.members.states import (
 from polity_cli.units.members.unit_watcher import UnitWatcher
 
 _NEEDS = ("Requires", "BindsTo", "PartOf")
-_OF_NEEDS = (
+_DEPENDENCY_PROPERTIES = (
     *("ActiveState", "SubState", "NRestarts", "StopPropagatedFrom"),
     *("ActiveExitTimestampMonotonic", "InactiveExitTimestampMonotonic"),
 )
@@ -43,7 +43,7 @@ class SnapshotReader:
         self._killed_s: dict[str, float] = {}
 
     def look(self, since_s: float) -> UnitSnapshot:
-        """Look at the units. For `since_s`, see `ResourceRequest`. Raises Unfit, OSError."""
+        """Return a snapshot of the units. For `since_s`, see `ResourceRequest`. Raises Unfit, OSError."""
         began_s = monotonic()
         job_before_s = self._look_for_job()
         states = self._watcher.look()
@@ -68,7 +68,10 @@ class SnapshotReader:
         )
 
     def last_snapshot(self, states: Mapping[str, State], since_s: float) -> UnitSnapshot:
-        """Complete the states with which a stop begins. This asks no engine and no disk. Raises Unfit."""
+        """Return a snapshot for the unit states at the beginning of a stop.
+
+        This does not query any container engine or disk. Raises Unfit.
+        """
         observations = dict.fromkeys(states, ResourceObservation())
         latest = self._latest
         if latest is None or latest.states != states:
@@ -89,11 +92,11 @@ class SnapshotReader:
         return latest_s
 
     def _look_for_job(self) -> float:
-        """Return `job_until_s`. A job that was killed has left no time, and counts as ending now."""
+        """Return `job_until_s`. A killed job records no finish time, so it counts as finishing now."""
         until_s = job_lock.held_until_s(self._members.service)
         if until_s < self._job_until_s == inf:
             self._job_until_s = monotonic()
-            self._watcher.wake()  # the signal of its last start may still be on its way
+            self._watcher.wake()  # systemd's signal about the job's last start may not have arrived yet
         self._job_until_s = max(self._job_until_s, until_s)
         return self._job_until_s
 
@@ -104,7 +107,7 @@ class SnapshotReader:
                 self._listed = self._members.names
 
     def _jobs(self, states: Mapping[str, State]) -> dict[str, str]:
-        """Ask for the types of jobs, except during a plain start: each question costs a process."""
+        """Return the types of the queued jobs. Ordinary starts are skipped, as each query costs a process."""
         jobs = {}
         for unit in self._definition.services:
             state = states[unit]
@@ -125,15 +128,17 @@ class SnapshotReader:
         return result
 
     def _failed_need(self, unit: str, state: State) -> str:
-        """Return a needed unit that has ended first, or has not come back from a restart.
+        """Return a dependency that stopped before this unit or failed to restart, or "".
 
-        If a person stops such a unit, it ends second.
+        If an operator stops a dependency, it stops after this unit instead.
         """
-        well_s = max(self._well_s.get(unit, 0.0), time_of(state, "Condition"))
+        last_up_s = max(self._well_s.get(unit, 0.0), time_of(state, "Condition"))
         left_s = stop_began_s(state)
-        needs = systemd.closure([unit], _NEEDS, _OF_NEEDS)
+        needs = systemd.closure([unit], _NEEDS, _DEPENDENCY_PROPERTIES)
         for name, other in needs.items():
-            has_ended_first = well_s < time_of(other, "ActiveExit") <= left_s and _takes_along(name, needs)
+            has_ended_first = last_up_s < time_of(other, "ActiveExit") <= left_s and _propagates_exit(
+                name, needs
+            )
             has_failed = other["ActiveState"] == ActiveState.FAILED or awaits_restart(other)
             has_failed_later = has_failed and time_of(other, "InactiveExit") > left_s
             if name != unit and (has_ended_first or has_failed_later):
@@ -150,8 +155,8 @@ class SnapshotReader:
         return ()
 
 
-def _takes_along(name: str, needs: Mapping[str, State]) -> bool:
-    """Return whether the end of a needed unit reaches others. Requires= passes on only its restart."""
+def _propagates_exit(name: str, needs: Mapping[str, State]) -> bool:
+    """Return whether a dependency's exit propagates to other units. Requires= propagates only a restart."""
     if awaits_restart(needs[name]) or int(needs[name]["NRestarts"] or 0):
         return True
     bindings = (state[key] for state in needs.values() for key in ("BindsTo", "StopPropagatedFrom"))

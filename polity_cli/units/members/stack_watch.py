@@ -15,11 +15,11 @@ from polity_cli.units.members.states import is_up, time_of
 
 JOB_LABEL = "polity.job"
 _REPLACEMENT_S = 5.0
-"""How long a container may be down, as when a person's `compose up` replaces it."""
+"""How long a container may be down, for example while an operator's `compose up` replaces it."""
 
 
 class StackWatch:
-    """Asks the engine only when a container of this machine has started or ended."""
+    """Watches a stack. It queries the engine only after a container on this machine has started or exited."""
 
     def __init__(self) -> None:
         self._throttle = Throttle()
@@ -30,15 +30,15 @@ class StackWatch:
         self._latest = ResourceObservation()
         self._lost_since_s = inf
         self._expected: set[str] = set()
-        """The services that were seen to run, and not to finish."""
+        """The services that were seen running, and have not finished as jobs."""
         self._finished: set[tuple[str, float]] = set()
-        """The name and the start of each container that has done its job."""
+        """The name and start time of each container that has finished its job."""
         self._processes: dict[int, str] = {}
-        """The start time of each container's first process."""
+        """The start time of each container's main process."""
         self._throttle.expire()
 
     def observe(self, stack: Stack, state: State) -> ResourceObservation:
-        """Return what has become of the unit's containers. Raises Unfit."""
+        """Return an observation of the unit's containers. Raises Unfit."""
         if not is_up(state):  # also during a reload, which may change the set of services
             self._forget()
             return ResourceObservation()
@@ -63,16 +63,16 @@ class StackWatch:
         try:
             observation = self.evaluate(stack, state)
         except Unfit as error:
-            is_still_well = (
+            is_still_healthy = (
                 self._latest == ResourceObservation() and self._processes and self._are_all_alive()
             )
-            return ResourceObservation() if is_still_well else ResourceObservation(doubt=str(error))
+            return ResourceObservation() if is_still_healthy else ResourceObservation(doubt=str(error))
         if not observation.lost:
             self._throttle.note_answer()
         return observation
 
     def evaluate(self, stack: Stack, state: State) -> ResourceObservation:
-        """Return what the engine says now of a unit that is up. Raises Unfit."""
+        """Query the engine about a unit that is up, and return the resulting observation. Raises Unfit."""
         unit = state["Id"]
         containers = stack.containers()
         running = [container for container in containers if container.status == "running"]
@@ -103,7 +103,7 @@ class StackWatch:
         )
 
     def _is_of_this_start(self, container: StackContainer, state: State) -> bool:
-        """Return False for what earlier starts have left, such as a service that the file has no more."""
+        """Return False for leftovers of earlier starts, such as a service since removed from the file."""
         if container.service in self._expected or not container.is_down:
             return True
         if container.status == "created":  # Compose has yet to start it, or has failed to
@@ -124,12 +124,12 @@ class StackWatch:
 
 
 def _has_waited_for_all(stack: Stack, state: State) -> bool:
-    """Return whether the unit has run a stack of jobs to its end."""
+    """Return whether the unit has run a stack of jobs to completion."""
     return state["SubState"] == SubState.EXITED and not stack.command.detaches
 
 
 def _is_server(container: StackContainer, others: Sequence[StackContainer]) -> bool:
-    """Return whether the Compose file shows that a container is meant to last."""
+    """Return whether the Compose file shows that a container is meant to keep running."""
     if JOB_LABEL in container.labels:
         return container.labels[JOB_LABEL].lower() != "true"
     dependencies = "".join(f",{other.labels.get(f'{LABEL}depends_on', '')}" for other in others)

@@ -20,7 +20,7 @@ _LIST_FORMAT = "\t".join(["{{.ID}}", *(f'{{{{.Label "{LABEL}{key}"}}}}' for key 
 
 
 class StackContainer(NamedTuple):
-    """What `docker inspect` says. `started_s` is by the wall clock."""
+    """A container as reported by `docker inspect`. `started_s` is wall-clock time."""
 
     name: str
     service: str
@@ -62,11 +62,11 @@ class _ContainerRow(NamedTuple):
 
 
 _VERDICTS: dict[tuple[object, ...], dict[str, bool]] = {}
-"""For each stack, whether a container belongs to it. That outlasts edits of the files, and their disk."""
+"""Caches which containers belong to each stack, in case its files are edited or their disk is unmounted."""
 
 
 class Stack:
-    """The containers that `compose up` makes for a command. Those of `compose run` are not among them."""
+    """The containers that `compose up` creates for a command, excluding those of `compose run`."""
 
     def __init__(self, command: ComposeCommand) -> None:
         self.command = command
@@ -75,7 +75,7 @@ class Stack:
         """The services that the latest search has left alone, although they may belong to the stack."""
 
     def containers(self) -> list[StackContainer]:
-        """Return the containers, also those that have ended. Raises Unfit."""
+        """Return the containers, including those that have exited. Raises Unfit."""
         try:
             return sorted(map(StackContainer.of, self._inspect()), key=lambda container: container.name)
         except (Unfit, ValueError, KeyError, TypeError) as error:
@@ -83,7 +83,7 @@ class Stack:
             raise Unfit(f"{self.engine} did not report whether the stack {name} is running") from error
 
     def presence(self) -> str:
-        """Return the status of a container in words; "" if none runs. Raises Unfit if that is unknown."""
+        """Return a message about a running container, or "" if none runs. Raises Unfit if that is unknown."""
         for container in self.containers():
             if not container.is_down:
                 return f"the container {container.name} is {container.status}"
@@ -95,13 +95,13 @@ class Stack:
             systemd.run(self.engine, "kill" if kills else "stop", *names)
 
     def was_stopped(self, container: StackContainer) -> bool:
-        """Return whether the engine remembers that it has signalled a container. Raises Unfit."""
+        """Return whether the engine's event log shows that it signalled a container. Raises Unfit."""
         if container.started_s > time.time():  # the clock was set back
             return False
         period = (f"--since={container.started_s:.6f}", f"--until={time.time():.6f}")
         filters = (f"--filter=container={container.name}", "--filter=event=kill")
         names = self._ask("events", *period, *filters, "--format={{.Actor.Attributes.name}}")
-        return container.name in names.split()  # the filter also takes longer names
+        return container.name in names.split()  # the filter also matches longer names
 
     def _ask(self, *args: str) -> str:
         return systemd.run(self.engine, *args, timeout_s=ANSWER_S)
@@ -142,13 +142,17 @@ class Stack:
         return os.path.normpath(row.folder) in folders and self._shares_file_with(row)
 
     def _is_evident(self, row: _ContainerRow) -> bool:
-        """Return whether the unit alone shows that it starts a candidate."""
+        """Return whether the unit's command alone shows that it starts this container."""
         command = self.command
         if row.project != (command.project or command.default_project):
             return False
         return row.service in command.services if command.services else not command.profiles
 
     def _shares_file_with(self, row: _ContainerRow) -> bool:
-        """Tell apart the stacks of one folder. Version 1 notes the paths as they were typed."""
+        """Return whether a container was created from one of this stack's Compose files.
+
+        This distinguishes stacks in the same directory. Only base names are compared, because Compose 1
+        records the paths as they were typed.
+        """
         own = set(map(os.path.basename, self.command.files or _DEFAULT_FILES))
         return not own.isdisjoint(map(os.path.basename, row.files.split(",")))

@@ -39,7 +39,11 @@ def _starters_of(state: State) -> set[str]:
 
 
 def _outside_starters(unit: str, definition: Definition) -> list[str]:
-    """Search through targets and grouping units, such as postgresql.service, which never start unprompted."""
+    """Return the units outside the group that can start `unit`.
+
+    The search continues through targets and grouping units, such as postgresql.service, which never start by
+    themselves.
+    """
     starters = []
     seen = set(definition.units)
     pending = [unit]

@@ -47,18 +47,21 @@ _INSTANT_S = 5e-7
 _MOST_OWN_RESTARTS = 2
 """How often a follower may use its own Restart= without running steadily in between."""
 _STEADY_S = 60.0
-"""A follower that has run this long has left its loop of restarts, as a service has for `polity status`."""
+"""A follower that has run this long is out of its restart loop. `polity status` treats services alike."""
 
 
 class Stage(StrEnum):
-    """A supervisor hands these values to its replacement, so they must not change."""
+    """The start stage of a unit.
+
+    A supervisor passes these values to its replacement, so never change them.
+    """
 
     DUE = "due"
     """polity has yet to start the unit."""
     WANTED = "wanted"
-    """The same, in spite of a pin."""
+    """polity has yet to start the unit, and will do so despite a pin."""
     DEFERRED = "deferred"
-    """A pin has ended. The unit becomes due unless it is stopped while a job of `--with` runs."""
+    """A pin has ended. The unit becomes due unless it is stopped while a `--with` job runs."""
     STARTED = "started"
     CRASHED = "crashed"
     """The unit waits for a restart in place, which is counted already."""
@@ -71,11 +74,11 @@ class StartMark(NamedTuple):
 
 class StartProgress(NamedTuple):
     marks: Mapping[str, StartMark] = MappingProxyType({})
-    """For each named unit."""
+    """The stage of each listed unit."""
     suspects: frozenset[str] = frozenset()
-    """The followers that one snapshot has found ended. It is not atomic, so a second one must agree."""
+    """The followers that one snapshot showed as stopped. Snapshots are not atomic, so a second must agree."""
     own_restarts: Mapping[str, int] = MappingProxyType({})
-    """systemd's count for each follower, when that last ran steadily."""
+    """systemd's restart count for each follower, from when it last ran steadily."""
     is_preparing_pin: bool = False
     """Whether the term began under a pin, and starts are still blocked because they may be automatic."""
 
@@ -108,9 +111,10 @@ def next_step(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFact
 
 
 def stopped_s(progress: StartProgress, snapshot: UnitSnapshot) -> float:
-    """Return the time after which a start undoes a person's stop; 0 without such a stop.
+    """Return the time after which a start undoes an operator's stop, or 0 if there was no such stop.
 
-    A stop counts from its beginning, since the term may end before it does. One during a job is the job's.
+    A stop counts from when it begins, because the term may end before it finishes. A stop during a `--with`
+    job is attributed to the job.
     """
     if all(map(is_up, snapshot.states.values())):  # a holder asks this at each renewal
         return 0.0
@@ -121,7 +125,7 @@ def stopped_s(progress: StartProgress, snapshot: UnitSnapshot) -> float:
 
 
 def is_stopped_for_job(progress: StartProgress, snapshot: UnitSnapshot) -> bool:
-    """Return whether a service is stopped while a job of `--with` runs, as for a cold backup."""
+    """Return whether a service is stopped while a `--with` job runs, such as a cold backup."""
     if snapshot.job_until_s < inf:
         return False
     return bool(progress.with_stage(Stage.DEFERRED) or _stopped_services(progress, snapshot))
@@ -158,7 +162,7 @@ def _starting(progress: StartProgress, start: Start, since_s: float) -> StartSte
 
 
 def after_pin(definition: Definition, now_s: float) -> StartProgress:
-    """Return the progress with which the units are started and judged again when a pin ends."""
+    """Return the progress with which the units are started and monitored again when a pin ends."""
     progress = StartProgress.all_due(definition.units, now_s)
     for unit in definition.servers:
         progress = progress.marked(unit, Stage.DEFERRED, now_s)
@@ -173,7 +177,7 @@ def _end_deferrals(progress: StartProgress, snapshot: UnitSnapshot) -> StartProg
 
 
 def _accept(progress: StartProgress, snapshot: UnitSnapshot) -> StartStep:
-    """Count the units as started that run, or have run, without polity's start."""
+    """Mark units as started if they are running, or have run, without polity having started them."""
     starts: list[Start] = []
     for unit, mark in progress.marks.items():
         state = snapshot.states[unit]
@@ -208,7 +212,7 @@ def _start_of(name: str, snapshot: UnitSnapshot) -> Start:
 
 
 def _evaluate(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts) -> StartStep:
-    """Act on the first failure, or else on a person's stop, or else go on with the starts."""
+    """Handle the first failure, or else an operator's stop. If there is neither, continue the starts."""
     verdicts = list(_verdicts(progress, snapshot, facts.refusals))
     failures = [verdict for verdict in verdicts if verdict.ending is not UnitEnding.STOPPED]
     if failures:
@@ -263,7 +267,7 @@ def _evaluate_followers(
 def _after(
     verdict: UnitVerdict, progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts
 ) -> StartStep:
-    """Plan a restart in place, if one is left and may help. Otherwise end the term."""
+    """Plan a restart in place if `--restarts` allows another and it may help. Otherwise end the term."""
     unit = verdict.unit
     if verdict.ending is UnitEnding.TAKEN_ALONG:
         return _evaluate(progress.marked(unit, Stage.DUE, facts.now_s), snapshot, facts)
@@ -302,7 +306,7 @@ def _start_next(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFa
         elif snapshot.has_crashed(unit) and facts.cleared != unit:
             return StartStep(progress, ResourceRequest(ResourceGoal.RUN, remains=unit))
         elif snapshot.has_crashed(unit) or (is_down(state) and not snapshot.services_below(unit)):
-            # Any start after the one in the snapshot will do, since a socket or a person may be quicker.
+            # Any start after the snapshot counts, because a socket or an operator may get there first.
             seen_s = max(time_of(state, event) for event in ("Condition", "ActiveEnter", "InactiveEnter"))
             return _starting(progress, _start_of(unit, snapshot), seen_s + _INSTANT_S)
         break
@@ -315,7 +319,10 @@ def _start_next(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFa
 def next_pinned_step(
     progress: StartProgress, snapshot: UnitSnapshot, now_s: float, *, blocks_starts: bool = False
 ) -> StartStep:
-    """Complete a person's start that systemd cannot. A unit is STARTED only while polity's own job lasts."""
+    """Return what to do under a pin, such as completing an operator's start that systemd cannot carry out.
+
+    Here a unit is STARTED only while polity's own start job lasts.
+    """
     for unit, mark in progress.marks.items():
         state = snapshot.states[unit]
         if mark.stage not in (Stage.DUE, Stage.WANTED) and not state["Job"]:
@@ -357,7 +364,7 @@ def _prepare_pin(step: StartStep, snapshot: UnitSnapshot) -> StartStep:
 
 
 def _start_wanted(progress: StartProgress, snapshot: UnitSnapshot, now_s: float) -> StartStep:
-    """Start the next layer of the disk. After one that has failed, the others are left to a person."""
+    """Start the next disk layer. If one fails, the remaining ones are left to the operator."""
     units = snapshot.definition.units
     for unit in progress.with_stage(Stage.WANTED):
         earlier = [snapshot.states[name] for name in units[: units.index(unit)]]
@@ -387,13 +394,13 @@ def _complete_start(unit: str, progress: StartProgress, snapshot: UnitSnapshot, 
     mounts = snapshot.definition.mounts_before(unit)
     for needed in units[: units.index(mounts[-1]) + 1] if mounts else ():
         other = snapshot.states[needed]
-        # systemd orders the service after the last mount, and a person can cancel a start that is queued.
+        # systemd orders the service after the last mount, and an operator can cancel a start that is queued.
         if is_up(other) or (needed == mounts[-1] and other["ActiveState"] == ActiveState.ACTIVATING):
             continue
         if other["Job"]:
             return StartStep(progress)
-        has_had_its_try = max(progress.marks[needed].since_s, time_of(other, "InactiveEnter")) >= asked_s
-        if has_had_its_try or snapshot.services_below(needed) or snapshot.has_trigger(unit):
+        was_attempted = max(progress.marks[needed].since_s, time_of(other, "InactiveEnter")) >= asked_s
+        if was_attempted or snapshot.services_below(needed) or snapshot.has_trigger(unit):
             warning = f"{unit} cannot start, because {needed} is not up"
             return StartStep(progress.marked(unit, Stage.DUE, asked_s), warning=warning)
         return _starting(progress, _start_of(needed, snapshot), now_s)

@@ -18,7 +18,7 @@ def is_running(state: State) -> bool:
 
 
 def awaits_restart(state: State) -> bool:
-    """Return whether the service has ended by itself. A named service then waits for ever."""
+    """Return whether the service exited by itself. A listed service then stays in auto-restart forever."""
     return state["SubState"] == SubState.AUTO_RESTART
 
 
@@ -29,7 +29,7 @@ def is_dying(state: State) -> bool:
 
 
 def is_task(state: State) -> bool:
-    """Return whether the service is meant to end."""
+    """Return whether the service is a oneshot job that is meant to exit."""
     return state["Type"] == ServiceType.ONESHOT and state["RemainAfterExit"] != "yes"
 
 
@@ -76,12 +76,12 @@ def _was_start_terminated(state: State) -> bool:
 
 
 def time_of(state: State, event: str) -> float:
-    """Return when an event such as ActiveEnter last happened, by `time.monotonic`; 0 for never."""
+    """Return when an event such as ActiveEnter last happened, by `time.monotonic`, or 0 for never."""
     return int(state[f"{event}TimestampMonotonic"] or 0) / 1e6
 
 
 def stop_began_s(state: State) -> float:
-    """Return the time by which a stop had begun. systemd notes the beginning only for a unit that was up."""
+    """Return when a stop began, at the latest. systemd records the exact time only for a unit that was up."""
     if time_of(state, "ActiveExit") > time_of(state, "InactiveExit"):
         return time_of(state, "ActiveExit")
     return time_of(state, "InactiveEnter") if is_down(state) else inf
@@ -97,7 +97,7 @@ def how_it_ended(unit: str, state: State) -> str:
 
 
 def failed_step(state: State) -> str:
-    """Return the command of the start that has failed, or "". ExecMainStatus may be of an earlier start."""
+    """Return the start command that failed, or "". ExecMainStatus may belong to an earlier start."""
     if state["Result"] == UnitResult.SUCCESS:
         return ""
     for key in ("ExecStartPre", "ExecStart", "ExecStartPost"):
@@ -120,7 +120,7 @@ def was_killed_in_earlier_stop(state: State) -> bool:
 
 
 def was_killed_after_timeout(state: State) -> bool:
-    """Return whether a time-out has led to KILL. After that of a stop command, TERM may have sufficed."""
+    """Return whether a timeout led to SIGKILL. If a stop command timed out, SIGTERM may have been enough."""
     if not state["Id"].endswith(".service"):
         return False
     if was_main_killed(state) or state["SubState"].endswith("sigkill"):

@@ -21,7 +21,7 @@ PROPERTIES = (
     *("ExecMainStatus", *(f"{event}ExitTimestampMonotonic" for event in ("ExecMain", "Active", "Inactive"))),
 )
 _DAEMONS = (ServiceType.FORKING, ServiceType.NOTIFY, ServiceType.NOTIFY_RELOAD, ServiceType.DBUS)
-"""With these types, the main process is the work itself."""
+"""With these types, the main process is the server itself."""
 _STOP_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 _NOT_COPIED = re.compile(
     r"Exec(Start|Stop|Condition|Reload).*|Restart.*|Timeout.*|Type|ExitType|RemainAfterExit|PIDFile|Sockets"
@@ -39,10 +39,10 @@ class PendingStopCommands(NamedTuple):
 def pending_commands_of(
     state: State, *, is_unhealthy: bool = False, was_killed: bool = False
 ) -> PendingStopCommands | None:
-    """Return the stop commands that a service which is down still owes.
+    """Return the stop commands that still have to run for a service that is down.
 
-    A stop command may rightly fail if it finds its daemon dead or sick. `was_killed` is the caller's own
-    knowledge: systemd notes a kill only for a main process.
+    A stop command may legitimately fail if its daemon is dead or unhealthy. The caller supplies `was_killed`,
+    because systemd records a kill only for a main process.
     """
     if state["Result"] == UnitResult.SUCCESS or is_task(state):
         return None
@@ -50,13 +50,13 @@ def pending_commands_of(
     keys = tuple(key for key in ("ExecStop", "ExecStopPost") if not _are_settled(state[key], container))
     if not keys:
         return None
-    is_work_out_of_sight = state["Type"] == ServiceType.ONESHOT or (uses_engine(state) and container is None)
-    if is_work_out_of_sight:
+    is_unobservable = state["Type"] == ServiceType.ONESHOT or (uses_engine(state) and container is None)
+    if is_unobservable:
         return PendingStopCommands(keys, must_succeed=True)
     is_dead = _has_crashed(state) or was_main_killed(state)
     if is_dead and state["Type"] in _DAEMONS:
         return None
-    # ExecStopPost= never finds a daemon, so that is no excuse for it.
+    # ExecStopPost= always runs after the daemon has exited, so a dead daemon does not explain its failure.
     if keys == ("ExecStop",) and state["Type"] in _DAEMONS and _has_main_failed(state):
         return PendingStopCommands(keys, must_succeed=False)
     return PendingStopCommands(keys, must_succeed=not (is_dead or was_killed or is_unhealthy))
@@ -67,7 +67,7 @@ def _are_settled(commands: str, container: Container | ComposeCommand | None) ->
     failed = [command for command in systemd.commands_in(commands) if not command.has_succeeded]
     if container is None:
         return not failed
-    # The engine has said that the container is gone, and then `docker stop` fails.
+    # The engine has confirmed that the container is gone, so `docker stop` is expected to fail.
     return all(container.is_all_that_ends(command.line) for command in failed)
 
 
@@ -77,7 +77,7 @@ def _has_crashed(state: State) -> bool:
 
 
 def _has_main_failed(state: State) -> bool:
-    """Return whether the main process has ended with an error, and not just on request."""
+    """Return whether the main process exited with an error, rather than because of a stop signal."""
     status = int(state["ExecMainStatus"] or 0)
     if not status:
         return False
@@ -102,7 +102,7 @@ def run(state: State, pending: PendingStopCommands) -> None:
 
 
 def _helper_text(state: State, pending: PendingStopCommands) -> str:
-    """Return a oneshot unit with the service's settings, which starts what the service's stop would."""
+    """Return the text of a oneshot unit that runs the pending stop commands with the service's settings."""
     unit = state["Id"]
     settings = systemd.settings(unit, "Service")
     lines = [f"{key}={value}" for key, value in settings if not _NOT_COPIED.fullmatch(key)]

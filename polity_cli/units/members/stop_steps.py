@@ -18,9 +18,9 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.members import stop_commands
 
 _FIRST_RETRY_S = 0.1
-"""Killed processes need a moment to let go of a mount."""
+"""Killed processes need a moment to release a mount."""
 LONGEST_RETRY_S = 5.0
-"""A blocked role goes on soon after a repair."""
+"""The maximum retry delay. It is short, so that a blocked role recovers soon after the cause is fixed."""
 
 
 class StopAttempt(NamedTuple):
@@ -30,7 +30,7 @@ class StopAttempt(NamedTuple):
 
 
 class StopSteps:
-    """`on_done` is called at the end of each attempt.
+    """Runs and retries the steps of one stop. `on_done` is called when each attempt finishes.
 
     For `is_unhealthy`, see `stop_commands.pending_commands_of`.
     """
@@ -45,15 +45,15 @@ class StopSteps:
         self.is_killed = False
         self.is_forgiven = False
         self.attempts: dict[tuple[str, str], StopAttempt] = {}
-        """The latest, by unit and action."""
+        """The latest attempt for each unit and action."""
         self.pending_commands: dict[str, stop_commands.PendingStopCommands] = {}
-        """These stay if somebody runs `systemctl reset-failed`."""
+        """The stop commands to retry, kept here so that `systemctl reset-failed` cannot hide them."""
         self.termed_s: dict[str, float] = {}
         """When polity first sent TERM for each unit."""
         self.mounted: set[str] = set()
-        """The named mounts whose disks this stop has found mounted."""
+        """The listed mounts whose disks this stop has found mounted."""
         self.killed: set[str] = set()
-        """The services that got KILL from polity."""
+        """The services to which polity has sent SIGKILL."""
         self.overdue: set[str] = set()
         """The services that have exceeded the default stop timeout."""
         self.unordered: set[str] = set()
@@ -65,7 +65,8 @@ class StopSteps:
 
     def ask_systemd(self, name: str, state: State) -> None:
         """Queue a stop. This is repeated, because a start cancels a stop that still waits for other units."""
-        # A second stop would cancel a restart, whose caller then fails. Without a permit that starts nothing.
+        # A second stop would cancel a restart and make its caller fail. The restart is harmless, because
+        # nothing can start without the permit.
         if is_down(state) or state["ActiveState"] == ActiveState.DEACTIVATING:
             return
         stop = partial(systemd.systemctl, "stop", "--no-block")

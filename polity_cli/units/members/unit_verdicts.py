@@ -21,9 +21,9 @@ class UnitEnding(Enum):
     """The unit was up, so a restart in place may help."""
     FAILED = auto()
     TAKEN_ALONG = auto()
-    """The unit needs another member, whose crash has a verdict of its own."""
+    """The unit was stopped by the crash of a member that it needs. That member gets its own verdict."""
     STOPPED = auto()
-    """A person has stopped the unit, or a unit that it needs."""
+    """An operator has stopped the unit, or a unit that it needs."""
 
 
 class UnitVerdict(NamedTuple):
@@ -33,15 +33,15 @@ class UnitVerdict(NamedTuple):
 
 
 def evaluate_unit(unit: str, since_s: float, snapshot: UnitSnapshot, refusal: str) -> UnitVerdict | None:
-    """Return how a named unit has ended, if it has. It should be starting or running since `since_s`.
+    """Return why a listed unit stopped, or None. It should have been starting or running since `since_s`.
 
-    `refusal` is the error with which systemd has answered polity's latest start.
+    `refusal` is the error with which systemd rejected polity's latest start.
     """
     state = snapshot.states[unit]
     has_been_up = time_of(state, "ActiveEnter") >= since_s
     if not has_been_up and time_of(state, "Condition") < since_s:
         return None if state["Job"] and not refusal else _failed_start(unit, snapshot, refusal)
-    # This comes before the job, because a start that is queued now would wait without end.
+    # Check this before the job, because a start that is queued now would wait forever.
     if is_dying(state) or awaits_restart(state):
         ending = UnitEnding.CRASHED if has_been_up and not failed_step(state) else UnitEnding.FAILED
         return UnitVerdict(ending, unit, how_it_ended(unit, state))
@@ -61,7 +61,10 @@ def evaluate_unit(unit: str, since_s: float, snapshot: UnitSnapshot, refusal: st
 
 
 def evaluate_down_service(unit: str, snapshot: UnitSnapshot) -> UnitVerdict | None:
-    """Return why a service is down. One that ends by itself is not down, but waits for its restart."""
+    """Return why a service is down.
+
+    One that exits by itself does not count as down, as it awaits a restart.
+    """
     state = snapshot.states[unit]
     needed = snapshot.failed_needs.get(unit)
     if needed in snapshot.definition.units:
@@ -76,7 +79,7 @@ def evaluate_down_service(unit: str, snapshot: UnitSnapshot) -> UnitVerdict | No
 
 
 def why_follower_ended(name: str, leader: str, snapshot: UnitSnapshot) -> str:
-    """Return how a follower has ended by itself; "" if it has not."""
+    """Return how a follower exited or failed by itself, or "" if it has not."""
     state = snapshot.states[name]
     if lost := snapshot.observations[name].lost:
         return lost
@@ -92,7 +95,7 @@ def why_follower_ended(name: str, leader: str, snapshot: UnitSnapshot) -> str:
 
 
 def _was_skipped(state: State) -> bool:
-    """Return whether the latest start has come to nothing, unless a stop has cancelled it while it waited."""
+    """Return whether systemd skipped the latest start. A queued start cancelled by a stop does not count."""
     tried_s = time_of(state, "Condition")
     was_cancelled = state["ConditionResult"] == "yes" and tried_s < time_of(state, "InactiveEnter")
     return tried_s > time_of(state, "InactiveExit") and not was_cancelled

@@ -12,13 +12,20 @@ from polity_cli.units.members.states import time_of
 
 _SHORTEST_PAUSE_S = 0.02
 _LONGEST_PAUSE_S = 2.0
-"""systemd does not announce all: an address, a container, or the use of a disk in another namespace."""
+"""The longest polling interval.
+
+systemd sends no signals about addresses, containers, or the use of a disk in another namespace.
+"""
 _BACKSTOP_S = 120.0
 """The age at which states are read again, in case a signal was lost."""
 
 
 class UnitWatcher:
-    """Callers alternate between `look` and `wait`. Without systemd's signals, each poll asks systemd."""
+    """Caches unit states.
+
+    Callers alternate between `look` and `wait`. If systemd's signals are unavailable, every poll queries
+    systemd.
+    """
 
     def __init__(self, members: Members, listener: Listener) -> None:
         self._members = members
@@ -77,7 +84,7 @@ class UnitWatcher:
             return
         if signal.unit not in self._members.names:
             return
-        # A daemon that updates its status line causes signals without any news.
+        # A daemon that updates its status line causes signals without any change of state.
         subject = (signal.unit, signal.kind)
         previous = self._heard.get(subject)
         if previous != signal:
@@ -89,6 +96,6 @@ class UnitWatcher:
 
 
 def pause_since(changed_s: float) -> float:
-    """Return the pause between two polls: short after a change, and ever longer without one."""
+    """Return the polling interval, which is short after a change and grows while nothing changes."""
     quiet_s = monotonic() - changed_s
     return min(max(_SHORTEST_PAUSE_S, quiet_s / 10), _LONGEST_PAUSE_S)

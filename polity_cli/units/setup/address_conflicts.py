@@ -19,11 +19,11 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.members.addresses import Address, NetworkInterfaces, addresses_of
 
 _MOST_REPORTED = 64
-"""A report cuts a longer list of members short."""
+"""A status report truncates the list of members to this length."""
 
 
 class _OtherHolder(NamedTuple):
-    """Another node that has the role's work. `members` is None if its report does not tell."""
+    """Another node that holds the work lock. `members` is None if its report is missing or incomplete."""
 
     ip: IP | None
     members: Sequence[str] | None
@@ -35,7 +35,7 @@ class _OtherHolder(NamedTuple):
 
 
 def check_here(definition: Definition) -> None:
-    """Raise BadInput if this machine needs one of the addresses, and Unfit if one has no card."""
+    """Raise BadInput if this machine needs one of the addresses, or Unfit if one has no usable interface."""
     addresses = addresses_of(definition.addresses, definition.interfaces)
     network_interfaces = NetworkInterfaces(addresses)
     for address in addresses:
@@ -45,7 +45,7 @@ def check_here(definition: Definition) -> None:
         ):
             raise _fixed(address)
         for own in network_interfaces.near(address):
-            # Without its prefix, the address could not show that it is the subnet's broadcast address.
+            # Validate the address with the subnet's prefix length, to detect a broadcast address.
             Address(f"{address.ip}/{own.address.network.prefixlen}")
         network_interfaces.interface_for(address)
 
@@ -104,7 +104,8 @@ def _find_conflict(interface: int, addresses: list[Address], holder: _OtherHolde
         if others & holder_interfaces:
             others -= holder_interfaces
         elif len(others) == 1 and holder is not None and holder.may_have(address):
-            continue  # a card need not answer for the address of another card
+            # The holder's interface may not answer for its node address, if that is on another interface.
+            continue
         if others:
             return BadInput(
                 f"{address.ip} is in use: another machine answers for it ({', '.join(sorted(others))})",
@@ -130,7 +131,7 @@ def _node_ips(session: Session) -> dict[str, IP]:
 
 
 def _set_by_others(network_interfaces: NetworkInterfaces, address: Address) -> list[Assigned]:
-    """Return the entries that no supervisor has set. Earlier versions set theirs without the mark."""
+    """Return the entries that no supervisor has assigned. Earlier versions did not tag theirs as virtual."""
     entries = network_interfaces.entries_of(address)
     return [entry for entry in entries if not entry.is_virtual_ip and (entry.is_permanent or entry.has_route)]
 

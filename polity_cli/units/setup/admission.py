@@ -62,7 +62,7 @@ def check_definition(definition: Definition, lease_s: int, seats: int) -> None:
 
 
 class Admitted(NamedTuple):
-    """`definition` has its role, and the units by the names that systemd gives them."""
+    """A validated service. `definition` includes the role, and uses systemd's canonical unit names."""
 
     service: ManagedService
     definition: Definition
@@ -70,7 +70,7 @@ class Admitted(NamedTuple):
 
 
 def admit(definition: Definition, seats: int, dropped: Collection[str], state_dir: str) -> Admitted:
-    """Make all checks that need only this node, and choose the tie. Raises BadInput, Unfit."""
+    """Run all local checks, and choose the service to create or change. Raises BadInput, Unfit."""
     states = inspection.find(definition.units)
     definition = definition._replace(units=tuple(states))
     check_node(definition, states, state_dir)
@@ -84,7 +84,7 @@ def admit(definition: Definition, seats: int, dropped: Collection[str], state_di
 
 
 def check_node(definition: Definition, states: Mapping[str, State], state_dir: str) -> None:
-    """Raise BadInput or Unfit unless a tie would keep these members off this node while it stands by."""
+    """Raise BadInput or Unfit unless polity can keep these resources stopped while this node is a standby."""
     for unit in sorted(definition.units, key=is_mount, reverse=True):  # a wrong disk matters most
         kind_of(unit, states[unit]).check(states[unit], state_dir)
     if states and (refusal := Ordering(states).refusal(definition)):
@@ -98,7 +98,7 @@ def check_node(definition: Definition, states: Mapping[str, State], state_dir: s
 
 
 def _check_parts_are_free(service: ManagedService, states: Mapping[str, State]) -> None:
-    """Raise BadInput if a unit would get the guards of two ties, which have the same file."""
+    """Raise BadInput if a unit would belong to two services, whose drop-ins would have the same path."""
     parts = [part for state in states.values() for part in parts_of(state)]
     others = [other for other in ManagedService.all() if other != service]
     for unit in (*states, *parts):
@@ -113,7 +113,7 @@ def _check_parts_are_free(service: ManagedService, states: Mapping[str, State]) 
 
 
 def check_fence(service: ManagedService, definition: Definition) -> None:
-    """Raise Unfit if the line would newly rely on a fence that is known not to work here."""
+    """Raise Unfit if the definition switches to a fence that is known not to work on this node."""
     if definition.fence != service.definition().fence:
         fence_of(service, definition).check_new()
 
@@ -127,10 +127,10 @@ def _check_addresses(definition: Definition) -> None:
 def choose_service(
     definition: Definition, dropped: Collection[str] = ()
 ) -> tuple[ManagedService, Definition]:
-    """Return the tie that a line makes or changes, and the definition with its role. Raises BadInput.
+    """Return the service that a definition creates or changes, and the definition with its role set.
 
-    A tie keeps its name when its members change. Its role depends on the line alone. The line may
-    leave out only those of its units that are `dropped`.
+    A service keeps its name when its members change. Its role depends only on the new definition, which may
+    omit an existing unit only if it is in `dropped`. Raises BadInput.
     """
     for unit in dropped:
         if unit in definition.units:
@@ -158,17 +158,17 @@ def choose_service(
 
 
 def _replaces_all(before: Definition, after: Definition, dropped: Collection[str]) -> bool:
-    """Return whether a line that keeps no member of its role is meant to replace them."""
+    """Return whether a definition that keeps none of the role's members is meant to replace them."""
     if before.units:
         return all(unit in dropped for unit in before.units)
     return bool(after.addresses)
 
 
 def _check_no_unfinished_drop(service: ManagedService, definition: Definition) -> None:
-    """Raise BadInput if another supervisor still runs a member that its file has no more."""
+    """Raise BadInput if another supervisor still manages a member that its unit file no longer lists."""
     others = [other for other in ManagedService.all() if other != service]
-    for other, line in commands_in_force(others).items():
-        running = line.definition(default_role=other.stem)
+    for other, command in commands_in_force(others).items():
+        running = command.definition(default_role=other.stem)
         if running.has_any_of(*definition.members):
             raise BadInput(
                 f"{running.text} still belongs to the role {running.role}, because a change to that role "
@@ -215,7 +215,7 @@ def _check_role_kept(before: Definition, after: Definition, *, has_default_role:
 def check_cluster(
     session: Session, service: ManagedService, definition: Definition, interruption: Stop, timeout_s: float
 ) -> list[str]:
-    """Raise PolityError unless the other nodes allow this line. Returns warnings.
+    """Raise PolityError unless the other nodes allow this definition. Returns warnings.
 
     This needs a quorum, without which the members would stop, and start nowhere.
     """
@@ -239,7 +239,7 @@ def check_cluster(
 
 
 def _check_preferred_node(session: Session, service: ManagedService, definition: Definition) -> list[str]:
-    """Raise BadInput if --prefer names no node. A home that the tie has already only gets a warning."""
+    """Raise BadInput if --prefer is an unknown node. If the value is unchanged, return a warning instead."""
     preferred_node = definition.prefer
     if preferred_node is None:
         return []
@@ -260,7 +260,7 @@ def _check_preferred_node(session: Session, service: ManagedService, definition:
 
 
 def _changed_lasting_members(service: ManagedService, definition: Definition) -> list[str]:
-    """Return the new and the dropped members that a node whose line lacks them would leave behind."""
+    """Return the added and dropped units that a node would leave active if its definition omitted them."""
     if service not in ManagedService.all():
         return []
     changed = set(service.definition().units) ^ set(definition.units)

@@ -20,7 +20,10 @@ _BY_HAND = f'See "Freeing a disk" in {manual_page("guides/disk-fence.md")}.'
 
 
 def admit(node: str, before: Definition, after: Definition) -> list[str]:
-    """Raise BadInput or Unfit if a line would newly rely on storage that cannot fence. Returns warnings."""
+    """Raise BadInput or Unfit if a definition starts to rely on storage that cannot fence.
+
+    Return warnings.
+    """
     if after.fence != Fence.DISK:
         return _risks_without_fence(after)
     if (before.fence, before.disk_layers) == (after.fence, after.disk_layers):
@@ -44,9 +47,10 @@ def _risks_without_fence(definition: Definition) -> list[str]:
 
 
 def leave(command: SupervisorCommand, definition: Definition, *, had_fence: bool) -> str:
-    """Free the storage if no other node has the fence. Returns sentences on that, if there is any news.
+    """Unfence the storage if no other node uses the fence. Return a message for the operator, or "".
 
-    Call this once the node's own report shows the change. So of several changes at once, one sees no other.
+    Call this only after this node's report shows the change. If several nodes change at once, at least one of
+    them then sees that no user of the fence remains.
     """
     if not definition.mounts:
         return ""
@@ -69,7 +73,10 @@ def leave(command: SupervisorCommand, definition: Definition, *, had_fence: bool
 
 
 def _why_keep(session: Session, role: str) -> str:
-    """A silent node may be paused with the disk mounted."""
+    """Return why the disk must stay fenced, or "".
+
+    An unreachable node may be paused with the disk mounted.
+    """
     deadline = Deadline(QUERY_TIMEOUT_S)
     reports = read_reports(session, roles=[session.name_of(role, deadline=deadline)])
     reports.pop(session.node, None)
@@ -84,7 +91,7 @@ def _why_keep(session: Session, role: str) -> str:
 
 
 def prove_refusal(node: str) -> list[str]:
-    """Raise PolityError unless the storage of each role for which this node stands by refuses it."""
+    """Raise PolityError unless the storage rejects this node for every role for which it is a standby."""
     services = [service for service in ManagedService.all() if service.definition().fence == Fence.DISK]
     standing_by = [service for service in services if not state_of(service).may_have_work]
     if not standing_by:

@@ -22,7 +22,7 @@ _MODES_BY_PREFIX = {
 
 
 def record_in(status: str, role: str | None) -> Record | None:
-    """Return what the supervisor of `role` does, or None while it replaces itself."""
+    """Return the record of the supervisor of `role`, or None while it replaces itself."""
     if status == _REPLACES:
         return None
     if status.endswith(_WAS_STOPPED):
@@ -33,7 +33,7 @@ def record_in(status: str, role: str | None) -> Record | None:
     if runs := _RUNS.fullmatch(status):
         seat = 1 if runs["seat"] == role else split_seat(runs["seat"])[1]
         return Record(Mode.PINNED if runs["pinned"] else Mode.RUNNING, status, seat=seat)
-    for args, mode in _MODES_BY_PREFIX.items():
-        if status.startswith(args):
+    for prefix, mode in _MODES_BY_PREFIX.items():
+        if status.startswith(prefix):
             return Record(mode, status, is_waiting=mode is Mode.STANDING_BY)
     return Record(None, status)

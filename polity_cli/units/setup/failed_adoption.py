@@ -107,7 +107,7 @@ def _unmanage(service: ManagedService, change: PendingChange) -> None:
     with (
         suppress(PolityError),
         session_for(target.supervisor_command) as session,
-    ):  # status reports a role that is left
+    ):  # `polity status` reports a role that was not retired
         seats = int(target.supervisor_command.value("max") or 1)
         retire_if_last(session, definition.role, seats, Deadline(QUERY_TIMEOUT_S))
     uninstall.delete_tombstone(service)

@@ -15,14 +15,14 @@ from polity_cli.units.setup.supervisor_state import state_of
 
 
 def check_node_is_idle(session: Session, deadline: Deadline) -> None:
-    """Raise StillWorking unless the node is drained, and has no work left. Raises PolityError."""
+    """Raise StillWorking unless the node is drained, and runs no services or jobs. Raises PolityError."""
     hint = "run `polity drain` first. It also checks that the cluster can do without this node"
     if session.tenure_of(mark_of(session.node), deadline=deadline).is_vacant:
         raise StillWorking(f"the fence was not tested: {session.node} is not drained", hint=hint)
     tenures = session.holders(deadline=deadline).values()
     has_run = any(tenure.holder == session.node and tenure.is_leased for tenure in tenures)
     supervisors = map(state_of, ManagedService.all())
-    if has_run or watchdog_owner.claims() or any(found.may_have_work for found in supervisors):
+    if has_run or watchdog_owner.claims() or any(state.may_have_work for state in supervisors):
         raise StillWorking(
             f"the fence was not tested: {session.node} is still running services or jobs", hint=hint
         )
@@ -44,7 +44,7 @@ def limit_s(device: Device) -> int:
 
 
 def starve(device: Device, stop: Stop) -> None:
-    """Feed the device once. If the machine lives on until the limit or until `stop`, disarm and return."""
+    """Feed the device once and wait for the reset. If `limit_s` passes or `stop` is set, disarm it."""
     try:
         device.feed()
         stop.wait(limit_s(device))

@@ -20,7 +20,7 @@ _NOT_FOR_CHECKS = ("NOTIFY_SOCKET", precedence.VARIABLE)
 
 
 def is_due(service: ManagedService, command: SupervisorCommand, plan: ServicePlan) -> bool:
-    """Return whether the line brings a new check to work that is up on this node. Raises Unfit."""
+    """Return whether the definition has a new health check for a service that is up here. Raises Unfit."""
     if command.value("health-cmd") is None:
         return False
     if not plan.holds:
@@ -37,8 +37,8 @@ def run(
 ) -> list[str]:
     """Run the check once, and raise BadInput if it fails. Returns warnings. Raises PolityError.
 
-    The check may ask a member that is yet to start. An adoption, or a line with a start period for that
-    member, then gets a warning.
+    The check may depend on a resource that has not started yet. A failure is then only a warning, provided
+    that this is an adoption or the check has a start period.
     """
     assert job.health is not None
     environment = _environment_of_unit(service) | _role_variables(session, service, job)
@@ -59,7 +59,7 @@ def run(
 
 
 def _role_variables(session: Session, service: ManagedService, job: Job) -> dict[str, str]:
-    """Return what the supervisor tells a check about its role. Raises PolityError."""
+    """Return the POLITY_ variables that the supervisor passes to a health check. Raises PolityError."""
     seat = state_of(service).seat
     deadline = Deadline(QUERY_TIMEOUT_S)
     name = seat_names(session, job.role, seat, deadline)[-1]

@@ -24,7 +24,7 @@ from polity_cli.units.supervisor.control import ControlCommand
 
 
 def add(service: ManagedService, definition: Definition, changes: FileChanges, plan: ServicePlan) -> None:
-    """Tie the members, and stand by. Raises Pinned, Unfit."""
+    """Put the resources under polity's control, and start the supervisor. Raises Pinned, Unfit."""
     needrestart.exempt_units()
     undo = _undoing(changes)
     if plan.way is ApplyMethod.ADOPT:
@@ -47,7 +47,7 @@ def add(service: ManagedService, definition: Definition, changes: FileChanges, p
 
 
 def _undoing(changes: FileChanges) -> FileChanges:
-    """Return what would bring the files back to their present state, after these changes."""
+    """Return the changes that would undo `changes`, restoring the files to their current state."""
     present = {path: read(path) for path in changes.paths if os.path.exists(path)}
     return FileChanges(present, [path for path in changes.written if path not in present])
 
@@ -91,21 +91,21 @@ def _start_fence(service: ManagedService, definition: Definition) -> None:
 
 
 def _forget_failures(service: ManagedService, definition: Definition) -> None:
-    """Reset failed units, because a failure from before the tie is no failed stop under a role."""
+    """Reset failed units, so that a failure from before `add` is not mistaken for a failed stop."""
     for name, state in Members(service, definition).look().items():
         if state["ActiveState"] == ActiveState.FAILED:
             systemd.systemctl("reset-failed", "--", name)
 
 
 def _reload(service: ManagedService, definition: Definition, plan: ServicePlan, undo: FileChanges) -> None:
-    """Have the supervisor take up the written line. If it refuses, put the earlier files back."""
+    """Make the supervisor load the saved definition. If it refuses, restore the previous files."""
     earlier_command = state_of(service).supervisor_command
     try:
         _start_fence(service, definition)
         error = control.order(service, ControlCommand.RELOAD, Deadline(reloading.LIMIT_S))
     except Unfit as failure:
         error = str(failure)
-    except TimeoutError:  # the order stands
+    except TimeoutError:  # the request remains pending
         raise _not_in_force(f"the supervisor is busy: {state_of(service).record.text}") from None
     if not error:
         return

@@ -24,13 +24,16 @@ from polity_cli.wire.report import WorkReport
 
 
 def resource_of(definition: Definition) -> Resource | None:
-    """Return the resource that a line guards with --fence disk, if there is one. Raises Unfit."""
+    """Return the DRBD resource that a definition protects with --fence disk, if any. Raises Unfit."""
     storage = registry.storage_of(definition) if definition.fence == Fence.DISK else None
     return storage.resource() if isinstance(storage, MirrorStorage) else None
 
 
 def forget_former(before: Definition, after: Definition) -> None:
-    """Drop the proof of a resource whose mounts have left a line: nothing will notice if it falls behind."""
+    """Clear `was_proven` for a DRBD resource whose mounts were removed from the definition.
+
+    Nothing would notice if its replica fell behind.
+    """
     if before.mounts == after.mounts:
         return
     with suppress(Unfit, OSError):  # a resource that was taken apart cannot be found
@@ -40,7 +43,10 @@ def forget_former(before: Definition, after: Definition) -> None:
 
 
 def check_name(role: str, resource: str, services: Mapping[str, Mapping[str, WorkReport]]) -> None:
-    """Raise BadInput unless role and resource go together on the other nodes: the mark has that name."""
+    """Raise BadInput if another node pairs this role or this DRBD resource differently.
+
+    The mark is stored under the resource's name, so all nodes must agree.
+    """
     for other_role, works in services.items():
         for node, work in works.items():
             if has_mirror(work) and (other_role == role) != (work.mirror == resource):
@@ -53,9 +59,9 @@ def check_name(role: str, resource: str, services: Mapping[str, Mapping[str, Wor
 
 
 def check_new_replica(session: Session, resource: Resource) -> None:
-    """Raise Unfit if the mark would overwrite or demote this half. Raises PolityError.
+    """Raise Unfit if the mark would make polity overwrite or demote this replica. Raises PolityError.
 
-    The mark outlasts the ties, so this half may have been in use since it was written.
+    The mark remains after a service is removed, so this replica may have been used since it was written.
     """
     mark = marks.read(session, resource.name)
     replica = drbd.observe(resource.minor)
@@ -136,7 +142,7 @@ def find_loss(session: Session, role: str, resource: Resource, deadline: Deadlin
 
 
 def _check_no_better_copy(session: Session, role: str, deadline: Deadline) -> None:
-    """Raise StillWorking if another node answers, and has a copy that can start."""
+    """Raise StillWorking if another node is reachable and has a replica that can be promoted."""
     reports = read_reports(session, roles=[role], fresh_s=None, deadline=deadline)
     reports.pop(session.node, None)
     for node, report in reports.items():

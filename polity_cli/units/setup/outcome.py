@@ -70,7 +70,8 @@ class OutcomeWatcher:
         rollback_deadline = Deadline(self._timeout_s + reloading.LIMIT_S)
         while True:
             supervisor = look_at(self._service)
-            if change is not None:  # second, so that a restored service is never taken for the changed one
+            # Check this second, so that a restored service is never mistaken for the changed one.
+            if change is not None:
                 self._check_not_rolled_back(change)
             deadline = start_deadline
             if supervisor is not None and supervisor.record.is_rolling_back:

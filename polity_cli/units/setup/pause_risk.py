@@ -10,7 +10,7 @@ from polity_cli.wire.fence import Fence
 
 
 def advice_on_pauses(definition: Definition) -> Iterator[Advice]:
-    """Yield advice if a pause of this machine could damage a disk of the tie. Raises Unfit."""
+    """Yield advice if a pause of this machine could damage a disk of the service. Raises Unfit."""
     if definition.fence != Fence.WATCHDOG or not watchdog_devices.is_virtual():
         return
     on_disks = [unit for unit in definition.mounts if Mount.of(unit).has_disk]

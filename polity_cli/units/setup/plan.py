@@ -14,7 +14,7 @@ from polity_cli.units.supervisor import adoption, definition_change
 
 
 class ApplyMethod(Enum):
-    """How a line comes into force on this node."""
+    """How a definition takes effect on this node."""
 
     START = "stop what runs, and start a supervisor"
     ADOPT = "start a supervisor under the running members"
@@ -24,7 +24,11 @@ class ApplyMethod(Enum):
 
 
 class ServicePlan(NamedTuple):
-    """`running` are the members on this node. `cause` says why they, or those of the holder, must stop."""
+    """A plan for applying a definition.
+
+    `running` lists the resources that are active on this node. `cause` is the reason why they, or those on
+    the holder, have to stop.
+    """
 
     way: ApplyMethod
     running: Sequence[str]
@@ -45,7 +49,7 @@ def plan_for(
     states: Mapping[str, State],
     obstacle_to_adoption: Callable[[], str],
 ) -> ServicePlan:
-    """Choose the way that stops the least. Raises PolityError."""
+    """Return the least disruptive plan. Raises PolityError."""
     supervisor_command = SupervisorCommand.of(command)
     running = _running(supervisor_command.values("ip"), states)
     supervisor = state_of(service)
@@ -65,7 +69,7 @@ def plan_for(
 
 
 def runs_unguarded(service: ManagedService, definition: Definition) -> bool:
-    """Return whether members run without drop-ins, as amid an adoption or `remove --keep-running`."""
+    """Return whether members run without drop-ins, as during an adoption or `remove --keep-running`."""
     if layout.drop_ins_of(service):
         return False
     return bool(_running(definition.addresses, inspection.look(definition.units)))
@@ -96,7 +100,7 @@ def _plan_change(
 
 
 def _why_renew(supervisor: SupervisorState, new: SupervisorCommand) -> str:
-    """Return why the supervisor cannot replace itself for the new line, or ""."""
+    """Return why the supervisor cannot replace itself for the new definition, or ""."""
     if cause := definition_change.new_identity(supervisor.supervisor_command, new):
         return cause
     return "" if supervisor.takes_orders else "its supervisor is running an older version"

@@ -17,7 +17,10 @@ from polity_cli.units.supervisor import control, definition_change
 from polity_cli.units.supervisor.control import ControlCommand
 
 LIMIT_S = 180.0
-"""A new line may need a restart, and systemd gives a stop 90 s by default."""
+"""The timeout for a reload.
+
+A new definition may need a restart, and systemd's default stop timeout is 90 s.
+"""
 
 
 class ReloadResult(StrEnum):
@@ -49,7 +52,7 @@ def reload_all() -> Iterator[Reloaded]:
 
 
 def service_named(name: str) -> ManagedService:
-    """Return the tie with this role or this supervisor. Raises BadInput."""
+    """Return the service with this role or this supervisor. Raises BadInput."""
     for service in ManagedService.all():
         if name in (service.supervisor, service.definition().role):
             return service
@@ -63,7 +66,7 @@ def reload_one(service: ManagedService) -> Reloaded:
 
 
 def _replace(service: ManagedService) -> str:
-    """Have a supervisor execute the command in its file. Returns why it has not, or ""."""
+    """Make a supervisor execute the command in its unit file. Return an error message, or ""."""
     try:
         return control.order(service, ControlCommand.RELOAD, Deadline(LIMIT_S))
     except TimeoutError:

@@ -24,9 +24,9 @@ from polity_cli.wire.report import NodeReport, Origin, WorkReport
 
 
 def check(session: Session, service: ManagedService, definition: Definition, deadline: Deadline) -> list[str]:
-    """Raise BadInput if the line would make a new conflict. Returns warnings. Raises PolityError.
+    """Raise BadInput if the definition would create a conflict. Return warnings. Raises PolityError.
 
-    A conflict that exists already does not keep a person from changing an option. `polity status` shows it.
+    An existing conflict does not prevent the operator from changing an option. `polity status` shows it.
     """
     role = session.name_of(definition.role, deadline=deadline)
     use = uses.read(session, role, deadline)
@@ -34,12 +34,12 @@ def check(session: Session, service: ManagedService, definition: Definition, dea
     known = members_so_far(service) if service.definition().role == definition.role else set()
     if not known:
         check_no_job(role, reports, is_recorded_as_job=use is not None and use.kind is Kind.JOB)
-    reports.pop(session.node, None)  # its files say more, and `choose_service` has read them
+    reports.pop(session.node, None)  # the local files have more detail, and `choose_service` has checked them
     services = managed_services_by_role(reports)
     if service.command() and not known:
         old_role = session.name_of(service.definition().role, deadline=deadline)
         if old_role != role:
-            _check_old_role_rests(session, old_role, services.pop(old_role, {}), deadline)
+            _check_old_role_idle(session, old_role, services.pop(old_role, {}), deadline)
     exclusive = (*definition.addresses, *definition.mounts)
     if not exclusive:
         return []
@@ -65,9 +65,10 @@ def check(session: Session, service: ManagedService, definition: Definition, dea
 def check_no_race(
     session: Session, definition: Definition, known: Collection[str], deadline: Deadline
 ) -> None:
-    """Raise Unfit if another role has got a new member since `check`. Raises PolityError.
+    """Raise Unfit if another role has added one of the new resources since `check`. Raises PolityError.
 
-    Call this once the tie is in this node's report. Of two lines at the same moment, one then sees the other.
+    Call this once the service is in this node's report. If two `add` commands run at the same time, at least
+    one then sees the other.
     """
     role = session.name_of(definition.role, deadline=deadline)
     reports = read_reports(session, fresh_s=None, deadline=deadline)
@@ -83,7 +84,7 @@ def check_no_race(
 
 
 def has_new_exclusive(definition: Definition, known: Collection[str]) -> bool:
-    """Return whether the line has a disk or address that is not `known` here."""
+    """Return whether the definition has a disk or address that is not `known` here."""
     exclusive = (*definition.addresses, *definition.mounts)
     return any(member.partition("/")[0] not in known for member in exclusive)
 
@@ -94,14 +95,14 @@ def _report_of(role: str, definition: Definition) -> WorkReport:
 
 
 def members_so_far(service: ManagedService) -> set[str]:
-    """Return the members of the tie's present line. Other nodes see them in this node's report."""
+    """Return the members of the current definition. Other nodes see them in this node's report."""
     if not service.command():
         return set()
     return {member.partition("/")[0] for member in service.definition().members}
 
 
-def _check_old_role_rests(session: Session, role: str, nodes: Collection[str], deadline: Deadline) -> None:
-    """Raise BadInput if these nodes, or a holder, could do a tie's work under its former role."""
+def _check_old_role_idle(session: Session, role: str, nodes: Collection[str], deadline: Deadline) -> None:
+    """Raise BadInput if these nodes, or a holder, could run the service under its former role."""
     tenure = session.tenure_of(role, deadline=deadline)
     workers = {session.tenure_of(lock_of(role), deadline=deadline).holder}
     if not tenure.is_paused:

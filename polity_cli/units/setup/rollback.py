@@ -70,7 +70,7 @@ def roll_back(service: ManagedService, failure: str) -> None:
 
 
 def restore(service: ManagedService, change: PendingChange, failure: str) -> None:
-    """Put the previous definition in force. The caller must hold `layout.changing`. Raises PolityError."""
+    """Restore the previous definition. The caller must hold `layout.changing`. Raises PolityError."""
     change = change._replace(failure=failure)
     pending_change.write(service, change._replace(rollback_error="the rollback was interrupted"))
     try:

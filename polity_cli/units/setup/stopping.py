@@ -31,9 +31,10 @@ def is_active(unit: str) -> bool:
 
 
 def stop_supervisor(service: ManagedService, cause: str) -> None:
-    """Stop it with its members. Raises Pinned, Unfit.
+    """Stop the supervisor and its resources. Raises Pinned, Unfit.
 
-    If a member stays, or a pin has come meanwhile, the supervisor starts again to answer for the work lock.
+    If a resource does not stop, or the service was pinned in the meantime, the supervisor is started again to
+    manage the work lock.
     """
     members = Members(service, service.definition())
     before = state_of(service)
@@ -44,7 +45,7 @@ def stop_supervisor(service: ManagedService, cause: str) -> None:
         _step_down(service, before)
     stopping = run_in_thread("polity stop", partial(_stop_unit, service))
     Stop().wait(members.definition.wait_limit_s, until=stopping)
-    if not stopping.done():  # systemd stops the services first, and knows no --stop-timeout
+    if not stopping.done():  # systemd stops the services first, and does not apply --stop-timeout
         control.note_stop_cause(service, f"{cause}; {reasons.WORK_KILLED}")
         members.look()
         members.kill()
@@ -56,11 +57,11 @@ def stop_supervisor(service: ManagedService, cause: str) -> None:
     for fence in fences_of(service).values():  # a supervisor that was killed has left its fence armed
         fence.disarm()
     if before.is_active:
-        _give_way_to_pin(service, before, running)
+        _honour_late_pin(service, before, running)
 
 
 def _step_down(service: ManagedService, supervisor: SupervisorState) -> None:
-    """Let the supervisor decide between this stop and a pin of the same moment. Raises Pinned."""
+    """Let the supervisor resolve a race between this stop and a pin. Raises Pinned."""
     with suppress(TimeoutError):
         if not control.order(service, control.ControlCommand.STEP_DOWN, Deadline(request_rules.WAIT_LIMIT_S)):
             return
@@ -71,8 +72,8 @@ def _step_down(service: ManagedService, supervisor: SupervisorState) -> None:
         raise
 
 
-def _give_way_to_pin(service: ManagedService, supervisor: SupervisorState, stopped: list[str]) -> None:
-    """Honour a pin that has come to a standby, or to a supervisor that is too old to step down."""
+def _honour_late_pin(service: ManagedService, supervisor: SupervisorState, stopped: list[str]) -> None:
+    """Honour a pin that arrived during the stop of a standby, or of a supervisor too old to step down."""
     try:
         supervisor.check_unpinned()
     except Pinned as error:
@@ -85,11 +86,11 @@ def _give_way_to_pin(service: ManagedService, supervisor: SupervisorState, stopp
 
 
 def _start_again(units: list[str]) -> bool:
-    """Start pinned units, which a supervisor leaves to a person. Returns whether all of them run."""
+    """Start pinned units, which the supervisor would not start. Return whether all of them are running."""
     deadline = Deadline(_RETURN_S)
     with suppress(Unfit):
         while deadline.left_s():
-            systemd.systemctl("start", "--", *units)  # does nothing until a unit has its turn
+            systemd.systemctl("start", "--", *units)  # does nothing until the unit's turn file exists
             if all(map(is_active, units)):
                 return True
             sleep(_RETRY_S)
@@ -110,7 +111,7 @@ def _stop_unit(service: ManagedService) -> None:
 
 
 def end_members(members: Members) -> str:
-    """Stop the members while no supervisor runs. Returns what is left."""
+    """Stop the resources while no supervisor is running. Return what is still active, or ""."""
     deadline = Deadline(members.definition.wait_limit_s)
     with closing(Removal(members)) as removal:
         while True:
@@ -124,7 +125,7 @@ def end_members(members: Members) -> str:
 
 
 def stop_unused_fences(service: ManagedService) -> None:
-    """Stop the units of fences whose files are deleted, and on which no tie relies. Raises Unfit."""
+    """Stop the fence units whose files were deleted and that no service uses. Raises Unfit."""
     for name, fence in fences_of(service).items():
         if any(other.definition().fence == name for other in ManagedService.all()):
             continue
@@ -137,9 +138,10 @@ def stop_unused_fences(service: ManagedService) -> None:
 
 
 def clear_runtime_files(service: ManagedService) -> None:
-    """Delete the permit and the notes of a supervisor that has ended, which a later tie would believe.
+    """Delete the permit and other files of a stopped supervisor, so that a later one does not act on them.
 
-    systemd leaves the folder if the unit's file goes first, and knows nothing of the files beside it.
+    systemd leaves the directory behind if the unit file is deleted first, and does not manage the files next
+    to it.
     """
     if is_active(service.supervisor):  # systemd is restarting it
         return

@@ -29,14 +29,16 @@ from polity_cli.wire.report import Phase, WorkReport
 
 _PROPERTIES = ("ActiveState", "SubState", "StatusText", "MainPID", "ExecMainStatus")
 _START_S = 60.0
-"""Even on an emulated machine, Python has started by then."""
+"""How long to wait for a supervisor to respond. This is enough for Python to start even under emulation."""
 _POLL_S = 0.1
-"""Each poll costs a process."""
+"""Each poll starts a `systemctl` process."""
 
 
 class SupervisorState(NamedTuple):
-    """`supervisor_command` is the one in force, which differs from the unit's file after a reload that has
-    failed."""
+    """The state of a local supervisor.
+
+    `supervisor_command` is the command in effect, which differs from the unit file after a failed reload.
+    """
 
     is_active: bool
     record: Record
@@ -53,7 +55,7 @@ class SupervisorState(NamedTuple):
 
     @property
     def is_idle(self) -> bool:
-        """Whether the supervisor has no work, and would stand by after a restart as it does now."""
+        """Whether the supervisor runs no resources, so that restarting it would change nothing."""
         return self.record.mode in (Mode.STANDING_BY, Mode.UNFIT)
 
     @property
@@ -67,7 +69,7 @@ class SupervisorState(NamedTuple):
 
     @property
     def left(self) -> str:
-        """What the supervisor cannot end, or could not before its own end; or ""."""
+        """What the supervisor cannot stop, or could not stop before it exited. Empty if there is nothing."""
         return self.record.left
 
     def progress(self) -> ServiceProgress:
@@ -97,7 +99,10 @@ class SupervisorState(NamedTuple):
             raise blocked_error(self.left)
 
     def check_unpinned(self) -> None:
-        """Raise Pinned if the voters have pinned the work here. Without a quorum, the record decides."""
+        """Raise Pinned if the service is pinned to this node.
+
+        Without a quorum, use the supervisor's record.
+        """
         role = self.supervisor_command.value("role")
         if role is None:
             return
@@ -110,7 +115,7 @@ class SupervisorState(NamedTuple):
 
 
 def state_of(service: ManagedService, limit_s: float = _START_S) -> SupervisorState:
-    """Ask a supervisor what it does, and wait for one that cannot say that yet. Raises Unfit."""
+    """Return a supervisor's state, waiting if it cannot respond yet. Raises Unfit."""
     deadline = Deadline(limit_s)
     while (state := look_at(service)) is None:
         if not deadline.left_s():
@@ -123,7 +128,7 @@ def state_of(service: ManagedService, limit_s: float = _START_S) -> SupervisorSt
 
 
 def look_at(service: ManagedService) -> SupervisorState | None:
-    """Ask once. Returns None while the supervisor starts, replaces itself, hangs or ends. Raises Unfit."""
+    """Return a supervisor's state, or None while it starts, reloads, hangs or exits. Raises Unfit."""
     (unit,) = systemd.show([service.supervisor], _PROPERTIES)
     command = _command_of(service, unit)
     if is_down(unit) or unit["SubState"].startswith(SubState.AUTO_RESTART):
@@ -153,20 +158,23 @@ def _record_after_end(service: ManagedService, unit: State) -> Record:
 
 
 def commands_in_force(services: Sequence[ManagedService]) -> dict[ManagedService, SupervisorCommand]:
-    """Return the line of each supervisor, without waiting for any. Raises Unfit."""
+    """Return the command that each supervisor is running, without waiting for any. Raises Unfit."""
     units = systemd.show([service.supervisor for service in services], ["MainPID"])
     return {service: _command_of(service, unit) for service, unit in zip(services, units, strict=True)}
 
 
 def _command_of(service: ManagedService, unit: State) -> SupervisorCommand:
-    """Read the process's arguments. Its program is that of the file, because Python puts itself in front."""
+    """Return the command of the running supervisor, or else the one in its unit file.
+
+    The program always comes from the file, because the process's arguments begin with the Python interpreter.
+    """
     written = SupervisorCommand.of(service.command())
     running = SupervisorCommand.of(read(f"/proc/{unit['MainPID']}/cmdline").split("\0")[:-1])
     return running._replace(program=written.program) if running.program else written
 
 
 def _pin_to_this_node(role: str, command: SupervisorCommand) -> pins.Pin | None:
-    """Ask the voters of the supervisor with this line about each of its seats. Raises PolityError."""
+    """Return the pin of any of the role's seats that is pinned to this node. Raises PolityError."""
     with session_for(command) as session:
         deadline = Deadline(QUERY_TIMEOUT_S)
         for seat in seat_names(session, role, int(command.value("max") or 1), deadline):
@@ -178,7 +186,7 @@ def _pin_to_this_node(role: str, command: SupervisorCommand) -> pins.Pin | None:
 
 @contextmanager
 def session_for(command: SupervisorCommand) -> Iterator[Session]:
-    """Connect to the voters of the supervisor with this line. Raises PolityError."""
+    """Open a session with the connection settings in a supervisor's command. Raises PolityError."""
     with closing(Client(_settings_of(command))) as client:
         client.avoid_hung_disk(HUNG_S)
         with client.session(limit_s=QUERY_TIMEOUT_S) as session:

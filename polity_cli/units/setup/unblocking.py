@@ -22,9 +22,9 @@ from polity_cli.units.setup.supervisor_state import state_of
 
 
 class BlockedWork(NamedTuple):
-    """The work may still be on `node`.
+    """A service that may still be running on `node`.
 
-    The voters' `lock` says so, or the supervisor of this node's `service`.
+    The evidence is the work `lock`, or a report from the supervisor of the local `service`.
     """
 
     node: str | None
@@ -54,13 +54,13 @@ def check_other_seats(session: Session, role: str, deadline: Deadline) -> None:
 
 
 def _blocked_service(role: str) -> ManagedService | None:
-    """Return the tie of this role, if its supervisor on this machine cannot end the work. Raises Unfit."""
+    """Return the service with this role if its local supervisor cannot stop it. Raises Unfit."""
     service = service_of_role(role) if systemd.is_running() else None
     return service if service and state_of(service).left else None
 
 
 def _restore_pause(session: Session, role: str, deadline: Deadline) -> None:
-    """Pause the role again, so that no node starts on what a dead node has half restored."""
+    """Pause the role again, so that no node starts with data that a dead node has only partly restored."""
     tenure = session.tenure_of(role, deadline=deadline)
     if tenure.is_paused:
         return
@@ -73,7 +73,10 @@ def _restore_pause(session: Session, role: str, deadline: Deadline) -> None:
 
 
 def _free_lock(session: Session, role: str, block: BlockedWork, deadline: Deadline) -> bool:
-    """Follow the lock through later terms on the same node, such as that of an `unpin` at the same time."""
+    """Release the work lock, and return whether that succeeded.
+
+    This retries if the lock gets a new term on the same node, for example from a concurrent `unpin`.
+    """
     lock = block.lock
     while lock is not None and lock.holder == block.node:
         if disk_pins.suspends_pause(lock):
@@ -85,12 +88,15 @@ def _free_lock(session: Session, role: str, block: BlockedWork, deadline: Deadli
 
 
 def lift(session: Session, role: str, block: BlockedWork, deadline: Deadline) -> bool:
-    """Free the lock, and tell this node's supervisor. Returns whether either was done. Raises PolityError."""
+    """Release the lock and notify the local supervisor.
+
+    Return whether either was done. Raises PolityError.
+    """
     is_done = _free_lock(session, role, block, deadline)
     if block.service is None or block.node != session.node:
         return is_done
     inspection.check_systemd(as_root=not is_done)
-    with suppress(OSError):  # the supervisor has just ended
+    with suppress(OSError):  # the supervisor has just exited
         files.replace(block.service.unblock_file, b"", 0o644)
         return True
     return is_done

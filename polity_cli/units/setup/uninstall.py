@@ -32,7 +32,10 @@ from polity_cli.units.supervisor.control import ControlCommand
 
 
 class Target(NamedTuple):
-    """A tie, which may be partly removed. Its `supervisor_command` is empty if no file has that any more."""
+    """A service to remove, perhaps partly removed already.
+
+    `supervisor_command` is empty if no file has it.
+    """
 
     service: ManagedService
     supervisor_command: SupervisorCommand
@@ -49,7 +52,7 @@ class Target(NamedTuple):
 
 
 def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
-    """Return the tie of a role or a present member, and the name as systemd spells it. Raises PolityError."""
+    """Return the service with this role or member, and the canonical form of `name`. Raises PolityError."""
     services = dict.fromkeys([*ManagedService.all(), *ManagedService.partly_removed()])
     targets = [Target.of(service) for service in services]
     target = _meant_by(name, targets)
@@ -107,7 +110,7 @@ def check_can_let_go(target: Target) -> None:
 
 
 def check_last_node(session: Session, role: str, deadline: Deadline) -> None:
-    """Raise PolityError if another node might start the service once this node gives the role back."""
+    """Raise PolityError if another node might start the service once this node releases the role."""
     users = other_users(session, role, deadline, but=session.node)
     others = {*users.nodes, *pins.contenders(session, role, deadline, confirm=True)} - {session.node}
     if others:
@@ -125,7 +128,10 @@ def check_last_node(session: Session, role: str, deadline: Deadline) -> None:
 
 
 def remove(target: Target, *, keeps_running: bool) -> None:
-    """Stop the members or leave them running, and untie them. The tombstone stays. Raises PolityError."""
+    """Stop managing the resources, and stop them unless `keeps_running` is set.
+
+    The tombstone is kept. Raises PolityError.
+    """
     service = target.service
     has_file = os.path.exists(service.supervisor_file)
     if keeps_running:
@@ -165,10 +171,11 @@ def _delete(service: ManagedService) -> None:
 
 
 def remove_service(service: ManagedService, changes: FileChanges) -> None:
-    """Delete the files before the supervisor's end, which then takes no member along. Raises Unfit."""
+    """Delete the files and only then stop the supervisor, so that no resource stops with it. Raises Unfit."""
     apply(changes)
     systemd.systemctl("daemon-reload")
-    if stopping.is_active(service.supervisor):  # it has let go, or a start of a member has started it too
+    # It may be in LET_GO mode, or the start of a member may have pulled it in.
+    if stopping.is_active(service.supervisor):
         systemd.systemctl("stop", "--", service.supervisor)
         if left := state_of(service).left:
             raise blocked_error(left)
@@ -179,7 +186,7 @@ def remove_service(service: ManagedService, changes: FileChanges) -> None:
 
 
 def free_locks(target: Target) -> bool:
-    """Give back the work locks that a supervisor has left, after `remove`. Returns whether none is left."""
+    """Release any work locks that this node still holds after `remove`. Return whether none remains."""
     seats = int(target.supervisor_command.value("max") or 1)
     try:
         with session_for(target.supervisor_command) as session, session.changing_work_locks():
@@ -196,13 +203,13 @@ def free_locks(target: Target) -> bool:
 
 
 def delete_tombstone(service: ManagedService) -> None:
-    """Raises Unfit."""
+    """Delete the service's tombstone file if it exists. Raises Unfit."""
     if os.path.exists(service.tombstone):
         apply(FileChanges({}, [service.tombstone]))
 
 
 def settle(service: ManagedService, definition: Definition) -> None:
-    """Clear what an interrupted removal has left in the way of this new line. Raises Unfit."""
+    """Clean up after any interrupted removal that would conflict with this definition. Raises Unfit."""
     if service in ManagedService.all():
         stopping.await_earlier_stop(service)
         if state_of(service).has_let_go:

@@ -23,7 +23,10 @@ _OF_A_LAYER = re.compile(r"/dev/([^/]+/|disk/by-(uuid/|label/|id/dm-))[^/]+")
 
 
 def sources_of(definition: Definition) -> list[str]:
-    """Return the device of each mount that has its own data. Raises Unfit, also if that is no device."""
+    """Return the device of each mount that has its own data.
+
+    Raises Unfit, for example if a mount's source is not a block device.
+    """
     points = [point_of(unit) for unit in definition.mounts]
     sources = []
     for unit in definition.mounts:
@@ -42,7 +45,7 @@ def sources_of(definition: Definition) -> list[str]:
 def disks_below(definition: Definition, sources: Sequence[str]) -> list[str]:
     """Return the kernel's names of the lowest devices. The walk ends at multipath, DRBD and RAID.
 
-    A device may be missing if an earlier layer can bring it. Raises Unfit.
+    A device may be missing if an earlier layer can provide it. Raises Unfit.
     """
     layers = _layers_of(definition)
     result: list[str] = []
@@ -147,7 +150,7 @@ def _above(name: str) -> Iterator[str]:
 
 
 def kernel_name(path: str) -> str:
-    """Return a name such as sda1 or dm-3; "" if the path leads to no block device."""
+    """Return a name such as sda1 or dm-3, or "" if the path leads to no block device."""
     if not path.startswith("/dev/"):
         return ""
     name = os.path.basename(os.path.realpath(path))

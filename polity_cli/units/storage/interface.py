@@ -12,19 +12,22 @@ from polity_cli.wire.managed_services import ServiceProblem
 
 
 class Access(NamedTuple):
-    """The right of a node to the storage, under the work lock that it has won in `term`."""
+    """A node's right to use the storage, under the work lock that it acquired in `term`."""
 
     client: Client
     node: str
     term: int
     confirm: Callable[[], None]
-    """Asks a quorum now. Raises PolityError, but never Unfit, unless the node still has the lock."""
+    """Confirms with a quorum that the node still has the lock, or raises a PolityError other than Unfit."""
     over: Stop
-    """Is set when the members begin to stop."""
+    """Set when the resources begin to stop."""
 
 
 class Condition(NamedTuple):
-    """What a check adds to the node's report. Each of the `fields` of `WorkReport` stays until it is set."""
+    """What a check adds to the node's report.
+
+    Each `WorkReport` field keeps its value until it is set again.
+    """
 
     problems: tuple[ServiceProblem, ...] = ()
     fields: Mapping[str, object] = MappingProxyType({})
@@ -33,18 +36,18 @@ class Condition(NamedTuple):
 
 
 class Storage(ABC):
-    """The storage of one tie."""
+    """The storage of one managed service."""
 
     check_s = 5.0
-    """Between two checks."""
+    """The interval between checks."""
     wait_limit_s = 30.0
-    """A call that takes longer counts as hanging: a standby is unfit, and a start fails."""
+    """A call that takes longer counts as hung. A standby then becomes ineligible, and a start fails."""
     needs_release = False
     """Whether a stop waits for `release`, and so for any call that hangs."""
     predicts_failures = False
-    """Whether `check_standby` finds what has ended a term, so that this counts as no failed start."""
+    """Whether `check_standby` also detects the faults that end a term. If so, they are not failed starts."""
     left_over_risk = "may still refuse writes"
-    """What the storage does if the fence stays in force without any tie."""
+    """Describes the risk if the fence remains active after the last service is removed."""
 
     # For commands and the inspection
 
@@ -53,47 +56,47 @@ class Storage(ABC):
         """Raise BadInput or Unfit if `add` must refuse the fence on this node. Returns warnings."""
 
     def problems(self) -> Iterator[ServiceProblem]:
-        """Yield what is wrong with the set-up of a standing tie."""
+        """Yield the problems with the storage setup of an existing service."""
         yield from ()
 
     def problems_without_fence(self) -> Iterator[ServiceProblem]:
-        """Yield what a tie with another fence risks on this storage."""
+        """Yield the risks of using this storage with a fence other than `disk`."""
         yield from ()
 
     @abstractmethod
     def prove_refusal(self, node: str) -> list[str]:
-        """Raise Unfit unless the storage refuses this standby. Changes no data. Returns what was seen."""
+        """Raise Unfit unless the storage rejects this standby. Return the findings. No data is changed."""
 
     @abstractmethod
     def is_fenced(self) -> bool:
-        """Return whether the fence has left something in force. A tie with any fence may ask this."""
+        """Return whether the storage is still fenced. This may be called whichever fence the service uses."""
 
     def forget(self) -> None:  # noqa: B027 - it is optional
-        """Drop what only a running supervisor keeps true, once this node no longer has the fence."""
+        """Discard state that only a running supervisor keeps valid, once this node stops using the fence."""
 
     @abstractmethod
     def unfence(self, session: Session) -> None:
         """Undo what `is_fenced` has found, once no node has this fence. The mounts may be in use."""
 
-    # For the supervisor, which makes one call at a time. After any other PolityError it repeats the call.
+    # For the supervisor, which makes one call at a time, and retries after any PolityError other than Unfit.
 
     @abstractmethod
     def check_standby(self, client: Client) -> Condition:
-        """Raise Unfit if this node, which has no member, could not take the storage."""
+        """Raise Unfit if this node, on which no resource is active, could not acquire the storage."""
 
     @abstractmethod
     def take(self, access: Access, *, is_in_use: bool) -> None:
-        """Shut out all other nodes. No member starts before this returns, and Unfit fails the start.
+        """Fence off all other nodes. No resource starts before this returns, and Unfit fails the start.
 
-        `is_in_use` says that the members are adopted.
+        `is_in_use` is set if running resources are being adopted.
         """
 
     @abstractmethod
     def check_holder(self, access: Access) -> Condition:
-        """Keep the storage. Unfit stops the members, unless they are pinned.
+        """Check and maintain exclusive access. Raising Unfit stops the resources, unless they are pinned.
 
-        A failure to inspect the storage must be returned as a flaw, so that a healthy service keeps running.
-        A program that has inherited running members calls this without `take`.
+        A failure to inspect the storage must be returned as a problem, so that a healthy service keeps
+        running. A supervisor that has inherited running members calls this without `take`.
         """
 
     def assist_stop(self, client: Client, silence: Callable[[], None]) -> None:  # noqa: B027
@@ -106,4 +109,4 @@ class Storage(ABC):
         """End this node's use of the storage after any stop. The work lock stays until this returns."""
 
     def prepare_shutdown(self) -> None:  # noqa: B027
-        """Take leave of other nodes. This follows `release` if the machine shuts down."""
+        """Disconnect from the other nodes. This follows `release` if the machine is shutting down."""

@@ -10,7 +10,7 @@ from polity_cli.units.storage.shared import SharedDisks
 
 
 def storage_of(definition: Definition) -> Storage:
-    """Return the storage below the mounts, whichever fence the line has. May hang. Raises Unfit."""
+    """Return the storage below the mounts, whichever fence is configured. May hang. Raises Unfit."""
     mirrored: set[str] = set()
     for state in systemd.show(definition.mounts, ["What"]):
         mirrored.update(resources.devices_below(disks.path_of(state["What"])))

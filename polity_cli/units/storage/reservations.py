@@ -26,15 +26,18 @@ from polity_cli.units.storage.interface import Access
 from polity_cli.units.storage.scsi import Conflict, Reservation, ScsiDisk
 
 _ROUNDS = 5
-"""Each deposed node that wakes during a round may cost another."""
+"""The maximum number of attempts. Each former holder that resumes during an attempt may require another."""
 
 
 class ReservationTaken(Unfit):
-    """The reservation belongs to somebody from whom this node must not take it."""
+    """The disk is reserved by a node, role or program that this node must not preempt."""
 
 
 class Key(NamedTuple):
-    """A key has 24 bits for the role, 24 for the node, and 16 for the term. Other versions read these."""
+    """A reservation key, with 24 bits for the role, 24 for the node, and 16 for the term.
+
+    Other versions of polity depend on this layout.
+    """
 
     role: int
     node: int
@@ -64,8 +67,11 @@ def _digest(name: str) -> int:
 
 
 def reservation_of_role(disk: ScsiDisk, key: Key) -> Reservation | None:
-    """Read the reservation. Raises ReservationTaken if the work lock of this role says nothing about its
-    holder."""
+    """Return the disk's reservation.
+
+    Raises ReservationTaken if it belongs to another role or program, which this role's work lock does not
+    cover.
+    """
     reservation = disk.reservation()
     if reservation is not None and not key.shares_role(reservation):
         raise ReservationTaken(
@@ -77,8 +83,11 @@ def reservation_of_role(disk: ScsiDisk, key: Key) -> Reservation | None:
 
 
 def reservation_of_node(disk: ScsiDisk, key: Key) -> Reservation | None:
-    """Read the reservation. Raises ReservationTaken if another node may have written under this node's
-    mount."""
+    """Return the disk's reservation.
+
+    Raises ReservationTaken if it belongs to another node, which may have written to the disk while it was
+    mounted here.
+    """
     reservation = reservation_of_role(disk, key)
     if reservation is not None and not key.shares_node(reservation):
         raise ReservationTaken(
@@ -90,7 +99,7 @@ def reservation_of_node(disk: ScsiDisk, key: Key) -> Reservation | None:
 
 
 def take(disk: ScsiDisk, key: Key, access: Access) -> None:
-    """Take a disk of which nothing is in use on this node. Raises PolityError."""
+    """Reserve a disk that is not in use on this node. Raises PolityError."""
     reservation_of_role(disk, key)
     try:
         disk.register(key.number)
@@ -108,7 +117,7 @@ def is_held(disk: ScsiDisk, key: Key) -> bool:
 
 
 def take_in_use(disk: ScsiDisk, key: Key, access: Access) -> None:
-    """Take a disk under a mount that has had the work lock all along. Raises PolityError."""
+    """Reserve a mounted disk, for a node that has held the work lock throughout. Raises PolityError."""
     if reservation := reservation_of_node(disk, key):
         key = Key.decode(reservation.key)  # a pin gives the lock new terms
     try:
@@ -180,12 +189,15 @@ def in_removal_order(disk: ScsiDisk, others: set[int]) -> list[int]:
 
 
 def is_exclusive(disk: ScsiDisk, key: Key) -> bool:
-    """The keys come last: a node that registers later sees this reservation, and withdraws."""
+    """Return whether this node has the reservation and the only key.
+
+    The keys are read last. A node that registers after that sees this reservation, and withdraws.
+    """
     return disk.reservation() == Reservation(key.number, has_own_type=True) and disk.keys() == {key.number}
 
 
 def withdraw(disk: ScsiDisk, key: Key) -> None:
-    """Remove this node's key, unless the reservation would go with it, and open the disk to all."""
+    """Remove this node's key, unless that would release the reservation and let every node write."""
     with suppress(Unfit):  # the holder's next check removes the key
         reservation = disk.reservation()
         if reservation is None or reservation.key != key.number:

@@ -1,6 +1,6 @@
 """Sends the commands of SCSI persistent reservations to a disk, over one path or several.
 
-Each path is a registrant of its own. All calls may hang, and raise Unfit.
+Each path registers separately. Any call may hang or raise Unfit.
 """
 
 import re
@@ -46,7 +46,7 @@ class Conflict(Unfit):
 
 
 class Unsupported(Unfit):
-    """The disk does not know a command."""
+    """The disk does not support a command."""
 
 
 class NotReady(Unfit):
@@ -167,7 +167,7 @@ class ScsiDisk:
                 _send_raw(path, *_EMPTY_MODE_SELECT)
             except Conflict:
                 blocked.append(path)
-            except Unsupported:  # the disk looks at the empty data only after the reservation has let it pass
+            except Unsupported:  # the disk rejects the empty data only after the reservation check has passed
                 continue
             except Unfit as error:
                 logger.debug("skipping a path, because %s", error)
@@ -222,7 +222,10 @@ class ScsiDisk:
 
 
 class MultipathDisk(ScsiDisk):
-    """multipathd registers a path that returns, before it uses that, but only if the disk lists the key."""
+    """A disk with several paths.
+
+    multipathd registers a recovered path before using it, but only if the disk still lists the key.
+    """
 
     def paths(self) -> list[str]:
         states = self._ask_daemon("show", "paths", "raw", "format", "%d %t")
@@ -256,7 +259,7 @@ class MultipathDisk(ScsiDisk):
 
 
 def disk_named(name: str) -> ScsiDisk:
-    """Return the disk with this name of the kernel. Raises Unfit if it is no SCSI disk."""
+    """Return the disk with this kernel name. Raises Unfit if it is not a SCSI disk."""
     is_multipath = devices.is_multipath(name)
     parts = devices.parts_of(name) if is_multipath else [name]
     if not all(part.startswith("sd") for part in parts):
@@ -268,7 +271,7 @@ def disk_named(name: str) -> ScsiDisk:
 
 
 def refuses_writes(path: str) -> bool:
-    """Return whether a reservation shuts out this path. No data changes in either case."""
+    """Return whether a reservation blocks writes through this path. No data changes in either case."""
     for write in _HARMLESS_WRITES:
         try:
             _send_raw(path, *write)

@@ -20,7 +20,7 @@ from polity_cli.units.storage.scsi import ScsiDisk
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _SEARCH_S = 60.0
-"""Between two searches for the disks while all is well. A volume group may grow."""
+"""The interval between searches for the disks while they are healthy. A volume group may gain disks."""
 _WHOLE_DISK_HINT = (
     f"a reservation covers the whole disk, so use a dedicated disk for this role; or {devices.OTHER_FENCES}"
 )
@@ -67,7 +67,7 @@ class SharedDisks(Storage):
     def problems(self) -> Iterator[ServiceProblem]:
         try:
             disks = self._search()
-        except Unfit:  # the supervisor's checks report that, and sooner see its end
+        except Unfit:  # the supervisor's checks report this, and notice a recovery sooner
             return
         yield from self._other_uses(disks)
 
@@ -180,7 +180,7 @@ class SharedDisks(Storage):
         return Key.of(self._definition.role, access.node, access.term)
 
     def _search(self, *, is_mounted: bool = False) -> list[ScsiDisk]:
-        """Find the disks anew. An edit of fstab does not change what `is_mounted`."""
+        """Find the disks again. If `is_mounted`, keep the known sources, since fstab may have been edited."""
         self._search_at_s = -inf
         if not (is_mounted and self._sources):
             self._sources = devices.sources_of(self._definition)

@@ -50,7 +50,10 @@ class ControlCommand(StrEnum):
 
 
 class Control:
-    """The supervisor's end of the sockets. `line` is its running definition. The simulation replaces this."""
+    """The supervisor's end of the sockets.
+
+    `command` is its running definition. The simulation replaces this class.
+    """
 
     def __init__(
         self,
@@ -233,8 +236,8 @@ def _block_file(service: ManagedService) -> str:
 
 def ask(service: ManagedService) -> Record:
     """Return the supervisor's record. Raises OSError, or ValueError if it ends before it answers."""
-    with _connection(service, _RECORD, _ANSWER_S) as line:
-        return Record.decode(line.recv(_LONGEST_RECORD))
+    with _connection(service, _RECORD, _ANSWER_S) as connection:
+        return Record.decode(connection.recv(_LONGEST_RECORD))
 
 
 def takes_orders(service: ManagedService) -> bool:
@@ -252,9 +255,9 @@ def order(service: ManagedService, verb: ControlCommand, deadline: Deadline) -> 
     """Send a request, and return its error or "". After a TimeoutError the request remains pending."""
     while left_s := deadline.left_s():
         try:
-            with _connection(service, _ORDERS, left_s) as line:
-                line.send(verb.encode())
-                answer = line.recv(_LONGEST_MESSAGE).decode(errors="replace")
+            with _connection(service, _ORDERS, left_s) as connection:
+                connection.send(verb.encode())
+                answer = connection.recv(_LONGEST_MESSAGE).decode(errors="replace")
         except (ConnectionError, BlockingIOError):
             sleep(_RETRY_S)
         except FileNotFoundError:
@@ -276,10 +279,10 @@ def _listen(service: ManagedService, name: str, mode: int) -> socket.socket:
 
 @contextmanager
 def _connection(service: ManagedService, name: str, limit_s: float) -> Iterator[socket.socket]:
-    with _socket_path(service, name) as path, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as line:
-        line.settimeout(limit_s)
-        line.connect(path)
-        yield line
+    with _socket_path(service, name) as path, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as sock:
+        sock.settimeout(limit_s)
+        sock.connect(path)
+        yield sock
 
 
 @contextmanager

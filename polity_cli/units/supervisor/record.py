@@ -53,7 +53,7 @@ class Record(NamedTuple):
     """The `Phase` of the service while it is on this node. Earlier versions omit this and later fields."""
     why_not_up: str = ""
     up_since_s: float = 0.0
-    """Since when the service has been up, by `time.monotonic`; 0 while it is not."""
+    """Since when the service has been up, by `time.monotonic`, or 0 while it is not."""
     is_down: bool = False
     """See `WorkReport.is_down`."""
     failure: str = ""
@@ -71,7 +71,7 @@ class Record(NamedTuple):
 
     @staticmethod
     def decode(data: bytes) -> "Record":
-        """Undo `encode` of any version, and ignore the keys that this one lacks. Raises ValueError."""
+        """Decode a record from any version, ignoring unknown keys. Raises ValueError."""
         fields = json.loads(data)
         known = {name: fields[name] for name in Record._field_defaults if name in fields}
         mode = next((mode for mode in Mode if mode == fields.get("mode")), None)

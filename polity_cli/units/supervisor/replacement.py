@@ -33,7 +33,7 @@ TRIAL_VARIABLE = "POLITY_TRIAL"
 """Asks the command to load its code and settings, to print the formats that it reads, and to exit."""
 _VARIABLE = "POLITY_INHERITANCE"
 _TRIAL_S = 60.0
-"""Less than the time for which systemd waits for a reload."""
+"""The timeout for the test run. It is shorter than systemd's timeout for a reload."""
 _HELD_BACK = {signal.SIGTERM, signal.SIGINT}
 
 
@@ -78,13 +78,13 @@ def try_out(command: Sequence[str]) -> float:
 
 
 def _cause_in(stderr: bytes) -> str:
-    """Return polity's own message, which its hint follows, or else the end of Python's traceback."""
+    """Return polity's own error message without its hint, or else the last line of Python's traceback."""
     own = [line for line in stderr.splitlines() if line.startswith(b"polity: ")]
     return last_line(own[-1].removeprefix(b"polity: ") if own else stderr) or "it printed no error message"
 
 
 def execute(command: Sequence[str], package: Package, notify_socket: str) -> NoReturn:
-    """Become the new program. Raises OSError, and then this program can go on."""
+    """Replace this process with the new program. If that raises OSError, this program can continue."""
     environment = os.environ | {_VARIABLE: encode(package), "NOTIFY_SOCKET": notify_socket}
     signal.pthread_sigmask(signal.SIG_BLOCK, _HELD_BACK)  # until the new program has its handlers
     try:

@@ -182,7 +182,7 @@ class RoleKeeper:
         return self.renewals.held
 
     def _with_cause(self, ended: Ended) -> Ended:
-        """Add who has asked for the stop, if anybody has. This may ask systemd, and take long."""
+        """Add who requested the stop, if anyone did. This may query systemd, so it can be slow."""
         if ended.stopped_by and not ended.stop_cause:
             return ended._replace(stop_cause=self._node.control.stop_cause())
         return ended

@@ -100,7 +100,7 @@ class StorageKeeper:
         return EligibilityProblem(problem.text, problem.hint, is_excused) if problem else None
 
     def after_members(self, stop: StopFacts) -> StopFacts:
-        """Return how far a stop has come, with the release of the storage as its last step."""
+        """Return the progress of a stop, with the release of the storage as its last step."""
         self._are_members_gone = stop.is_gone
         needs_release = self._is_needed and (self._storage is None or self._storage.needs_release)
         result = self._period.result if self._period.goal is _StorageGoal.RELEASE else _StorageResult()

@@ -112,7 +112,8 @@ class Supervisor:
             self._reporter.tell(Phase.STOPPED)
         if inherited is not None or state.stopped_s:
             has_first_seat = self._role.renewals is not None and self._role.held.job.seat == 1
-            role = self._role.held.job.role if has_first_seat else node.job.role  # as the voters spell it
+            # Use the voters' spelling of the name.
+            role = self._role.held.job.role if has_first_seat else node.job.role
             connect = partial(self._publisher.connect, role, has_replaced=inherited is not None)
             node.in_background("connect", connect)
 

@@ -31,7 +31,7 @@ class ServiceRun(Frontend, RunWork):
         self._lock_manager = lock_manager
 
     def acquire(self, stop: Stop) -> HeldRole | None:
-        """Wait for the role. Returns None at `stop`. Raises PolityError if waiting cannot help."""
+        """Wait for the role, or return None once `stop` is set. Raises PolityError if waiting cannot help."""
         with stop.waking(self.stop.set):
             try:
                 held = None if stop.is_set() else self.steps.acquire()

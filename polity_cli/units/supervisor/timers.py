@@ -26,8 +26,8 @@ class TimerSetter:
 
     def facts(self) -> TimerFacts:
         wanted = self._wanted
-        is_heard = wanted is not None and wanted.systemd_s == self._systemd_s
-        are_set = is_heard and self._node.group.addresses.is_kept
+        is_systemd_set = wanted is not None and wanted.systemd_s == self._systemd_s
+        are_set = is_systemd_set and self._node.group.addresses.is_kept
         return TimerFacts(wanted, wanted if are_set else None, is_armed=self._armed is not None)
 
     def set(self, wanted: Timers) -> None:

@@ -21,9 +21,10 @@ _KNOWN_COMMANDS = "`run --name NAME`, `start NAME` or `docker compose -p NAME up
 
 
 class ContainerKind(ServiceKind):
-    """If the unit's command does not tell which container it starts, only the rules of a service apply.
+    """A service that runs a container. If the container cannot be identified, only the service rules apply.
 
-    An engine that is a member is not asked about a stop: its own stop proves that all containers are gone.
+    An engine that is itself a member is not queried during a stop, because its own stop proves that all
+    containers are gone.
     """
 
     def __init__(self, name: str) -> None:
@@ -80,7 +81,7 @@ class ContainerKind(ServiceKind):
         workload = self._workload(state)
         return [DOCKER] if workload and workload.engine.endswith("docker") else []
 
-    # At work
+    # While running
 
     def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
         observation = super().observe(members, state)
@@ -90,10 +91,10 @@ class ContainerKind(ServiceKind):
         return observation if observation.lost and not outside.lost else outside
 
     def _observe_workload(self, state: State) -> ResourceObservation:
-        sighting = self._watch.observe(state)
-        if sighting is ContainerState.ENDED:
+        container_state = self._watch.observe(state)
+        if container_state is ContainerState.ENDED:
             return ResourceObservation(lost=f"the container of {self.name} has ended")
-        if sighting is ContainerState.UNKNOWN:
+        if container_state is ContainerState.UNKNOWN:
             return ResourceObservation(
                 doubt=f"the container engine did not report whether the container of {self.name} is running"
             )
@@ -108,7 +109,7 @@ class ContainerKind(ServiceKind):
         if workload and workload.presence():
             workload.end(kills=False)
 
-    # The stop
+    # Stopping
 
     def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
         if left := super().presence(members, state, is_thorough=is_thorough):
@@ -132,7 +133,7 @@ class ContainerKind(ServiceKind):
 
 
 def _close_sockets(engine: State, steps: StopSteps) -> None:
-    """Let the stop commands fail at once that wait for a dead daemon."""
+    """Stop the engine's sockets, so that stop commands that wait for the dead daemon fail immediately."""
     stop = partial(systemd.systemctl, "stop", "--no-block", "--job-mode=ignore-dependencies", "--")
     for socket in sockets_of(engine):
         steps.attempt(socket, "stop now", partial(stop, socket))

@@ -41,7 +41,7 @@ class EngineKind(ServiceKind):
         return f"the containers of {self.name} have left {processes.describe(left)}" if left else ""
 
     def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
-        """End the containers that a crash of the daemon, or its live-restore, has left."""
+        """Stop the containers that have outlived the daemon, after a crash or because of live-restore."""
         super()._force(members, state, steps)
         if not (is_down(state) or steps.must_kill(self.name)):
             return

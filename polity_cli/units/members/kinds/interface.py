@@ -16,7 +16,7 @@ from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 
 class ResourceContext(Protocol):
-    """What a kind may use of `Members`."""
+    """The part of `Members` that a `MemberKind` may use."""
 
     definition: Definition
     states: dict[str, State]
@@ -41,7 +41,7 @@ class MemberKind(ABC):
     missing_file_hint: str
     """What to do if `needed_file` does not exist."""
     restart_options: tuple[str, ...] = ()
-    """For the `systemctl restart` after a crash."""
+    """Extra options for `systemctl restart` after a crash."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -50,14 +50,14 @@ class MemberKind(ABC):
 
     @abstractmethod
     def check(self, state: State, state_dir: str) -> None:
-        """Raise BadInput if `add` must refuse the unit. A standing tie is not asked this again."""
+        """Raise BadInput if `add` must refuse the unit. Later inspections do not repeat this check."""
 
     def check_in_definition(self, definition: Definition, state: State) -> None:
-        """Like `check`, for what depends on the other members. It comes after the search for flaws."""
+        """Like `check`, but for conditions that depend on the other members. It runs after `problems`."""
         return
 
     def problem_of_file(self, state: State) -> ServiceProblem | None:
-        """Return why systemd has no usable file for the unit. No other flaw is sought then."""
+        """Return a problem if systemd has no usable file for the unit. The other checks are then skipped."""
         quoted = shell_word(self.name)
         if state["LoadState"] == LoadState.NOT_FOUND or state["Transient"] == "yes":
             return ServiceProblem(Effect.UNFIT, f"there is no unit file {self.name}", self.missing_unit_hint)
@@ -71,22 +71,25 @@ class MemberKind(ABC):
 
     @abstractmethod
     def problems(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
-        """Yield the flaws that polity's files cannot remove. `states` has all named units."""
+        """Yield the problems that polity's drop-ins cannot fix. `states` contains all listed units."""
 
     def blind_spots(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
-        """Yield the work that polity cannot check. The status shows it, and `add` gives its `caveats`."""
+        """Yield what polity cannot monitor. This appears in the status, whereas `add` prints `caveats`."""
         yield from ()
 
     def revivals(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
-        """Yield what would start the work without systemd. A plain tie only gets a warning for that."""
+        """Yield anything that could start the resource without systemd.
+
+        A plain service only gets a warning.
+        """
         yield from ()
 
     @abstractmethod
     def needed_file(self, state: State) -> str:
-        """Return the path that a start needs; "" if the start itself may provide it."""
+        """Return the path that a start needs, or "" if the start itself may provide it."""
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
-        """Yield what a tie cannot do for the unit."""
+        """Yield warnings about what polity cannot guarantee for the unit."""
         if not definition.fences(self.name) and self.may_outlive_processes(state):
             yield (
                 f"killing the processes of {self.name} may not be enough to stop it. If this node is "
@@ -96,11 +99,11 @@ class MemberKind(ABC):
 
     @abstractmethod
     def may_outlive_processes(self, state: State) -> bool:
-        """Return whether KILL may not end the work."""
+        """Return whether the resource may remain active after the unit's processes are killed."""
 
     @abstractmethod
     def is_lasting(self, state: State) -> bool:
-        """Return whether a node whose line lacks the unit would leave its work behind."""
+        """Return whether a node whose definition omits the unit would leave the resource active."""
 
     # Files
 
@@ -109,7 +112,10 @@ class MemberKind(ABC):
         """Return the rest of the unit's drop-in, after the conditions in its section [Unit]."""
 
     def other_drop_ins(self, service: ManagedService, state: State) -> dict[str, str]:
-        """Return further drop-ins, by their paths in a folder of units. Each must name the permit."""
+        """Return additional drop-ins, by their paths within a unit directory.
+
+        Each must mention the permit.
+        """
         return {}
 
     @abstractmethod
@@ -117,10 +123,10 @@ class MemberKind(ABC):
         """Return the units that need the permit of this member too."""
 
     def needed_by_supervisor(self, state: State) -> list[str]:
-        """Return the units without which the supervisor cannot tell that this one is gone."""
+        """Return the units that the supervisor needs in order to verify that this one has stopped."""
         return []
 
-    # At work
+    # While running
 
     @abstractmethod
     def prepare_start(self, members: ResourceContext) -> None:
@@ -128,30 +134,30 @@ class MemberKind(ABC):
 
     @abstractmethod
     def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
-        """Return what systemd's state does not tell, and note what the stop must check."""
+        """Return what systemd's state does not show, and record what the stop must check."""
 
     def end_remains(self, members: ResourceContext, state: State) -> bool:
-        """End what a crash has left. Returns whether the unit can start again."""
+        """Stop whatever a crash has left behind. Return whether the unit can start again."""
         return True
 
-    # The stop
+    # Stopping
 
     @abstractmethod
     def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
-        """Return what shows that the work is still here. "" lets another node start."""
+        """Return evidence that the resource is still active. Returning "" allows another node to start it."""
 
     @abstractmethod
     def remove(self, members: ResourceContext, state: State, steps: StopSteps) -> str:
-        """Take the next step towards the end of the work. Returns what is left of it."""
+        """Take the next step to stop the resource. Return a description of what is still active."""
 
     def is_stopping(self, state: State) -> bool:
-        """Return whether systemd works on a stop."""
+        """Return whether systemd is stopping the unit, or has queued a job for it."""
         is_queued = bool(state["Job"]) and not is_down(state)
         return is_queued or state["ActiveState"] == ActiveState.DEACTIVATING
 
 
 def activity(name: str, state: State) -> str:
-    """Return what systemd says of a unit that is not down, or ""."""
+    """Return a message with the unit's ActiveState, or "" if it is down."""
     return "" if is_down(state) else f"{name} is {state['ActiveState']}"
 
 

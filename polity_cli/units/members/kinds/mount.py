@@ -27,7 +27,10 @@ DISK_WRITERS = ("systemd-fsck@", "systemd-makefs@", "systemd-growfs@")
 """systemd starts these for a mount even if a condition skips the mount itself."""
 _FSTAB_HINT = "list the mount in /etc/fstab with the option noauto, and run `systemctl daemon-reload`"
 _TERM_S = 0.5
-"""From TERM to KILL, for processes that keep a mount busy. A shell ignores TERM, and a move waits for it."""
+"""The time between SIGTERM and SIGKILL for processes that keep a mount busy.
+
+It is short, because a shell ignores SIGTERM and would delay a switchover.
+"""
 
 
 class MountKind(MemberKind):
@@ -38,7 +41,7 @@ class MountKind(MemberKind):
 
     def check(self, state: State, state_dir: str) -> None:
         point = state["Where"]
-        if not point:  # the unit is missing, which the inspection says
+        if not point:  # the unit is missing, which the inspection reports
             return
         needed = map(os.path.realpath, (state_dir, "/var/lib/serf", sys.executable, __file__))
         if is_of_the_system(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
@@ -88,7 +91,7 @@ class MountKind(MemberKind):
     def companions(self, state: State) -> list[str]:
         return [name for name in related(state, "Requires", "Wants") if name.startswith(DISK_WRITERS)]
 
-    # At work
+    # While running
 
     def prepare_start(self, members: ResourceContext) -> None:
         members.mount(self.name)  # reads the unit now, because fstab may change before the stop
@@ -99,17 +102,20 @@ class MountKind(MemberKind):
                 members.mount(self.name).note_presence()
         return ResourceObservation()
 
-    # The stop
+    # Stopping
 
     def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
         return members.mount(self.name).presence(is_thorough=is_thorough) or activity(self.name, state)
 
     def is_stopping(self, state: State) -> bool:
-        """A queued stop does not count: at a shutdown, it only waits for the supervisor."""
+        """Return whether an unmount is in progress.
+
+        A queued stop does not count, because during a shutdown it is only waiting for the supervisor.
+        """
         return state["ActiveState"] == ActiveState.DEACTIVATING
 
     def remove(self, members: ResourceContext, state: State, steps: StopSteps) -> str:
-        left = members.presence(self.name, state)  # first, because it notes what is mounted
+        left = members.presence(self.name, state)  # this comes first, because it records what is mounted
         if left and self.name in members.definition.mounts:
             self._note_disk(members, steps)
         steps.ask_systemd(self.name, state)
@@ -120,14 +126,14 @@ class MountKind(MemberKind):
         return left
 
     def _note_disk(self, members: ResourceContext, steps: StopSteps) -> None:
-        """Note that the disk is mounted. It still writes after an unmount has taken it from the table."""
+        """Record that the disk is mounted. Writes can continue after it has left the mount table."""
         mount = members.mount(self.name)
         if mount.has_disk and (self.name in steps.mounted or mount.note_presence()):
             steps.mounted.add(self.name)
             members.mounted_s = boottime_s()
 
     def _evict(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
-        """Free the mount by force. systemd tries first, because it stops the users in their own way."""
+        """Free the mount by force. systemd tries first, because it can stop the mount's users cleanly."""
         stop = steps.attempts.get((self.name, "stop"))
         was_repeated = stop is not None and stop.number > 1
         has_failed = is_down(state) or (was_repeated and state["Result"] != UnitResult.SUCCESS)
@@ -136,7 +142,7 @@ class MountKind(MemberKind):
             steps.attempt(self.name, f"evict {number}", partial(members.mount(self.name).evict, number))
 
     def _signal_for_users(self, steps: StopSteps) -> signal.Signals:
-        """Return TERM at first, and KILL once the users of the mount have had their time."""
+        """Return SIGTERM at first, and SIGKILL once the grace period for the mount's users is over."""
         if steps.is_killed:
             return signal.SIGKILL
         termed_s = steps.termed_s.setdefault(self.name, monotonic())
@@ -144,7 +150,7 @@ class MountKind(MemberKind):
 
 
 def is_mounted_with_all(point: str, fstab: str) -> bool:
-    """Return whether `mount -a` would mount this point. It asks no unit, and waits for no reload."""
+    """Return whether `mount -a` would mount this point. It bypasses systemd, so it needs no daemon-reload."""
     for fields in map(str.split, fstab.splitlines()):
         if len(fields) < 2 or fields[0].startswith("#"):
             continue
@@ -156,12 +162,12 @@ def is_mounted_with_all(point: str, fstab: str) -> bool:
 
 
 def _other_mounts_of_device(unit: str, members: Mapping[str, State]) -> Iterator[ServiceProblem]:
-    """Yield what a stop would unmount too, such as the other subvolumes of a btrfs."""
+    """Yield a problem for each other mount that a stop would unmount too, such as a btrfs subvolume."""
     mount = Mount.of(unit)
     points = set(mount.points_of_device())
     managed = {name for service in ManagedService.all() for name in service.definition().mounts}
     for name in managed - members.keys():
-        with suppress(Unfit):  # a lost unit is a flaw of its own tie
+        with suppress(Unfit):  # a missing unit is reported by the service that it belongs to
             other = Mount.of(name)
             if other.shares_device_with(mount):
                 points.add(other.point)
@@ -173,9 +179,10 @@ def _other_mounts_of_device(unit: str, members: Mapping[str, State]) -> Iterator
 
 
 def _any_disk_check(service: ManagedService, mount_file: str, mount_drop_in: str) -> str:
-    """Return a drop-in for all instances of systemd-fsck@, which skips the one that a tied mount requires.
+    """Return a drop-in for all systemd-fsck@ instances that skips a managed disk if there is no permit.
 
-    An instance is named after its device. If a boot follows an edit of fstab, polity has not seen that name.
+    An instance is named after its device. polity does not know that name if fstab was edited just before a
+    reboot.
     """
     test = 'test -e "$1" || test ! -e "$2" || ! grep -qsxF "Requires=$4" "$3"'
     args = ["/bin/sh", "-c", test, "polity", service.permit, mount_drop_in, mount_file]

@@ -14,7 +14,7 @@ from polity_cli.units.members.kinds.stack import StackKind
 
 
 def kind_of(name: str, state: State) -> MemberKind:
-    """Return the rules for a named unit or a follower."""
+    """Return the `MemberKind` for a listed unit or a follower."""
     if is_mount(name):
         return MountKind(name)
     if name == DOCKER:

@@ -23,7 +23,7 @@ from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _REMAINS_S = 4.0
-"""The time that the other processes of a crashed service get to end, before a restart kills them."""
+"""How long the remaining processes of a crashed service may take to exit before a restart kills them."""
 
 
 class ServiceKind(MemberKind):
@@ -87,7 +87,7 @@ class ServiceKind(MemberKind):
         return bool(state["ExecStop"] or state["ExecStopPost"])
 
     def may_outlive_processes(self, state: State) -> bool:
-        """With a stop command, the main process may be a mere client of the real work."""
+        """Return whether a stop command suggests that the main process may be only a client of the server."""
         client_types = (ServiceType.SIMPLE, ServiceType.EXEC, ServiceType.ONESHOT)
         return self._can_be_undone(state) and state["Type"] in client_types
 
@@ -125,10 +125,10 @@ RestartPreventExitStatus=
     def companions(self, state: State) -> list[str]:
         return [*sockets_of(state), *parts_of(state)]
 
-    # At work
+    # While running
 
     def prepare_start(self, members: ResourceContext) -> None:
-        """A service needs nothing."""
+        """Do nothing, because a service needs no preparation."""
 
     def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
         login_sessions.claim(state)  # a new session changes no state of the unit
@@ -152,9 +152,9 @@ RestartPreventExitStatus=
         return True
 
     def _end_outside_work(self, state: State) -> None:
-        """End what a crash has left outside of the control group. A plain service has nothing there."""
+        """Stop what a crash has left outside the control group. An ordinary service has nothing there."""
 
-    # The stop
+    # Stopping
 
     def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
         if not is_down(state):
@@ -170,7 +170,7 @@ RestartPreventExitStatus=
         return self._retry_pending_commands(state, steps) if self.name.endswith(".service") else ""
 
     def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
-        """End what systemd leaves: send TERM, and later KILL, to the processes that KillMode= has spared."""
+        """Send SIGTERM, and later SIGKILL, to the processes that KillMode= has left running."""
         if not is_down(state):
             return
         remains = members.processes_of(self.name)
@@ -182,7 +182,7 @@ RestartPreventExitStatus=
             processes.signal_all(remains, signal.SIGKILL)
 
     def _retry_pending_commands(self, state: State, steps: StopSteps) -> str:
-        """Repeat the stop commands that have not succeeded. Returns what is still owed."""
+        """Retry the stop commands that have not succeeded. Return a message if any is still pending."""
         pending = stop_commands.pending_commands_of(
             state, is_unhealthy=steps.is_unhealthy, was_killed=self.name in steps.killed
         )
@@ -205,7 +205,8 @@ RestartPreventExitStatus=
             if attempt is None or (pending.must_succeed and attempt.task.exception()):
                 steps.attempt(self.name, "undo", partial(stop_commands.run, state, pending))
                 return owed
-        if state["Result"] != UnitResult.SUCCESS:  # or the next supervisor would find the same debt
+        # Clear the failure, or the next supervisor would run the stop commands again.
+        if state["Result"] != UnitResult.SUCCESS:
             systemd.systemctl("reset-failed", "--", self.name)
         return ""
 
@@ -227,7 +228,7 @@ def _need_of(mount: str) -> str:
     # PartOf= passes on a stop or a restart by systemctl, and StopPropagatedFrom= also a plain `umount`.
     text = f"PartOf={mount}\nStopPropagatedFrom={mount}\n"
     point = point_of(mount).replace("%", "%%")
-    if not point.isprintable():  # a condition has no escapes
+    if not point.isprintable():  # conditions do not support escape sequences
         return text
     if point.endswith((" ", "\\")):  # systemd would strip the blank, or join the next line
         point += "/"

@@ -41,7 +41,7 @@ class StackKind(ContainerKind):
             problem = self._restart_policy(stack, config.with_restart_policy)
             raise BadInput(problem.text, hint=problem.hint)
         if is_up(state):
-            with suppress(Unfit):  # the supervisor reports a silent engine
+            with suppress(Unfit):  # the supervisor reports an unresponsive engine
                 self._check_running(stack, state)
 
     def _check_running(self, stack: Stack, state: State) -> None:
@@ -58,7 +58,7 @@ class StackKind(ContainerKind):
         if DOCKER in states:
             return
         stack = self._workload(states[self.name])
-        with suppress(Unfit):  # the supervisor reports a silent engine
+        with suppress(Unfit):  # the supervisor reports an unresponsive engine
             revived = [
                 container
                 for container in stack.containers()
@@ -71,7 +71,7 @@ class StackKind(ContainerKind):
         if DOCKER in definition.units:
             return
         stack = self._workload(state)
-        with suppress(Unfit):  # the supervisor reports a silent engine
+        with suppress(Unfit):  # the supervisor reports an unresponsive engine
             stack.containers()
         if stack.uncertain:
             names = ", ".join(stack.uncertain)
@@ -104,10 +104,10 @@ class StackKind(ContainerKind):
         yield from super().caveats(definition, state)
 
     def _has_lost_its_daemon(self, state: State) -> bool:
-        """`up -d` leaves no process in the unit, whatever its type."""
+        """Return False, because `up -d` leaves no process in the unit, whatever its type."""
         return False
 
-    # At work
+    # While running
 
     def _observe_workload(self, state: State) -> ResourceObservation:
         return self._stack_watch.observe(self._workload(state), state)

@@ -24,7 +24,7 @@ _TOKEN = re.compile(r'"(?:\\.|[^"\\])*"|#.*|[{};]|[^\s{};]+')
 
 
 class ConfigSection(NamedTuple):
-    """A pair of braces in drbd.conf(5)."""
+    """A section of drbd.conf(5), which is enclosed in braces."""
 
     title: list[str]
     statements: list[list[str]]
@@ -103,7 +103,10 @@ def write_fallback(device: str, resource: str) -> str:
 
 
 def _own_file(paths: list[str], device: str, resource: str) -> str:
-    """Choose by the files' text, so that a valid draft never stands in for a file with an error."""
+    """Return the file that defines the resource.
+
+    This searches the text of the files, so that a valid draft is never used in place of a file with an error.
+    """
     if resource:
         candidates = [path for path in paths if resource in _resources_in(path)]
     else:

@@ -9,7 +9,7 @@ from polity_cli.units.storage.mirror.rules import DiskState, MirrorLink, Replica
 
 _STATUS = "/proc/drbd"
 _ANSWER_S = 60.0
-"""A promotion waits for DRBD's time-out, and then for the handler."""
+"""A promotion waits for DRBD's timeout, and then for the handler."""
 _CONNECTED = re.compile(r"Connected|.*Sync.*|WFBitMap.|Verify.|Ahead|Behind")
 _DEVICE = re.compile(
     r"cs:(?P<link>\w+) ro:(?P<role>\w+)/(?P<peer>\w+) ds:(?P<disk>\w+)/(?P<peer_disk>\w+) . (?P<io>[rs])"
@@ -17,7 +17,7 @@ _DEVICE = re.compile(
 
 
 def status() -> str:
-    """Return the kernel's text, or "" if the module is not loaded. Raises Unfit if the state is unknown.
+    """Return the text of /proc/drbd, or "" if the module is not loaded. Raises Unfit if the state is unknown.
 
     This starts no process, and waits for no lock that a promotion holds.
     """
@@ -78,5 +78,5 @@ def _link(state: str) -> MirrorLink:
 
 
 def _disk_state(state: str) -> DiskState:
-    """A disk that is attaching, negotiating or failed counts as absent."""
+    """Parse a disk state. A disk that is attaching, negotiating or failed counts as absent."""
     return DiskState(state) if state in list(DiskState) else DiskState.DISKLESS

@@ -10,7 +10,7 @@ from polity_cli.wire.mirrors import DiskMatch, MirrorState
 
 
 class MirrorView(NamedTuple):
-    """A half, and what the mark has last said. `current` is None until the voters have answered."""
+    """The local replica and the last known mark. `current` is None until the voters have answered."""
 
     resource: str
     replica: ReplicaState
@@ -43,7 +43,7 @@ def _disk_match(current: Current | None) -> DiskMatch:
 
 
 def _awaits_proof(replica: ReplicaState) -> bool:
-    """Return whether the resync is over, but this half could not yet take over from a dead holder."""
+    """Return whether the resync is over, but this replica could not yet take over from a dead holder."""
     return replica.is_in_sync and rules.needs_answer(replica)
 
 
@@ -61,7 +61,7 @@ def _state_of(replica: ReplicaState) -> MirrorState:
 
 
 def obstacle(view: MirrorView) -> ServiceProblem:
-    """Say why a half cannot work."""
+    """Return the reason why this replica cannot be used."""
     return ServiceProblem(
         Effect.UNFIT, _cause(view), "`polity status` shows the state of the mirror, and what to do"
     )

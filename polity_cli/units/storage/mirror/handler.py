@@ -25,13 +25,16 @@ from polity_cli.units.storage.mirror.rules import Current
 
 FOLDER = "/run/polity-mirror"
 _FIRST_RETRY_S = 0.1
-"""Clients wait meanwhile."""
+"""The first retry delay, which is short because clients are waiting for their writes."""
 _LONGEST_RETRY_S = 1.0
 """Keeps the retries within what hook voters can handle, which is about one query per second."""
 
 
 class Note(NamedTuple):
-    """A later version reads this after an upgrade. `role` is empty once the mirror has no tie."""
+    """The data that the supervisor saves for the handler.
+
+    A later version must be able to read it after an upgrade. `role` is empty once no service uses the mirror.
+    """
 
     resource: str
     minor: int
@@ -48,7 +51,7 @@ class Note(NamedTuple):
 
     @staticmethod
     def load(resource: str) -> "Note":
-        """Raises Unfit."""
+        """Return the saved note of a resource. Raises Unfit if there is none."""
         text = read(f"{FOLDER}/{resource}")
         if not text:
             raise Unfit(f"no service with --fence disk has used the resource {resource!r} since the boot")
@@ -64,7 +67,7 @@ def all_notes() -> list[Note]:
 
 
 def was_proven(resource: str) -> bool:
-    """Return what a supervisor has last noted for `ReplicaState.was_proven` since the boot."""
+    """Return the last value of `ReplicaState.was_proven` that a supervisor has saved since the boot."""
     try:
         return Note.load(resource).was_proven
     except Unfit:
@@ -72,20 +75,24 @@ def was_proven(resource: str) -> bool:
 
 
 def forget_proof(resource: str) -> None:
-    """Raises OSError."""
+    """Clear `was_proven` in the note of a resource. Raises OSError."""
     if was_proven(resource):
         Note.load(resource)._replace(was_proven=False).save()
 
 
 def answer(client: Client, note: Note) -> str:
-    """Win the mark and return "", or return why not. While writes are frozen, this waits for a quorum."""
+    """Record this replica in the mark as the only current one.
+
+    Return "", or the reason for failing. While writes are frozen, this waits for a quorum.
+    """
     failures = 0
     while True:
         try:
             with client.session(limit_s=QUERY_TIMEOUT_S) as session:
                 return win(session, note)
         except PolityError as error:
-            if not drbd.observe(note.minor).is_frozen:  # DRBD has its peer again, or repeats a promotion
+            # If writes are not frozen, the peer is back, or this is a promotion, which DRBD retries.
+            if not drbd.observe(note.minor).is_frozen:
                 return str(error)
         failures += 1
         Stop().wait(backoff_s(failures, _FIRST_RETRY_S, _LONGEST_RETRY_S))
@@ -94,7 +101,7 @@ def answer(client: Client, note: Note) -> str:
 def win(session: Session, note: Note) -> str:
     """Make one attempt of `answer`. Raises PolityError.
 
-    A mark that names this copy already needs a new term too, because its release may be in flight.
+    The mark needs a new term even if it already names this replica, because a release may be in flight.
     """
     if not has_lock(session, note):
         return f"{session.node} does not hold the work lock of {note.role}, so it may not write alone"
@@ -112,7 +119,7 @@ def win(session: Session, note: Note) -> str:
 
 
 def has_lock(session: Session, note: Note) -> bool:
-    """Return whether this node may try. A deposed node that won the mark would only shut the holder out."""
+    """Return whether this node may claim the mark. A former holder that did would lock out the new one."""
     if not note.role:
         return True
     deadline = Deadline(QUERY_TIMEOUT_S)

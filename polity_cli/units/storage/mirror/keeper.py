@@ -29,15 +29,18 @@ from polity_cli.units.storage.mirror.resources import Resource
 from polity_cli.units.storage.mirror.rules import Current, DiskState, MirrorLink, PeerCopy, ReplicaState
 
 _SETTLING_S = 15.0
-"""After a change, each check reads the mark for so long. The other half may notice it a time-out later."""
+"""For this long after a change, every check reads the mark.
+
+The peer may notice the change a timeout later.
+"""
 _DEGRADED_S = 5.0
-"""Between two readings of the mark, and between two repairs, while something is wrong."""
+"""The interval between reads of the mark, and between repairs, while the mirror is degraded."""
 _AT_REST_S = 30.0
-"""Between two readings otherwise, which only a very late write can make differ."""
+"""The interval between reads while the mirror is healthy. Only a very late write can change the mark then."""
 _HANDLER_S = 30.0
 """A handler that takes longer may be dead. drbdadm also gives up on one after ten minutes."""
 _HANDSHAKE_S = 0.9
-"""A connection that lasts from one check to the next was accepted by both halves."""
+"""A connection that lasts from one check to the next was accepted by both DRBD nodes."""
 _BITMAP_S = 60.0
 """Enough to send the bitmap of a large disk, which has 32 MiB for each TiB."""
 _MANUAL_COMMAND_S = 1.5
@@ -154,7 +157,10 @@ class MirrorController:
                 note.delete()
 
     def check(self, client: Client, *, is_working: bool) -> MirrorView:
-        """Do what is due. Without a quorum the halves still connect, but none discards anything."""
+        """Repair the link or update the mark, if that is due.
+
+        Without a quorum the replicas still connect, but neither discards any data.
+        """
         replica = self._observe_with_identity()
         if replica.is_connected:
             self._may_discard = False
@@ -183,7 +189,10 @@ class MirrorController:
         return now_s >= self._read_s + (_AT_REST_S if is_at_rest else _DEGRADED_S)
 
     def update_mark(self, client: Client, *, is_working: bool) -> Current:
-        """Read the mark, then observe DRBD, and write what follows. Raises PolityError."""
+        """Read the mark, then observe DRBD, and update the mark if the rules require it.
+
+        Raises PolityError.
+        """
         with client.session(limit_s=QUERY_TIMEOUT_S) as session:
             mark = marks.read(session, self.resource.name)
             replica = self._observe_with_identity()
@@ -246,7 +255,10 @@ class MirrorController:
             self._register()
 
     def _read_evidence(self, client: Client, *, is_working: bool) -> tuple[Current, PeerCopy]:
-        """Find out who has the current copy. Without a quorum, only the reasons to stay apart persist."""
+        """Find out who has the current copy.
+
+        Without a quorum, keep only the earlier reasons not to connect.
+        """
         try:
             current = self.update_mark(client, is_working=is_working)
             if current is not Current.OTHER or self.view.replica.is_primary:
@@ -283,7 +295,10 @@ class MirrorController:
             drbd.run("drbdsetup", "disconnect", *resources.endpoints(self.resource), "--force")
 
     def may_thaw(self, client: Client) -> bool:
-        """Return whether a quorum would let the frozen writes complete. Stand in for an overdue handler."""
+        """Return whether a quorum would let the frozen writes complete.
+
+        If the fence-peer handler is overdue, this does its job instead.
+        """
         with suppress(PolityError), client.session(limit_s=QUERY_TIMEOUT_S) as session:
             if self.frozen_s < _HANDLER_S:
                 mark = marks.read(session, self.resource.name)

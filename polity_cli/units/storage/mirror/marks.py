@@ -75,13 +75,13 @@ class Mark(NamedTuple):
 
 
 def read(session: Session, resource: str) -> Mark:
-    """Ask a quorum. Raises PolityError."""
-    name = lock_of(f" mirror {resource}")  # no role's name starts with a blank
+    """Read the mark of a DRBD resource from a quorum. Raises PolityError."""
+    name = lock_of(f" mirror {resource}")  # no user's role name can start with a space
     return Mark(name, session.tenure_of(name, deadline=Deadline(QUERY_TIMEOUT_S)))
 
 
 def write(session: Session, mark: Mark, value: Current, copy: Copy) -> Mark:
-    """Begin a new term, if the mark still has the one that was read. Raises PolityError otherwise."""
+    """Write `value` as a new term of the mark. Raises PolityError if the mark changed since it was read."""
     holder = _BOTH if value in (Current.BOTH, Current.QUESTIONED) else copy.holder
     prefix = _PREFIXES.get(value, _BY_RULE)
     reason = REASONS[value]
@@ -100,7 +100,7 @@ def write(session: Session, mark: Mark, value: Current, copy: Copy) -> Mark:
 
 
 def since(session: Session, mark: Mark) -> int:
-    """Return the Unix time since which the mark names one copy; 0 if there is none. Raises PolityError."""
+    """Return the Unix time since which the mark names one copy, or 0 if there is none. Raises PolityError."""
     if not mark.node:
         return 0
     log = session.tenures(mark.name, current=mark.tenure, deadline=Deadline(QUERY_TIMEOUT_S))

@@ -12,7 +12,7 @@ from polity_cli.units.storage.devices import program
 _UNITS = frozenset({"nfs-server.service", "nfs-kernel-server.service"})
 _PORT = 2049
 _STATES = ("listening", "syn-recv", "established", "close-wait")
-"""In all other states of TCP, a socket takes no further reply."""
+"""In all other TCP states, a socket cannot send another reply."""
 
 
 def is_member(definition: Definition) -> bool:

@@ -68,7 +68,10 @@ class Resource(NamedTuple):
 
 
 def devices_below(source: str) -> list[str]:
-    """Return the devices of DRBD that are this source, even while it is missing, or lie below it now."""
+    """Return the DRBD devices currently below a source.
+
+    A DRBD path is returned as it is, even if the device is missing.
+    """
     if re.match(r"/dev/drbd(\d+$|/|_\w+$)", source):
         return [source]
     name = devices.kernel_name(source)

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 
 class Current(Enum):
-    """Which copies have all confirmed writes, as the mark tells one half."""
+    """Which replicas have all acknowledged writes according to the mark, from one node's point of view."""
 
     BOTH = auto()
     QUESTIONED = auto()
@@ -29,7 +29,7 @@ class Current(Enum):
     after a disk replacement. Only the operator can tell which.
     """
     ACCEPTED = auto()
-    """A person has chosen this copy, and has accepted the loss of what it lacks."""
+    """An operator has chosen this copy, and has accepted the loss of what it lacks."""
     UNKNOWN = auto()
     """The mirror is new to these voters, or a rescue may have lost a change of the mark."""
 
@@ -63,7 +63,7 @@ class DiskState(StrEnum):
 
 
 class ReplicaState(NamedTuple):
-    """What DRBD shows on this node. It notices a lost link only after a time-out."""
+    """What DRBD shows on this node. It notices a lost link only after a timeout."""
 
     link: MirrorLink = MirrorLink.DOWN
     disk: DiskState = DiskState.DISKLESS
@@ -74,9 +74,9 @@ class ReplicaState(NamedTuple):
     synced_percent: int = 0
     """The progress of a resync."""
     was_proven: bool = False
-    """Whether the supervisor has had a proof of `is_proven`, and the disk has been up to date ever since."""
+    """Whether the supervisor has confirmed `is_proven`, and the disk has been up to date ever since."""
     has_asked: bool = False
-    """Whether it has written QUESTIONED, and the disk has been up to date ever since."""
+    """Whether the supervisor has written QUESTIONED, and the disk has been up to date ever since."""
     out_of_sync_kib: int = 0
     """The data that DRBD knows to differ although both disks are up to date."""
     is_sending_bitmap: bool = False
@@ -100,40 +100,40 @@ class ReplicaState(NamedTuple):
 
     @property
     def is_usable(self) -> bool:
-        """Whether the disk has the data of one moment, however old."""
+        """Whether the disk has consistent data, however old."""
         return self.disk in (DiskState.UP_TO_DATE, DiskState.CONSISTENT, DiskState.OUTDATED)
 
     @property
     def sees_peer_disk(self) -> bool:
-        """Whether DRBD has compared the copies. Beside a diskless peer, it calls any copy up to date."""
+        """Whether DRBD has compared the replicas. If the peer is diskless, it reports any as up to date."""
         return self.is_connected and self.peer_disk is not DiskState.DISKLESS
 
     @property
     def is_proven(self) -> bool:
-        """Whether "up to date" can be believed. Any handshake gives a disk that state, even a failed one."""
+        """Whether the state UpToDate can be trusted. Any handshake sets that state, even a failed one."""
         knows_peer_disk = self.peer_disk not in (DiskState.UNKNOWN, DiskState.DISKLESS)
         return self.is_up_to_date and (self.was_proven or self.is_primary or knows_peer_disk)
 
 
 def needs_answer(replica: ReplicaState) -> bool:
-    """Return whether only the primary can prove this copy, by an answer in the mark.
+    """Return whether the primary has to confirm, through the mark, that this replica is up to date.
 
-    The last packet of a resync can be lost. The primary then takes this copy for incomplete, and freezes
-    nothing when it loses the link. Without a quorum, it cannot take the mark either.
+    The last packet of a resync can be lost. The primary then considers this replica incomplete, and does not
+    suspend writes when it loses the link. Without a quorum, it cannot update the mark either.
     """
     return replica.is_peer_primary and not replica.was_proven
 
 
 def is_answered(current: Current, replica: ReplicaState) -> bool:
-    """Return whether the other half has seen this copy up to date, after this half has."""
+    """Return whether the peer has confirmed that this replica is up to date, after this node asked."""
     return replica.has_asked and current is Current.BOTH
 
 
 def may_work_alone(current: Current, replica: ReplicaState) -> bool:
-    """Return whether this half may win the mark.
+    """Return whether this replica may be recorded in the mark as the only current one.
 
-    A failed disk falls behind at once, and the mark follows later, if the primary lives that long. Such a
-    disk returns as Consistent, as any disk does after a boot. So that state is never enough.
+    A failed disk falls behind immediately, but the mark is updated only later, and only if the primary
+    survives. Such a disk comes back as Consistent, like any disk after a boot, so that state is never enough.
     """
     if current is Current.UNCONFIRMED:
         # The mark already excludes the peer, and a primary cannot switch to a disk with other data.
@@ -142,7 +142,7 @@ def may_work_alone(current: Current, replica: ReplicaState) -> bool:
 
 
 def may_promote(current: Current, replica: ReplicaState) -> bool:
-    """Return whether this half may become the primary.
+    """Return whether this replica may become the primary.
 
     DRBD does not ask the handler if its peer is diskless, or if it remembers that peer as outdated.
     """
@@ -158,23 +158,26 @@ def may_promote(current: Current, replica: ReplicaState) -> bool:
 
 
 def next_mark(current: Current, replica: ReplicaState, *, is_working: bool) -> Current | None:
-    """Return what this half should write, if anything. `is_working` says that it has the work lock."""
+    """Return the value that this node should write to the mark, if any.
+
+    `is_working` means that the node holds the work lock.
+    """
     serves = is_working and replica.is_primary
-    if current is Current.OTHER:  # this half may still show a link whose loss the other has acted on
+    if current is Current.OTHER:  # this node may still show a link that the peer already knows to be lost
         return None
     if current is Current.UNCONFIRMED:
         return None
     if current is Current.UNKNOWN and not (serves and replica.sees_peer_disk):
         return None
     if replica.is_in_sync or (serves and replica.is_peer_up_to_date):
-        if current is Current.ACCEPTED:  # a release must not overtake a promotion by force
+        if current is Current.ACCEPTED:  # releasing the mark must not overtake a forced promotion
             return Current.OWN
         if current in (Current.OWN, Current.UNKNOWN) or (
             current is Current.QUESTIONED and replica.is_primary
         ):
             return Current.BOTH
         return Current.QUESTIONED if needs_answer(replica) and not replica.has_asked else None
-    # No handler is called if the other disk fails, or if the secondary leaves in order.
+    # No handler is called if the other disk fails, or if the secondary disconnects cleanly.
     gets_writes = (serves and not replica.is_frozen) or replica.is_peer_primary
     if replica.is_up_to_date and gets_writes and current is not Current.OWN:
         return Current.OWN
@@ -200,15 +203,15 @@ def may_preempt(current: Current, replica: ReplicaState) -> bool:
 
 
 def must_disconnect(replica: ReplicaState) -> bool:
-    """Return whether a primary must stop calling its peer before it is demoted.
+    """Return whether a primary must stop trying to connect to its peer before it is demoted.
 
-    DRBD thaws a stale primary that meets a diskless secondary.
+    DRBD resumes the writes of a stale primary that connects to a diskless secondary.
     """
     return replica.disk is DiskState.DISKLESS and replica.link is MirrorLink.CONNECTING
 
 
 def must_stop(current: Current, replica: ReplicaState) -> bool:
-    """Return whether the work on this half cannot go on."""
+    """Return whether the service cannot continue on this replica."""
     if not replica.is_primary or not (replica.is_up_to_date or replica.is_peer_up_to_date):
         return True
     if replica.is_peer_up_to_date:

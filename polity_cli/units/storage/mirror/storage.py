@@ -26,7 +26,7 @@ _DRBD_HINT = "see `drbdadm dump` and `journalctl -k`"
 _PROMOTION_S = 60.0
 """DRBD refuses a promotion until it has noticed that the old primary is gone, which may take 42 s."""
 _PREEMPT_S = 15.0
-"""A peer that is still primary after this time has a living kernel, and nothing that demotes it."""
+"""A peer that is still primary after this time has a running kernel, but nothing that will demote it."""
 _DEMOTION_S = 3.0
 """A demotion fails while udev or blkid has the device open."""
 _STALLED_S = 5.0
@@ -34,11 +34,11 @@ _STALLED_S = 5.0
 _LEAVE_S = 10.0
 """How long a shutdown waits for the peer."""
 _CONFIGURATION_S = 10.0
-"""Between two readings of DRBD's files. A new error in them breaks the handlers until the next reading."""
+"""The interval between reads of DRBD's files. A new error in them breaks the handlers until the next read."""
 
 
 class MirrorStorage(Storage):
-    """`mirrored` are the devices of DRBD below the mounts."""
+    """Storage on a DRBD mirror. `mirrored` lists the DRBD devices below the mounts."""
 
     check_s = 1.0
     wait_limit_s = 3 * _PROMOTION_S
@@ -140,7 +140,7 @@ class MirrorStorage(Storage):
         return any(resources.find(device).asks_polity for device in self._mirrored)
 
     def forget(self) -> None:
-        """Drop the proof, since nothing will notice if this copy falls behind."""
+        """Clear `was_proven`, because nothing will notice if this replica falls behind."""
         for device in self._mirrored:
             handler.forget_proof(resources.find(device).name)
 
@@ -150,7 +150,7 @@ class MirrorStorage(Storage):
     # For the supervisor
 
     def check_standby(self, client: Client) -> Condition:
-        self.release(client)  # a half that a person has promoted would keep the holder from starting
+        self.release(client)  # a manually promoted replica would prevent the holder from starting
         self._read_configuration()
         view = self._keeper.check(client, is_working=False)
         return self._condition(self._local_obstacle() if view.may_promote else findings.obstacle(view))
@@ -207,7 +207,8 @@ class MirrorStorage(Storage):
         keeper = self._keeper
         if not keeper.observe().is_frozen or keeper.may_thaw(client):
             return
-        # Nothing can end or unmount until the frozen writes complete, and DRBD reports them as done.
+        # No writer can exit and nothing can be unmounted until the frozen writes complete. DRBD will report
+        # them as successful, so first make sure that no client is told.
         silence()
         if nfs.is_member(self._definition):
             nfs.close_sockets()
@@ -246,7 +247,7 @@ class MirrorStorage(Storage):
         self._keeper.command("secondary")
 
     def prepare_shutdown(self) -> None:
-        """Leave in order, so that the holder's writes need not wait for a time-out."""
+        """Disconnect cleanly, so that the holder's writes do not have to wait for a timeout."""
         if not self._keeper.observe().is_primary:
             drbd.run("drbdsetup", "down", self._keeper.resource.name, timeout_s=_LEAVE_S)
 

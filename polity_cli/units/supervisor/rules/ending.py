@@ -146,7 +146,9 @@ def stopping(state: RuleState, facts: Facts) -> Decision | Transition:
         return _gone(state)
     if facts.now_s >= state.stopping.began_s + (SLOW_STOP_S if stop.is_under_way else BLOCKED_S):
         return Transition(Mode.BLOCKED, _without_order(state), f"is blocked, because {stop.left}")
-    return _pressing(state, facts, SupervisorStatus(f"stops {facts.definition.text}", _phase(state, facts)))
+    return _continue_stop(
+        state, facts, SupervisorStatus(f"stops {facts.definition.text}", _phase(state, facts))
+    )
 
 
 def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
@@ -162,7 +164,7 @@ def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
         status = SupervisorStatus(text, Phase.UNFIT, stop.left, ERROR, note=stop.left)
     else:
         status = SupervisorStatus(text, Phase.BLOCKED, stop.left, ERROR, note=reasons.STILL_HERE + stop.left)
-    decision = _pressing(state, facts, status).with_task(BackgroundTask.NOTE_UNFIT)
+    decision = _continue_stop(state, facts, status).with_task(BackgroundTask.NOTE_UNFIT)
     if facts.role.lease is not None and not facts.role.is_dropped:  # a held role would look healthy
         decision = decision.with_task(BackgroundTask.DROP_ROLE)
     return decision._replace(answer=f"it is {text}" if facts.pending else None)
@@ -183,7 +185,7 @@ def _gone(state: RuleState) -> Transition:
     return Transition(Mode.RELEASING, state, "releases its unpinned locks, because no resource is active")
 
 
-def _pressing(state: RuleState, facts: Facts, status: SupervisorStatus) -> Decision:
+def _continue_stop(state: RuleState, facts: Facts, status: SupervisorStatus) -> Decision:
     """Continue a stop: keep the lock, stop all units at once halfway to the limit, and kill at the limit."""
     now_s = facts.now_s
     lock = facts.lock.lease

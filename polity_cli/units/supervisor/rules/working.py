@@ -148,8 +148,8 @@ def _failed_units(unit: str, readiness: Readiness, facts: Facts) -> frozenset[st
     """Return the units that share the failure of `unit`, or none if the whole group may have failed."""
     snapshot = facts.members.snapshot
     assert snapshot is not None
-    was_getting_sick = facts.checks.failures > 0 and readiness.passed_s >= readiness.changed_s
-    if was_getting_sick or unit in facts.definition.disk_layers:
+    were_checks_failing = facts.checks.failures > 0 and readiness.passed_s >= readiness.changed_s
+    if were_checks_failing or unit in facts.definition.disk_layers:
         return frozenset()
     return snapshot.affected_by_failure(unit)
 
