@@ -9,27 +9,28 @@ from polity_cli.run.slots.runs import MAY_TAKE_S
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import JobState, Level, ScheduledJob, Service, Work
 
-_OF_A_BLIND_VOTER = IncidentKind.NO_QUORUM, IncidentKind.NO_STATUS
-_OF_SEVERAL_NODES = ProblemKind.TWO_ROLES, ProblemKind.HIDDEN_JOB
-"""These follow from a comparison of reports, so any silent node may be one side of the conflict."""
+_STATUS_UNAVAILABLE_KINDS = IncidentKind.NO_QUORUM, IncidentKind.NO_STATUS
+_MULTI_NODE_KINDS = ProblemKind.TWO_ROLES, ProblemKind.HIDDEN_JOB
+"""These problems are found by comparing reports, so any node without a report may be part of the conflict."""
 
 
 def may_be_hidden(
     incident: Incident, work: Work, reports: Mapping[str, bool], blind: Collection[str]
 ) -> bool:
-    """Whether the status would not show this problem now, even if it were still there.
+    """Return whether the status could fail to show this problem even though it still exists.
 
-    `reports` says for each node whether it has given a report. The `blind` voters cannot read the status.
+    `reports` maps each node to whether it sent a report. `blind` lists the voters that cannot read the
+    status.
     """
-    if incident.kind in _OF_A_BLIND_VOTER:
+    if incident.kind in _STATUS_UNAVAILABLE_KINDS:
         return incident.node in blind
     if incident.needs_report and reports.get(incident.node) is False:
         return True
-    if incident.kind in _OF_SEVERAL_NODES and not all(reports.values()):
+    if incident.kind in _MULTI_NODE_KINDS and not all(reports.values()):
         return True
     row = find_row(work, incident.role)
     if incident.kind == ProblemKind.MISSED:
-        if row is None:  # a job that never ran is known only by reports
+        if row is None:  # a job that has never run appears only in node reports
             return not all(reports.values())
         if isinstance(row, ScheduledJob) and _is_still_to_run(row, incident):
             return True
@@ -39,7 +40,10 @@ def may_be_hidden(
 
 
 def _is_still_to_run(job: ScheduledJob, missed: Incident) -> bool:
-    """Whether a job has not run since it missed a slot. A new schedule hides that slot from the status."""
+    """Return whether a job has not run since it missed a slot.
+
+    The status no longer shows the missed slot after the job's schedule has changed.
+    """
     if job.state == JobState.PAUSED:
         return False
     begun_at = job.last.begun_at if job.last else 0
@@ -47,9 +51,12 @@ def _is_still_to_run(job: ScheduledJob, missed: Incident) -> bool:
 
 
 def outcome_of(incident: Incident, work: Work) -> str:
-    """Say how the work stands after an error. A pause or `polity forget` ends a problem too."""
+    """Describe the state of the service or job after an error has ended.
+
+    It has not necessarily recovered, because a pause or `polity forget` also ends a problem.
+    """
     role = incident.role
-    if incident.kind in _OF_A_BLIND_VOTER:
+    if incident.kind in _STATUS_UNAVAILABLE_KINDS:
         return f"the quorum is restored. {work.headline}"
     if not role or incident.level != Level.ERROR:
         return ""

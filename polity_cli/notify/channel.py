@@ -29,7 +29,7 @@ from polity_cli.watch.webhook import BoundedRequests, retry_after_s
 
 _TEXT = "text/plain; charset=utf-8"
 _MAY_MEAN_TOO_LONG = (400, 413, 422)
-"""Only 413 says so, but chats answer a long text as they answer any invalid field."""
+"""Only 413 means "too long", but chat services reject a long text like any other invalid field."""
 
 
 class _MayBeTooLong(DeliveryFailed):
@@ -37,9 +37,9 @@ class _MayBeTooLong(DeliveryFailed):
 
 
 class Channel:
-    """Sends messages and heartbeats. Both raise DeliveryFailed and DeliveryStopped.
+    """Sends messages and heartbeats. Both operations raise DeliveryFailed and DeliveryStopped.
 
-    Files are read for each request, so a URL can be rotated.
+    URL files are read for each request, so a URL can be rotated.
     """
 
     def __init__(self, settings: NotifySettings, node: str, stop: Stop) -> None:
@@ -74,7 +74,7 @@ class Channel:
             self._post(url, message.text, _TEXT)
 
     def call_heartbeat_url(self) -> None:
-        """Call the heartbeat's URL."""
+        """Send a request to the heartbeat URL."""
         url = self._settings.heartbeat_url
         path = self._settings.heartbeat_url_file
         self._heartbeats.call(lambda: self._post(url or read_url(path), "", _TEXT))
@@ -99,7 +99,7 @@ class Channel:
         login, _, server = parts.netloc.rpartition("@")
         if login:
             headers["Authorization"] = f"Basic {b64encode(unquote_to_bytes(login)).decode()}"
-        opener = OpenerDirector()  # without the handler that follows redirections to other servers
+        opener = OpenerDirector()  # omits the redirect handler, which could contact other servers
         for handler in (ProxyHandler(), HTTPHandler(), HTTPSHandler(), UnknownHandler()):
             opener.add_handler(handler)
         try:
@@ -122,7 +122,7 @@ class Channel:
 def _pipe_with(text: str) -> Iterator[int]:
     """Yield the descriptor of a pipe from which `text` can be read.
 
-    A pipe needs no room on a disk, and some builds of Python lack `os.memfd_create`. Even the smallest pipe
+    A pipe needs no disk space, and some builds of Python lack `os.memfd_create`. Even the smallest pipe
     holds a whole message, so the write does not wait for a reader.
     """
     reader, writer = os.pipe()
@@ -148,7 +148,7 @@ def read_url(path: str | None) -> str:
 
 
 def _reason(error: object) -> str:
-    """Say why a request has failed, in words that have no part of the URL."""
+    """Describe why a request failed, without revealing any part of the URL."""
     match error:
         case URLError():
             return _reason(error.reason)

@@ -9,27 +9,30 @@ from collections.abc import Iterable, Iterator, Mapping
 from enum import IntEnum, StrEnum
 from typing import Any, NamedTuple
 
-_MOST_ENDED = 500
-"""An incident that is over is remembered, so that an older copy of the journal cannot bring it back."""
-_MOST_READ = 10_000
+_MAX_ENDED = 500
+"""How many ended incidents are kept, so that an older copy of the journal cannot reopen them."""
+_MAX_PARSED = 10_000
 _LONGEST_TEXT = 600
 _LARGEST = 2**37
-"""As a Unix time, this still has a date."""
+"""The largest integer accepted in a journal. As a Unix time, it can still be formatted as a date."""
 
 
 class IncidentKind(StrEnum):
-    """The kinds of incident that are no `ProblemKind`, because `polity status` cannot show them."""
+    """The kinds of incident that have no `ProblemKind`, because `polity status` cannot show them."""
 
     TAKE_OVER = "take_over"
     OUTAGE = "outage"
-    """The cluster is back, or a service on the same node, as after a power cut that no voter could report."""
+    """The cluster has recovered, or a service is back on the same node.
+
+    This covers events that no voter could report at the time, such as a power failure.
+    """
     NO_QUORUM = "no_quorum"
     NO_STATUS = "no_status"
-    """A voter cannot read the status, for another reason than a lost quorum."""
+    """A voter cannot read the status, for a reason other than a lost quorum."""
 
 
 class DeliveryStage(IntEnum):
-    """How much of an incident the receiver knows."""
+    """Which of an incident's notifications have been delivered."""
 
     NOTHING = 0
     BEGINNING = 1
@@ -37,7 +40,7 @@ class DeliveryStage(IntEnum):
 
 
 class Incident(NamedTuple):
-    """One problem from its beginning to its end, or a take-over, which has ended when it begins.
+    """One problem from its beginning to its end, or a failover, which ends as soon as it begins.
 
     Incidents with the same `subject` are about the same problem. The times are Unix times.
     """
@@ -57,7 +60,7 @@ class Incident(NamedTuple):
     outcome: str = ""
     told: DeliveryStage = DeliveryStage.NOTHING
     serial: int = 0
-    """A Lamport time of the last change, so that no wrong clock decides what is forgotten."""
+    """The Lamport time of the last change. Pruning uses it so that it does not depend on the clock."""
 
     @property
     def due_stage(self) -> DeliveryStage:
@@ -65,7 +68,7 @@ class Incident(NamedTuple):
 
 
 class Journal:
-    """A set of incidents. Copies with the same `digest` have nothing new for each other.
+    """A set of incidents. Copies with the same `digest` do not need to be merged.
 
     It is immutable, so threads may share it.
     """
@@ -86,41 +89,42 @@ class Journal:
         return iter(self._incidents)
 
     def merged(self, incidents: Iterable[Incident]) -> "Journal":
-        """Return this journal with the incidents of another copy."""
+        """Return a journal that also contains the incidents from another copy."""
         others = list(incidents)
         return Journal([*self, *others]) if others else self
 
     def changed(self, incidents: Iterable[Incident]) -> "Journal":
-        """Return this journal with the incidents that this node has begun, ended or told."""
+        """Return a journal updated with the incidents that this node has opened, ended or delivered."""
         latest = max((incident.serial for incident in self), default=0)
         serial = min(latest + 1, _LARGEST)
         return self.merged(incident._replace(serial=serial) for incident in incidents)
 
     def data(self) -> list[dict[str, object]]:
-        """Return the incidents for the file and for other voters. `incidents_in` reads them."""
+        """Serialize the incidents for the file and for other voters. `incidents_in` parses the result."""
         return [_data_of(incident) for incident in self]
 
 
 def _combined(one: Incident, other: Incident) -> Incident:
-    """Return what two copies of an incident know together. Their order does not matter."""
+    """Merge two copies of an incident. The order of the arguments does not matter."""
     furthest = max(one, other, key=lambda copy: (copy.due_stage, copy.serial, copy))
     return furthest._replace(told=max(one.told, other.told), serial=max(one.serial, other.serial))
 
 
 def _newest(incidents: list[Incident]) -> list[Incident]:
-    """Return the newest `_MOST_ENDED`. Incidents that have changed together stay together, however many."""
-    serials = sorted(incident.serial for incident in incidents)[-_MOST_ENDED:]
+    """Return the newest `_MAX_ENDED` incidents, plus any others that changed together with them."""
+    serials = sorted(incident.serial for incident in incidents)[-_MAX_ENDED:]
     return [incident for incident in incidents if incident.serial >= serials[0]]
 
 
 def _digest(incidents: Iterable[Incident]) -> str:
-    """Hash how far each incident has come. Voters of all versions must get the same result."""
+    """Hash the progress of each incident. Voters of all versions must get the same result."""
     progress = [(one.id, int(one.due_stage), int(one.told), one.serial) for one in incidents]
     return hashlib.sha256(ascii(progress).encode()).hexdigest()[:16]
 
 
 def _data_of(incident: Incident) -> dict[str, object]:
-    # Nobody needs the words of what is told and over, and the journal shares a link with the beats.
+    # The text is no longer needed once the incident has ended and been delivered. Dropping it keeps the
+    # journal small, which matters because it shares a connection with the heartbeats.
     if incident.told == DeliveryStage.ALL:
         incident = incident._replace(text="", hint="", outcome="")
     fields = incident._asdict() | {"told": int(incident.told)}
@@ -128,10 +132,10 @@ def _data_of(incident: Incident) -> dict[str, object]:
 
 
 def incidents_in(data: object) -> Iterator[Incident]:
-    """Read `Journal.data` of another process. Unknown keys and values of a wrong type are ignored."""
+    """Parse another process's `Journal.data`, ignoring unknown keys and values of the wrong type."""
     if not isinstance(data, list):
         return
-    for fields in data[:_MOST_READ]:
+    for fields in data[:_MAX_PARSED]:
         if not isinstance(fields, dict):
             continue
         incident = Incident(**_valid_fields(fields))

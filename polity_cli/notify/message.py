@@ -18,24 +18,24 @@ from polity_cli.status.work import Level, describe_down_nodes
 from polity_cli.system.manual import manual_page
 
 _FULL_BYTES = 3500
-"""The room for entries. With the last lines, ntfy still takes the message as text: up to 4,096 bytes."""
+"""The size limit for entries. With the footer, the message fits ntfy's limit of 4,096 bytes for text."""
 _MEDIUM_BYTES = 1700
-"""Fits the 2,000 characters of Discord."""
+"""Keeps the message within Discord's limit of 2,000 characters."""
 SHORT_BYTES = 700
-"""Fits the 1,024 characters of Pushover."""
+"""Keeps the message within Pushover's limit of 1,024 characters."""
 _LINE_BYTES = 700
 _SUBJECT_BYTES = 150
 _DOWN_NODES_BYTES = 80
 
 
 class _Label(StrEnum):
-    """The word in front of an entry. The most urgent comes first."""
+    """The label in front of an entry, in order of decreasing urgency."""
 
     FAIL = "FAIL"
     WARN = "WARN"
     MOVED = "MOVED"
     OVER = "OVER"
-    """A problem has ended, but this is no all-clear: its beginning was never told, or it is back."""
+    """A problem has ended, but this is not an all-clear: it was never reported, or it has recurred."""
     OK = "OK"
 
 
@@ -46,7 +46,7 @@ _LEVELS = {
     _Label.OVER: "info",
     _Label.OK: "ok",
 }
-"""The level of a message, by its first entry."""
+"""Maps the label of a message's first entry to the level of the message."""
 
 
 class _MessageEntry(NamedTuple):
@@ -55,7 +55,7 @@ class _MessageEntry(NamedTuple):
 
 
 class Message(NamedTuple):
-    """`subject` is one line. `text` is complete without it."""
+    """A notification. `subject` is a single line, and `text` can be understood without it."""
 
     subject: str
     text: str
@@ -69,7 +69,7 @@ def compose_versions(
     node: str,
     down_nodes: Sequence[str] = (),
 ) -> list[Message]:
-    """Return the message, and then ever shorter versions of it, down to its subject alone."""
+    """Return the full message followed by progressively shorter versions, down to just the subject."""
     sizes = _FULL_BYTES, _MEDIUM_BYTES, SHORT_BYTES
     versions = [compose(batch, still_open, settings, node, size, down_nodes) for size in sizes]
     full = versions[0]
@@ -85,7 +85,7 @@ def compose(
     most_bytes: int = _FULL_BYTES,
     down_nodes: Sequence[str] = (),
 ) -> Message:
-    """Return one message for all that has not been told yet. Entries beyond `most_bytes` are only counted."""
+    """Return one message for a batch of incidents. Entries beyond `most_bytes` are only counted."""
     open_subjects = {incident.subject for incident in still_open}
     entries = _entries(batch, open_subjects)
     texts = _texts_that_fit(entries, settings, most_bytes)
@@ -106,15 +106,15 @@ def compose(
 
 
 def sample_message(settings: NotifySettings, node: str) -> Message:
-    """Return the message of `polity notify test`."""
+    """Return the message that `polity notify test` sends."""
     text = _line(f"[{settings.name}] TEST {node} can send notifications", _SUBJECT_BYTES)
     return Message(text, text, "info")
 
 
 def _entries(batch: Sequence[Incident], open_subjects: Collection[str]) -> list[_MessageEntry]:
-    """Return the entries of a message, the most urgent first, and each only once.
+    """Return the entries of a message, most urgent first and without duplicates.
 
-    Both sides of a partition may have begun an incident, and a problem may have come and gone twice.
+    Duplicates occur if both sides of a partition opened an incident, or if a problem came and went twice.
     """
     latest: dict[tuple[_Label, str], _MessageEntry] = {}
     for incident in sorted(batch, key=lambda incident: incident.began_at):
@@ -136,7 +136,7 @@ def _label(incident: Incident, open_subjects: Collection[str]) -> _Label:
 
 
 def _texts_that_fit(entries: Sequence[_MessageEntry], settings: NotifySettings, most_bytes: int) -> list[str]:
-    """Return the texts of the first entries. The very first is cut if it is too long by itself."""
+    """Return the texts of as many entries as fit. The first is truncated if it is too long by itself."""
     texts = [_cut(_text(entries[0], settings), most_bytes)]
     for entry in entries[1:]:
         text = _text(entry, settings)
@@ -167,7 +167,7 @@ def _lines(entry: _MessageEntry, settings: NotifySettings) -> list[str]:
         else settings.runbook
     )
     runbook = f"Runbook: {page}#{incident.kind}"
-    if incident.kind == IncidentKind.OUTAGE:  # no voter has seen it begin
+    if incident.kind == IncidentKind.OUTAGE:  # no voter saw when the outage began
         return [f"{head} {incident.text}", incident.hint, f"Until {began}. {runbook}"]
     if label is _Label.MOVED:
         return [f"{head} {incident.text}", incident.hint, f"At {began}. {runbook}"]
@@ -187,7 +187,7 @@ def _time(at: int) -> str:
 
 
 def _line(text: str, most_bytes: int) -> str:
-    """Make a text one line of limited length, with escapes for all that is not printable."""
+    """Convert text to a single line of limited length, escaping unprintable characters."""
     printable = "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
     return _cut(printable, most_bytes)
 
@@ -200,8 +200,10 @@ def _cut(text: str, most_bytes: int) -> str:
 
 
 def for_chat(text: str) -> str:
-    """Defuse Slack's <!channel>, and with a zero-width space Mattermost's @channel and [label](link).
+    """Escape mentions and links for chat services.
 
-    A user's name starts with a letter, so the unit postgresql@15-main can still be copied.
+    Slack's <!channel> is HTML-escaped. Mattermost's @channel and [label](link) are broken with a zero-width
+    space. User names start with a letter, so an @ before a digit is left alone, and a unit name such as
+    postgresql@15-main can still be copied.
     """
     return re.sub(r"@(?!\d)|\](?=\()", "\\g<0>\u200b", escape(text, quote=False))

@@ -22,28 +22,28 @@ from polity_cli.notify.tracker import Tracker
 from polity_cli.system.clock import backoff_s
 
 ROUND_S = 2.0
-"""Five rounds lie between a problem and its message, which should take 15 s at most."""
+"""It takes five rounds to report a problem, and the total should not exceed 15 s."""
 _GATHER_S = 3.0
-"""Problems with one cause show within a snapshot or two of each other, and belong into one message."""
+"""Problems with a common cause appear within a snapshot or two, and should be sent in one message."""
 _RETRY_S = 3.0, 60.0
-"""A message is urgent, so a receiver that is back waits a minute at most."""
+"""The first and longest retry delay. Messages are urgent, so a recovered receiver waits at most a minute."""
 _LONGEST_PAUSE_S = 900.0
 """A receiver's `Retry-After` must not silence the cluster for a day."""
 _FAILURES_BEFORE_HELP = 2
-"""One failure is most often the receiver's."""
+"""The number of failures after which other voters try too. A single one is usually the receiver's fault."""
 
 
 class PeerState(NamedTuple):
-    """What a voter tells the others about itself. Other versions read these fields by their names."""
+    """The state that a voter shares with the others. Other versions read these fields by name."""
 
     leads: bool = False
     is_blind: bool = False
     """Whether its latest read of the status has failed."""
     is_sending: bool = False
     is_failing: bool = False
-    """Whether it cannot deliver."""
+    """Whether its deliveries keep failing."""
     is_fresh: bool = False
-    """Whether it has booted, and has met no voter that was up before (`outage.py`)."""
+    """Whether it has not yet met a voter that was already up when it booted (see `outage.py`)."""
 
     @property
     def is_healthy_leader(self) -> bool:
@@ -51,11 +51,11 @@ class PeerState(NamedTuple):
 
 
 class Notifier:
-    """The rules of one voter. In each round, its driver calls:
+    """The notification state machine of one voter. In each round, its driver calls:
 
     1. `whom_to_ask`, and `hear` with the answers;
     2. `see`, if the voter `reads_status` and has a new snapshot;
-    3. `claim`, and if that is true, `hear` again, `batch`, and at last `delivered` or `failed`.
+    3. `claim`, and if that is true, `hear` again, `batch`, and finally `delivered` or `failed`.
     """
 
     def __init__(self, node: str, warn_after_s: float, rng: Random, boot: str = "") -> None:
@@ -69,13 +69,13 @@ class Notifier:
         self._outages = OutageDetector(node, boot)
         self._others: Mapping[str, PeerState] = {}
         self._is_current = False
-        """Whether the journal is known to be that of the side with the quorum."""
+        """Whether the journal is known to match that of the voters that have the quorum."""
         self._was_current = False
-        """`_is_current` at the latest `batch`."""
+        """The value of `_is_current` at the latest call of `batch`."""
         self._failures = 0
         self._retry_at_s = -inf
         self._gathered_at_s = inf
-        """When the next message has waited long enough for further problems."""
+        """When to stop collecting more problems for the next message."""
 
     @property
     def reads_status(self) -> bool:
@@ -86,28 +86,28 @@ class Notifier:
 
     @property
     def may_send_heartbeat(self) -> bool:
-        """Whether this node may send the heartbeat, which says that a problem would be reported."""
+        """Whether this node may send the heartbeat, which signals that a problem would be reported."""
         is_stuck = self.state.is_failing and bool(self.journal.undelivered)
         lacks_url = bool(self.error) and not self._failures
         return self.state.is_healthy_leader and not is_stuck and not lacks_url
 
     def restore(self, journal: Journal) -> None:
-        """Go on with the journal that this node has saved."""
+        """Resume from the journal that this node saved."""
         self.journal = journal
         self._show_freshness()
 
     def whom_to_ask(self, voters: Collection[str]) -> list[str]:
-        """Return the leader alone if this voter merely follows, and else all other voters."""
+        """Return the voters to poll: just the leader if this voter is a plain follower, otherwise all."""
         leaders = [node for node, other in self._others.items() if other.is_healthy_leader]
-        merely_follows = self.state == PeerState()
-        if merely_follows and len(leaders) == 1 and leaders[0] in voters:
+        is_follower = self.state == PeerState()
+        if is_follower and len(leaders) == 1 and leaders[0] in voters:
             return leaders
         return [node for node in voters if node != self._node]
 
     def hear(
         self, others: Mapping[str, PeerState], incidents: Iterable[Incident], *, asked_all: bool
     ) -> None:
-        """Take the answers of the other voters."""
+        """Process the responses of the other voters."""
         has_recovered = self._has_one_recovered(others)
         self._others = others
         self.journal = self.journal.merged(incidents)
@@ -115,7 +115,7 @@ class Notifier:
             self.journal = self.journal.changed([self._outages.mark])
         self._show_freshness()
         if has_recovered and not self.journal.undelivered:
-            self._forget_failures()  # the receiver was down, which says nothing against this node
+            self._forget_failures()  # the receiver was down, so this node was not at fault
         if not self.state.leads:
             self._is_current = any(other.is_healthy_leader for other in others.values())
             self._tracker.has_had_quorum |= self._is_current
@@ -125,7 +125,7 @@ class Notifier:
             self._tracker.interrupt()
 
     def see(self, snapshot: StatusSnapshot, now: Moment) -> None:
-        """Take a new snapshot of the status. Only the leader writes what follows from it into the journal."""
+        """Process a new status snapshot. Only the leader records the resulting changes in the journal."""
         self.state = self.state._replace(is_blind=snapshot.work is None)
         self._is_current = not self.state.is_blind
         blind = [node for node, other in self._others.items() if other.is_blind]
@@ -142,11 +142,12 @@ class Notifier:
             self._show_freshness()
 
     def claim(self, now_s: float) -> bool:
-        """Return whether this node wants to send, and if so, show that to the others."""
+        """Return whether this node wants to send, and if so, publish that in its `PeerState`."""
         if not self.journal.undelivered:
             self._gathered_at_s = inf
             return False
-        gather_s = 0 if self.state.is_blind else _GATHER_S  # a blind node finds nothing more
+        # Without the status, there are no more problems to wait for.
+        gather_s = 0 if self.state.is_blind else _GATHER_S
         self._gathered_at_s = min(self._gathered_at_s, now_s + gather_s)
         leader_needs_help = any(other.leads and other.is_failing for other in self._others.values())
         if self.state.is_sending or not (self.state.leads or leader_needs_help):
@@ -157,20 +158,20 @@ class Notifier:
         return True
 
     def batch(self, now_s: float) -> list[Incident]:
-        """Return what to send now, in one message. Unless that is nothing, call `delivered` or `failed`."""
+        """Return the incidents to send now. If there are any, call `delivered` or `failed` afterwards."""
         if self.journal.undelivered and not any(other.is_sending for other in self._others.values()):
             self._was_current = self._is_current
             return self.journal.undelivered
         self.state = self.state._replace(is_sending=False)
-        self._retry_at_s = now_s + self._rng.uniform(0, 2 * ROUND_S)  # both may have stepped back
+        self._retry_at_s = now_s + self._rng.uniform(0, 2 * ROUND_S)  # both voters may have backed off
         return []
 
     def delivered(self, batch: Sequence[Incident]) -> None:
-        """Record that the receiver has the message."""
+        """Record that the message was delivered."""
         told = [incident._replace(told=incident.due_stage) for incident in batch]
         if not (self._was_current and self._is_current):
-            # The other side of a partition may have sent the all-clear before this message. A copy under a
-            # new ID gets an all-clear of its own, so that the receiver's last word is true.
+            # The other side of a partition may have sent the all-clear before this message. A copy with a new
+            # ID gets its own all-clear, so that the last message the receiver sees is correct.
             still_open = [incident for incident in told if not incident.ended_at]
             told += [incident._replace(id=f"{incident.id} {self._node}") for incident in still_open]
         self.journal = self.journal.changed(told)
@@ -179,7 +180,7 @@ class Notifier:
         self.state = self.state._replace(is_sending=False)
 
     def failed(self, why: str, pause_s: float, now_s: float) -> None:
-        """Record that a delivery has failed. `pause_s` is how long the receiver wants to be left alone."""
+        """Record a failed delivery. `pause_s` is the retry delay that the receiver requested."""
         self._failures += 1
         wait_s = backoff_s(self._failures, *_RETRY_S) * self._rng.uniform(0.75, 1)
         self._retry_at_s = now_s + max(wait_s, min(pause_s, _LONGEST_PAUSE_S))
@@ -189,12 +190,12 @@ class Notifier:
             self.error = why
 
     def _leader(self) -> str:
-        """Choose the leader: a voter that can read the status, then the present leader, then by name."""
+        """Choose the leader, preferring voters that can read the status, then the incumbent, then by name."""
         states = {**self._others, self._node: self.state}
         return min(states, key=lambda node: (states[node].is_blind, not states[node].leads, node))
 
     def _has_one_recovered(self, others: Mapping[str, PeerState]) -> bool:
-        """Whether a voter that could not deliver in the previous round can now."""
+        """Return whether a voter whose deliveries were failing in the previous round has recovered."""
         were_failing = {node for node, other in self._others.items() if other.is_failing}
         return any(node in were_failing and not other.is_failing for node, other in others.items())
 

@@ -14,13 +14,16 @@ from polity_cli.notify.snapshot import Moment, StatusSnapshot
 from polity_cli.status.work import ServiceState, few
 
 _MARK = "boot"
-"""The kind of a mark: an incident that is over and told, which every version keeps and none sends."""
+"""The `kind` of a mark. It is stored as an ended, delivered incident, so all versions keep it unsent."""
 _SEARCH_S = 60.0
-"""How long a fresh voter with a quorum waits for other agents. They may be hooks, or lack [notify]."""
+"""How long a fresh voter with a quorum waits for the other voters to respond.
+
+Those that run as hooks or have no [notify] section never do.
+"""
 
 
 class OutageDetector:
-    """`boot` is the ID of this boot. Without one, the voter is never fresh."""
+    """Detects a cluster-wide outage on one voter. If the boot ID `boot` is empty, it is never fresh."""
 
     def __init__(self, node: str, boot: str) -> None:
         self._node = node
@@ -34,15 +37,18 @@ class OutageDetector:
     def changes(
         self, journal: Journal, snapshot: StatusSnapshot, others: Collection[str], now: Moment
     ) -> list[Incident]:
-        """Return the mark and the outage, once a fresh leader knows enough. The `others` are fresh too."""
+        """Return the mark, and an outage incident if there was one, once a fresh leader can decide.
+
+        `others` are the voters that responded, all of which are also fresh.
+        """
         if snapshot.work is None:
             self._has_quorum_since_s = inf
             return []
         self._has_quorum_since_s = min(self._has_quorum_since_s, now.s)
         has_run_before = any(incident.kind == _MARK for incident in journal)
-        # A service tells of the outage itself, and says where it runs now.
-        at_rest = ServiceState.PAUSED, ServiceState.FINISHED
-        has_service = any(service.state not in at_rest for service in snapshot.work.services)
+        # A service gets its own outage notification, which also shows where it runs now.
+        inactive_states = ServiceState.PAUSED, ServiceState.FINISHED
+        has_service = any(service.state not in inactive_states for service in snapshot.work.services)
         if has_service or not has_run_before:
             return [self.mark]
         fresh = sorted([self._node, *others])

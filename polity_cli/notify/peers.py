@@ -19,7 +19,7 @@ def living_voters(session: Session) -> list[str]:
 
 
 def answer(state: PeerState, journal: Journal, question: Body) -> Body:
-    """Answer with the state, and with the journal unless the asker has the same, or wants none."""
+    """Return the state, plus the journal if the request contains a digest that differs from ours."""
     is_known = question.get("digest") in (None, journal.digest)
     return {_STATE: state._asdict(), "incidents": [] if is_known else journal.data()}
 

@@ -35,13 +35,13 @@ from polity_cli.transport.questions import Body, Topic, decode, encode
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped
 
 _STUCK_S = 20.0
-"""Longer than a round in which every step uses up its time."""
-_ENDING_S = 15.0
-"""Beyond `timeout_s`, a delivery needs less than this to connect, or to kill its command."""
+"""Longer than a round in which every step times out."""
+_GRACE_S = 15.0
+"""The extra time, beyond `timeout_s`, that a delivery may need to connect or to kill its command."""
 _HEARTBEAT_S = 60.0
-"""The shortest period of the common services."""
+"""The shortest heartbeat period that common monitoring services support."""
 _NON_VOTER_S = 20.0
-"""The agent itself finds out only this often that its node has become a voter."""
+"""The polling interval on a non-voter. The agent checks only this often whether it has become a voter."""
 
 
 class _Delivery(NamedTuple):
@@ -53,9 +53,9 @@ class _Delivery(NamedTuple):
 
 
 class NotifyService:
-    """Call `run` in a thread of its own. `votes` says whether this node is a voter now.
+    """Sends this node's notifications. Call `run` in a dedicated thread.
 
-    A non-voter asks nobody, and sends nothing.
+    `votes` returns whether this node is currently a voter. A non-voter neither polls nor sends.
     """
 
     def __init__(self, settings: Settings, node: str, votes: Callable[[], bool], stop: Stop) -> None:
@@ -70,10 +70,10 @@ class NotifyService:
         self._channel = Channel(self._settings, node, stop)
         self._notifier = Notifier(node, self._settings.warn_after_s, Random(), boot_id())
         self._down_nodes: Sequence[str] = ()
-        """From the latest status. Empty while this voter does not read the status."""
+        """The nodes that are down in the latest status. Empty while this voter does not read the status."""
         self._is_restored = False
         self._is_resting = False
-        """Whether the node is no voter."""
+        """Whether the service is idle because the node is not a voter."""
         self._last_round_s = monotonic()
         self._next_heartbeat_s = -inf
         self._delivery: _Delivery | None = None
@@ -85,14 +85,14 @@ class NotifyService:
         self._failed_saves = 0
         self._bugs = 0
 
-    # For the agent's other threads
+    # Called from the agent's other threads
 
     @property
     def topics(self) -> dict[str, Topic]:
         return {peers.TOPIC: Topic(self._answer)}
 
     def error(self) -> str:
-        """Return why this node cannot notify, or "". This is for its report, so it does not block."""
+        """Return why this node cannot notify, or "". Never blocks, because the node's report uses it."""
         if self._is_resting:
             return ""
         if self._is_stuck():
@@ -103,7 +103,7 @@ class NotifyService:
         if monotonic() > self._last_round_s + _STUCK_S:
             return True
         delivery = self._delivery
-        return delivery is not None and monotonic() > delivery.began_s + self._settings.timeout_s + _ENDING_S
+        return delivery is not None and monotonic() > delivery.began_s + self._settings.timeout_s + _GRACE_S
 
     def _answer(self, question: Body) -> Body:
         if self._is_resting or not self._is_restored or self._is_stuck():
@@ -111,10 +111,10 @@ class NotifyService:
         # The state is read first: once it shows that a delivery is over, the journal has the result.
         return peers.answer(self._notifier.state, self._notifier.journal, question)
 
-    # The thread itself
+    # Called in the notification thread
 
     def run(self) -> None:
-        """Work in rounds until the stop."""
+        """Run rounds until the stop flag is set."""
         self._restore()
         due_s = monotonic() + ROUND_S  # lets the agent connect to the other agents
         while not self._stop.wait(due_s - monotonic()):
@@ -141,7 +141,7 @@ class NotifyService:
     def _finish(self) -> None:
         """Wait for the threads, and save the journal with the result of the last delivery."""
         if self._delivery is not None:
-            wait([self._delivery.result], ROUND_S)  # its thread ends the command
+            wait([self._delivery.result], ROUND_S)  # the delivery thread kills the command
             self._collect()
         if self._saving is not None:
             wait([self._saving])
@@ -165,20 +165,20 @@ class NotifyService:
 
     def _ask_voters(self) -> None:
         notifier = self._notifier
-        has_led = notifier.state.leads
+        was_leader = notifier.state.leads
         try:
             with self._client.session(self._stop, ANSWER_S) as session:
                 others = set(peers.living_voters(session)) - {self._node}
                 asked = notifier.whom_to_ask(others)
                 states, incidents = peers.ask(session, asked, notifier.journal.digest)
             notifier.hear(states, incidents, asked_all=len(asked) == len(others))
-        except (PolityError, OSError):  # without Serf this node is on its own, and the status will say why
+        except (PolityError, OSError):  # without Serf this node is isolated; the status will show why
             notifier.hear({}, (), asked_all=True)
-        if notifier.state.leads != has_led:
-            logger.info("notify: %s node sends the notifications", "another" if has_led else "this")
+        if notifier.state.leads != was_leader:
+            logger.info("notify: %s node sends the notifications", "another" if was_leader else "this")
 
     def _see(self, snapshot: StatusSnapshot) -> None:
-        """Pass a snapshot to the rules, and log each incident that they begin or end."""
+        """Pass a snapshot to the notifier, and log each incident that begins or ends."""
         before = self._notifier.journal
         self._notifier.see(snapshot, Moment(monotonic(), int(time())))
         if self._notifier.journal is before:
@@ -202,7 +202,7 @@ class NotifyService:
             self._saving = run_in_thread("notify save", lambda: self._save(journal))
 
     def _send(self) -> None:
-        """Start a delivery, unless another voter sends, and wait a round for its result."""
+        """Start a delivery unless another voter is sending, and wait up to one round for the result."""
         try:
             self._ask_voters()
             if batch := self._notifier.batch(monotonic()):
@@ -218,9 +218,10 @@ class NotifyService:
             self._collect()
 
     def _compose(self, batch: list[Incident]) -> list[Message]:
-        """Return the versions of the next message, the one to try first in front.
+        """Return the versions of the next message, in the order in which to try them.
 
-        A command cannot say that a message was too long. So after two failures, every second try is short.
+        A command cannot report that a message was too long, so after two failures every second attempt uses
+        the short version.
         """
         still_open = self._notifier.journal.open
         if self._settings.exec and self._failures > 0 and self._failures % 2 == 0:
@@ -228,7 +229,7 @@ class NotifyService:
         return compose_versions(batch, still_open, self._settings, self._node, self._down_nodes)
 
     def _collect(self) -> None:
-        """Take the result of a delivery that has ended."""
+        """Process the result of the current delivery, if it has finished."""
         delivery = self._delivery
         if delivery is None or not delivery.result.done():
             return
@@ -243,10 +244,10 @@ class NotifyService:
             self._fail(error)
 
     def _fail(self, error: BaseException) -> None:
-        if not isinstance(error, DeliveryFailed):  # its text may have the URL
+        if not isinstance(error, DeliveryFailed):  # the error message may contain the URL
             error = DeliveryFailed(f"an unexpected {type(error).__name__}")
         self._failures += 1
-        # A command may tell one receiver before it fails, and each try then repeats that message.
+        # A command may notify one recipient before it fails, and each retry then repeats that message.
         pause_s = backoff_s(self._failures, 1.0, inf) if self._settings.exec else error.pause_s
         self._notifier.failed(str(error), pause_s, monotonic())
         logger.warning(
@@ -257,7 +258,7 @@ class NotifyService:
         )
 
     def _send_heartbeat(self) -> None:
-        """Tell `heartbeat_url` that a problem would be reported now. This runs in a thread of its own."""
+        """Call `heartbeat_url` to confirm that notifications are working. Runs in its own thread."""
         try:
             with suppress(DeliveryStopped):
                 self._channel.call_heartbeat_url()
@@ -269,7 +270,7 @@ class NotifyService:
             )
 
     def _restore(self) -> None:
-        """Read the saved journal, and check the file of the URL before any message is due."""
+        """Read the saved journal, and check the URL file before any message is due."""
         saved: Body = {}
         with suppress(OSError):  # the other voters have copies
             saved = decode(Path(self._path).read_bytes()) or {}

@@ -15,10 +15,11 @@ class Retries(NamedTuple):
 
 
 class StatusSnapshot(NamedTuple):
-    """One read of the status. Without `work` it has failed, and `obstacle` says why if that is a problem.
+    """The result of one status read.
 
-    `reports` says for each node whether it has given a report. `retries` is by job. `voters` is the number
-    of enrolled voters.
+    If the read failed, `work` is None, and `obstacle` gives the reason if it should be reported. `reports`
+    maps each node to whether it sent a report. `retries` is keyed by job. `voters` is the number of voters in
+    the cluster.
     """
 
     work: Work | None = None
@@ -38,7 +39,7 @@ class StatusSnapshot(NamedTuple):
 
 
 class Moment(NamedTuple):
-    """`s` is on a monotonic clock, and `at` is a Unix time."""
+    """A point in time, both on a monotonic clock (`s`) and as a Unix time (`at`)."""
 
     s: float
     at: int
@@ -50,7 +51,7 @@ def find_row(work: Work, role: str | None) -> Service | ScheduledJob | None:
 
 
 def is_unsettled(work: Work, role: str) -> bool:
-    """Whether a role has an error or is not up yet, so that it is too early for good news."""
+    """Return whether a role has an error or is not up yet, so that it is too early to report recovery."""
     if any(problem.role == role and problem.level is Level.ERROR for problem in work.problems):
         return True
     row = find_row(work, role)

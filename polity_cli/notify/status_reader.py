@@ -17,9 +17,9 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 
 _HUNG_S = 30.0
-"""More than the time limits of all steps of a read together."""
+"""Longer than the combined timeouts of all steps of a read."""
 _BY_SERF_S = 10.0
-"""The pause between reads that need Serf's queries, each of which starts a process on a node with a hook."""
+"""The pause between reads that need Serf queries, each of which starts a process on nodes with a hook."""
 
 
 class StatusReader:
@@ -34,9 +34,9 @@ class StatusReader:
         self._bugs = 0
 
     def poll(self, *, is_wanted: bool) -> StatusSnapshot | None:
-        """Return a new snapshot, or None. Starts a read if one `is_wanted`, and waits a round for it.
+        """Return a new snapshot, or None. If `is_wanted`, start a read and wait up to one round for it.
 
-        Call this in each round, so that no result grows old.
+        Call this in every round, so that results do not become stale.
         """
         if self._reading is None:
             if not is_wanted or monotonic() < self._due_s:
@@ -62,7 +62,7 @@ class StatusReader:
     def _read(self) -> StatusSnapshot | None:
         view = self._status.read()
         if view is self._view:
-            return None  # from the cache, so it confirms nothing
+            return None  # a cached view is not a new observation
         self._view = view
         if isinstance(view.error, NotFounded) or _has_hooks(view):
             self._due_s = monotonic() + _BY_SERF_S
@@ -76,7 +76,7 @@ class StatusReader:
         work = view.work
         if work is None:
             return self._no_status(str(view.error))
-        if view.error is not None:  # two polities: this node's own still shows its work
+        if view.error is not None:  # two clusters have met, but the status of this node's own is available
             split = Problem(Level.ERROR, IncidentKind.NO_STATUS, None, str(view.error), view.error.hint)
             down_nodes = work.down_nodes  # not a field of the tuple, so `_replace` drops it
             work = work._replace(problems=[split, *work.problems])
@@ -107,9 +107,9 @@ class StatusReader:
 
 
 def _retries(view: StatusView) -> dict[str, Retries]:
-    """Return each job's options for retries.
+    """Return each job's retry options.
 
-    If nodes differ, the node with the most retries decides, because any node may make the next attempt.
+    If the nodes disagree, the highest retry count is used, because any node may make the next attempt.
     """
     by_job: dict[str, Retries] = {}
     for report in view.reports.values():
@@ -121,13 +121,13 @@ def _retries(view: StatusView) -> dict[str, Retries]:
 
 
 def _count_voters(view: StatusView) -> int:
-    """Return the number of voters. If two polities meet, that is unknown, and all nodes count."""
+    """Return the number of voters, or of all nodes if that is unknown because two clusters have met."""
     electorate = view.data["electorate"]
     return int(electorate["population"]) if electorate else len(view.data["nodes"])
 
 
 def _has_hooks(view: StatusView) -> bool:
-    """Whether a voter answers, but sends no report."""
+    """Return whether any voter responds without sending a report, which means that it runs as a hook."""
     electorate = view.data["electorate"]
     if view.work is None or electorate is None:
         return False

@@ -12,13 +12,13 @@ _SAME_AS: dict[str, str] = {
     ProblemKind.SLOW_START: ProblemKind.DOWN,
     ProblemKind.CUT_OFF: ProblemKind.FAILED,
 }
-"""One outage goes back and forth between these kinds."""
+"""Kinds that count as the same problem, because a single outage alternates between them."""
 _ON_ANY_NODE = (ProblemKind.DOWN, ProblemKind.FAILED, IncidentKind.NO_QUORUM)
 """These problems stay the same when they move from node to node."""
 
 
 def subject_of(problem: Problem) -> str:
-    """Return the text that a problem shares with all that count as the same. It starts with the level."""
+    """Return the deduplication key of a problem. The key starts with the level."""
     kind = _SAME_AS.get(problem.kind, problem.kind)
     node = None if kind in _ON_ANY_NODE else problem.node
     return f"{problem.level} {kind} {_digest(problem.role, node)}"

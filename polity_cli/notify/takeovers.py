@@ -11,7 +11,10 @@ from polity_cli.status.work import RoleFacts, SeatFacts
 
 
 class TakeOver(NamedTuple):
-    """`at` is a Unix time. After an outage in which no node took over, `holder` is also `previous`."""
+    """A failover, at Unix time `at`.
+
+    After an outage in which no other node took over, `holder` equals `previous`.
+    """
 
     role: str
     seat: str
@@ -23,7 +26,7 @@ class TakeOver(NamedTuple):
 
 
 def take_overs(roles: Iterable[RoleFacts], changes: Iterable[HolderChange]) -> Iterator[TakeOver]:
-    """Yield the take-overs by which services, and roles with a table [roles.NAME], got their holders."""
+    """Yield the failovers of services, and of roles that have a [roles.NAME] table."""
     services = set()
     for facts in roles:
         if facts.use and facts.use.kind is Kind.SERVICE:
@@ -42,7 +45,7 @@ def take_overs(roles: Iterable[RoleFacts], changes: Iterable[HolderChange]) -> I
 
 
 def _take_overs_of_seat(role: str, seat: SeatFacts) -> Iterator[TakeOver]:
-    """Yield all take-overs in the seat's log, because a role may move twice between two reads.
+    """Yield all failovers in the seat's log, because a role may move twice between two reads.
 
     A return to the same node counts only after an outage.
     """

@@ -25,23 +25,29 @@ from polity_cli.status.work import Level, Problem, ScheduledJob, Work
 from polity_cli.system.clock import backoff_s
 
 _CONFIRM_S = 3.0
-"""One snapshot may fall into a hand-over, so an error and its end must each last this long."""
+"""A snapshot may be taken during a switchover, so an error and its absence must each last this long."""
 _RESTART_S = 60.0
 """Enough for Serf to restart, and for a node that has booted to find the other nodes."""
 _GAP_S = 30.0
-"""An error that returns within this time adds up, so that a quick flicker cannot stay untold."""
+"""If an error recurs within this time its durations add up, so that rapid flapping is still reported."""
 _FLICKER_S = 1.0
-"""What each such return adds, because nobody knows for how long the error has been back."""
+"""The duration counted for each recurrence, because it is unknown how long the error has been back."""
 _RETRY_S = 30.0
-"""Beyond --retry-delay: the election of the next attempt, in which the failed node lets others go first."""
+"""The time allowed, beyond --retry-delay, to elect a node for the retry. The failed node defers to others."""
 _FLAPPING_S = 3600
 """A problem that returns within an hour is likely to return again."""
 _STABLE_S = 300.0, 1800.0
-"""How long a problem that has returned must stay away: at first a few runs of a frequent job, then longer."""
+"""The backoff range for how long a recurring problem must be absent before it counts as resolved.
+
+The first value covers a few runs of a frequent job.
+"""
 _RECENT_S = 900
-"""Leaves a service time to start. An older take-over is no news, as when [notify] has just been set up."""
-_MOST_TAKE_OVERS = 3
-"""Of one seat, within `_FLAPPING_S`. The warning `flapping` stands for further ones."""
+"""The maximum age of a failover that is reported.
+
+This gives a service time to start, but skips old failovers, for example when [notify] has just been set up.
+"""
+_MAX_FAILOVERS = 3
+"""How many failovers of a seat are reported within `_FLAPPING_S`. The `flapping` warning covers the rest."""
 _ERRORS_OF_ONE_NODE = (
     ProblemKind.DATA_UNWRITABLE,
     ProblemKind.STRAY,
@@ -49,7 +55,7 @@ _ERRORS_OF_ONE_NODE = (
     ProblemKind.WITHOUT_MOUNT,
     ProblemKind.DOUBLE_MOUNT,
 )
-"""These errors of a role stay on their node, however well the role runs elsewhere."""
+"""These errors concern one node, and persist even if the role runs correctly elsewhere."""
 
 
 class _PendingProblem(NamedTuple):
@@ -61,7 +67,7 @@ class _PendingProblem(NamedTuple):
 
 
 class Tracker:
-    """Keeps only timers. All that must outlast a node is in the journal."""
+    """Times how long problems last. Any state that must survive a node failure is in the journal."""
 
     def __init__(self, warn_after_s: float) -> None:
         self.has_had_quorum = False
@@ -70,17 +76,17 @@ class Tracker:
         self._previous: Collection[str] = ()
         """The subjects of the problems in the previous snapshot."""
         self._gone_since: dict[str, Moment] = {}
-        """By the ID of each open incident whose problem is gone."""
+        """Maps the ID of each open incident whose problem has disappeared to when it disappeared."""
 
     def interrupt(self) -> None:
-        """Call this while the node does not read the status. What it has not seen counts neither way."""
+        """Note that the node is not reading the status, so this time counts as neither present nor absent."""
         self._previous = ()
         self._gone_since = {}
 
     def changes(
         self, journal: Journal, snapshot: StatusSnapshot, now: Moment, blind: Collection[str]
     ) -> list[Incident]:
-        """Return the incidents that begin or end. The `blind` voters say that they cannot read the status."""
+        """Return the incidents that begin or end. `blind` lists the voters that cannot read the status."""
         present = {subject_of(problem): problem for problem in reversed(snapshot.problems)}  # the first wins
         self._time_suspects(present, now, is_known=snapshot.work is not None)
         begun = list(self._begun(journal, snapshot, present, now))
@@ -113,7 +119,7 @@ class Tracker:
     def _stays_suspect(self, subject: str, now: Moment, *, may_be_present: bool) -> bool:
         if subject not in self._previous and now.s - self._suspects[subject].seen_s > _GAP_S:
             return False
-        # Each node of a rolling reboot causes the same warnings anew, so warnings must not add up.
+        # In a rolling reboot each node causes the same warnings again, so their durations must not add up.
         return may_be_present or subject.startswith(Level.ERROR)
 
     def _begun(
@@ -160,7 +166,7 @@ class Tracker:
     def _moves(
         self, journal: Journal, work: Work, take_overs: Collection[TakeOver], now: Moment
     ) -> Iterator[Incident]:
-        """Yield an incident for each new take-over, once its service is up."""
+        """Yield an incident for each new failover, once its service is up."""
         known = {incident.id for incident in journal}
         counts = Counter(old.subject for old in journal if abs(now.at - old.ended_at) < _FLAPPING_S)
         for move in take_overs:
@@ -170,15 +176,15 @@ class Tracker:
             if incident.id in known or is_unsettled(work, move.role):
                 continue
             counts[incident.subject] += 1
-            if counts[incident.subject] == _MOST_TAKE_OVERS:
+            if counts[incident.subject] == _MAX_FAILOVERS:
                 hint = "Further failovers will not be reported while the role keeps moving this often"
                 incident = incident._replace(hint=f"{incident.hint}. {hint}")
-            if self._ends_an_error(move, journal) or counts[incident.subject] > _MOST_TAKE_OVERS:
+            if self._ends_an_error(move, journal) or counts[incident.subject] > _MAX_FAILOVERS:
                 incident = incident._replace(told=DeliveryStage.ALL)
             yield incident
 
     def _ends_an_error(self, move: TakeOver, journal: Journal) -> bool:
-        """Whether the all-clear of an open error will say where the service runs now."""
+        """Return whether the all-clear for an open error will already report where the service runs now."""
         for incident in journal.open:
             if incident.role == move.role and incident.level == Level.ERROR:
                 gone_since = self._gone_since.get(incident.id)
@@ -188,13 +194,13 @@ class Tracker:
 
 
 def _is_from_report(problem: Problem, reports: Mapping[str, bool]) -> bool:
-    """Whether the problem is one of a node that reports, so that it would vanish with that node's report."""
+    """Return whether the problem comes from a node's report, and would disappear if the report did."""
     is_of_node = problem.level is Level.WARNING or problem.kind in _ERRORS_OF_ONE_NODE or not problem.role
     return is_of_node and reports.get(problem.node or "", False)
 
 
 def _delay_for_retries_s(job: ScheduledJob, retries: Retries) -> float:
-    """Return how long a failed job may take to succeed by a retry, counted from its first failure."""
+    """Return how long to wait for a failed job's retries to succeed, counted from its first failure."""
     last = job.last
     if last is None:
         return _CONFIRM_S
@@ -210,7 +216,7 @@ def _delay_for_retries_s(job: ScheduledJob, retries: Retries) -> float:
 
 
 def _stable_s(incident: Incident, journal: Journal) -> float:
-    """Return how long a problem must be gone. That time grows each time that the problem returns."""
+    """Return how long a problem must be absent to count as resolved. This grows with each recurrence."""
     earlier_ends = {old.ended_at for old in journal if old.subject == incident.subject}
     returns = sum(0 <= incident.began_at - ended_at < _FLAPPING_S for ended_at in earlier_ends)
     if returns == 0:
