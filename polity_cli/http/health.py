@@ -14,15 +14,15 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.loop import wait_for_event
 
 _FRESH_S = 5.0
-"""How old the inspection of the disk may be. Limits the writes, however many clients ask."""
+"""The maximum age of the disk check. This limits disk writes regardless of the number of clients."""
 _POLL_S = 0.01
-"""A sound disk has written after this time."""
+"""A healthy disk completes a write within this time."""
 _PROBE_ROLE = "ready"
 """Reading any role takes a quorum, even a role that does not exist."""
 
 
 class Health:
-    """Answers by this node's report, so it agrees with `polity status`, and never touches the disk itself."""
+    """Serves `/health` from this node's report, so it matches `polity status` and never accesses the disk."""
 
     def __init__(self, report_store: ReportStore) -> None:
         self._report_store = report_store
@@ -41,7 +41,7 @@ class Health:
 
 
 class ReadyRoute:
-    """Asks the voters only if no role has been read recently."""
+    """Serves `/ready`. It queries the voters only if no role has been read recently."""
 
     def __init__(self, reader: RoleReader, started: asyncio.Event) -> None:
         self._started = started

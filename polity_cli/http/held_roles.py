@@ -16,7 +16,7 @@ from polity_cli.system.files import replace
 
 
 class HeldRolesFile:
-    """The file at `path`, for the roles that `node` holds."""
+    """Stores the roles that `node` holds in the file at `path`."""
 
     def __init__(self, path: str, node: str) -> None:
         self._path = path

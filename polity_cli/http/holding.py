@@ -15,7 +15,10 @@ from typing import NamedTuple
 from polity_cli.consensus.tenure import Tenure
 
 VALID_S = 2.0
-"""Longer than a slow read. A new holder waits for a little more than this, so it must stay short."""
+"""How long a reading stays valid.
+
+It must be longer than a slow read, but still short, because a new holder waits slightly longer than this.
+"""
 WAIT_S = 2.5
 """At least VALID_S times the ratio of the fastest clock to the slowest, 1.1 / 0.9."""
 REFRESH_S = 0.75
@@ -53,7 +56,7 @@ def holds(node: str, reading: TenureReading, now_s: float) -> bool:
 
 
 def _is_same(previous: Tenure, current: Tenure) -> bool:
-    # Claims are random, so the same term of a role in another polity has a different claim.
+    # Claims are random, so the same term of a role in another cluster has a different claim.
     return (previous.term, previous.claim) == (current.term, current.claim)
 
 

@@ -15,7 +15,7 @@ from polity_cli.http.server import BadRequest
 from polity_cli.system.log import logger, occurrence
 
 _CHECKS = ("/role/", "/health", "/ready")
-"""Load balancers send any Host, such as their service's name, and a refusal would take the service down."""
+"""Routes that accept any Host. Load balancers send arbitrary names, and a refusal would cause an outage."""
 _PRIVATE_DOMAINS = ("*.localhost", "*.local", "*.internal", "*.home.arpa")
 _ADDRESS_OR_LABEL = re.compile(r"\[[^]]*\]|\d+(\.\d+){3}|[^.]*")
 _HOST = re.compile(rb"^host:(.*)", re.IGNORECASE | re.MULTILINE)
@@ -24,22 +24,22 @@ _KEEP_ALIVE = re.compile(rb"^connection:.*keep-alive", re.IGNORECASE | re.MULTIL
 
 
 class Hosts:
-    """The host names under which the agent answers."""
+    """The host names for which the agent accepts requests."""
 
     def __init__(self, settings: HttpSettings) -> None:
-        self._patterns = (*_PRIVATE_DOMAINS, *map(_normal, settings.hosts))
-        self._own = {_normal(settings.host), _normal(socket.gethostname())}
+        self._patterns = (*_PRIVATE_DOMAINS, *map(_normalize, settings.hosts))
+        self._own = {_normalize(settings.host), _normalize(socket.gethostname())}
         self._refusals = count(1)
 
     def add(self, name: str) -> None:
-        self._own.add(_normal(name))
+        self._own.add(_normalize(name))
 
     def check(self, route: str, head: bytes) -> None:
-        """Raise BadRequest if the request with this head must not get the route's answer."""
+        """Raise BadRequest if the Host header in `head` is not allowed for this route."""
         if route in _CHECKS or (route == "/metrics" and not _KEEP_ALIVE.search(head)):
             return
         for value in _HOST.findall(head):
-            name = _normal(re.sub(r":\d*$", "", value.decode("latin-1").strip()))
+            name = _normalize(re.sub(r":\d*$", "", value.decode("latin-1").strip()))
             if not self._allows(name):
                 reason = (
                     f"the host name {name[:255]!a} is not allowed. If it is yours, add it to `hosts` in the "
@@ -56,5 +56,5 @@ class Hosts:
         )
 
 
-def _normal(name: str) -> str:
+def _normalize(name: str) -> str:
     return name.lower().removesuffix(".")

@@ -22,7 +22,7 @@ from polity_cli.voter.ledger import Ledger
 T = TypeVar("T")
 
 _PAUSE_S = 0.25
-"""Limits the writes to the disk while roles change hands often."""
+"""Limits disk writes while holders change frequently."""
 
 
 class _Contents(NamedTuple):
@@ -31,11 +31,11 @@ class _Contents(NamedTuple):
 
 
 class LedgerView:
-    """Belongs to `loop`, which calls `load` and then `run`. Any thread may call `reload`.
+    """The cache, owned by `loop`, which calls `load` and then `run`. Any thread may call `reload`.
 
     Attributes:
         node: This node's name; empty until `load` has read the ledger.
-        electorate: The record that this node's voter has entered.
+        electorate: The voter list that this node's voter uses.
         role_count: The number of roles in the ledger.
         names: The names by which clients may ask for the roles in the ledger.
         beyond_ascii: The names in the ledger that are not plain ASCII.
@@ -55,7 +55,7 @@ class LedgerView:
         self._unsaved: Mapping[str, TenureReading] | None = None
 
     def reload(self) -> Future[None]:
-        """Have the ledger read again."""
+        """Schedule a reload of the ledger, and return a future that completes when it is done."""
         reloaded = self._next_reload  # taken first, because the loop replaces it when the reload starts
         self._loop.call(self._mark_outdated)
         return reloaded
@@ -65,7 +65,7 @@ class LedgerView:
         self._has_work.set()
 
     def save(self, readings: Mapping[str, TenureReading]) -> None:
-        """Have this node's roles saved. `readings` may go on changing."""
+        """Schedule saving this node's roles. The caller may continue to modify `readings`."""
         self._unsaved = readings
         self._has_work.set()
 
@@ -80,12 +80,12 @@ class LedgerView:
         return held or {}
 
     async def run(self, path: str, held_roles: HeldRolesFile) -> None:
-        """Do what `reload` and `save` ask for."""
+        """Perform the work scheduled by `reload` and `save`, until cancelled."""
         while True:
             await self._has_work.wait()
             self._has_work.clear()
             if self._is_outdated:
-                with suppress(LedgerError):  # the view stays as it is; `/health` reports the ledger's fault
+                with suppress(LedgerError):  # keep the cached data; `/health` reports the ledger error
                     await self._synchronize(path)
             if self._unsaved is not None:
                 readings, self._unsaved = dict(self._unsaved), None

@@ -56,7 +56,7 @@ class Metrics:
             return
         state_dir, namespace = self._settings.state_dir, self._settings.namespace
         path = ledger_path(state_dir, namespace, node)
-        # Another user cannot check the ledger, which must not raise the alarm for a damaged ledger.
+        # A user without permission to read the ledger must not trigger the alert for a damaged ledger.
         if os.access(path, os.R_OK) or (os.path.exists(path) and os.stat(path).st_uid == os.geteuid()):
             yield _gauge(
                 "ledger_healthy", "Whether this node's ledger is intact.", self._check_ledger(path, node)

@@ -19,21 +19,21 @@ from polity_cli.system.stop import Stop
 TIMEOUT_S = 1.5
 """A slower answer is of little use to a load balancer."""
 _VIEW_S = 10.0
-"""How old the view of the ledger may get while clients ask. Reading it takes long with many roles."""
+"""The maximum age of the ledger view while clients are active. Reloading is slow with many roles."""
 _SERF_FALLBACK_S = 0.25
-"""The time limit for calls to Serf while the agent's direct connections can do without it."""
+"""The timeout for calls to Serf when the agent's direct connections can be used instead."""
 _RELOAD_S = 0.1
-"""How long a query waits for a new view. After that it goes by the earlier view."""
+"""How long a query waits for the ledger view to reload before it uses the previous one."""
 _LIST_S = 1.0
-"""Leaves a client time for a query about its role, if the list fails."""
+"""The timeout for listing roles. If listing fails, there is still time to query the client's role."""
 _NO_LIST_S = 10.0, 600.0
-"""How long to do without lists after the first list that failed, and at most. Older versions ignore lists."""
+"""The first and longest backoff after listing roles has failed. Older versions ignore list requests."""
 _ROLES_PER_QUERY = 10
-"""Listing this many roles takes about as long as a query on a quick network, or one query by Serf."""
+"""Listing this many roles takes about as long as one query on a fast network, or one Serf query."""
 _LISTED_ROLE_S = 0.0001
-"""About what each role adds to a list on direct connections."""
+"""The approximate time per role for a listing over direct connections."""
 _MAX_LISTED_BY_SERF = 30
-"""Each query by Serf lists about ten roles, so a longer list would come too late."""
+"""Each Serf query lists about ten roles, so a longer list would take too long."""
 
 
 class ListedTenures:
@@ -46,7 +46,7 @@ class ListedTenures:
         self._resolver = Resolver(lambda: beyond_ascii, self._tenure_of)
 
     def find(self, role: str) -> tuple[str, Tenure] | None:
-        """Return the name that the voters know for a role, and its tenure; None if that is unsettled."""
+        """Return a role's name as the voters store it, and its tenure, or None if it is unsettled."""
         try:
             return self._resolver.meant(self._resolver.name_of(role))
         except BadInput:  # several roles look like this name
@@ -61,7 +61,7 @@ class ListedTenures:
 
 
 class Quorum:
-    """Asks for one thread, by a `client` that does not use the ledger. Call the queries within `attempt`.
+    """Runs queries in one thread, inside `attempt`, through a `client` that does not use the ledger.
 
     Attributes:
         problem: Why the last attempt failed; empty if it succeeded.
@@ -90,14 +90,14 @@ class Quorum:
             logger.warning(
                 "cannot read roles for HTTP clients: %s", self.problem, extra=occurrence(self._failures)
             )
-            self._viewed_s = -inf  # this node may belong to another polity by now
+            self._viewed_s = -inf  # this node may belong to another cluster by now
         else:
             if self._failures:
                 logger.info("roles can be read for HTTP clients again")
             self._failures, self.problem, self.failed_s = 0, "", -inf
 
     def role(self, role: str) -> tuple[str, Tenure]:
-        """Return the name that the voters know for a role, and its tenure. Raises a query's errors."""
+        """Return a role's name as the voters store it, and its tenure. Query errors propagate."""
         with self._session() as session:
             deadline = Deadline(TIMEOUT_S)
             resolver = Resolver(
@@ -109,7 +109,7 @@ class Quorum:
                 return role, VACANT
 
     def is_listing_quicker(self, count: int) -> bool:
-        """Whether a list of all roles probably takes less time than queries about `count` of them."""
+        """Return whether listing all roles is probably faster than querying `count` of them."""
         if count < 2 or (self._no_list and self._no_list.left_s()):
             return False
         with self._session() as session:
@@ -119,10 +119,10 @@ class Quorum:
             return roles <= count * max(_ROLES_PER_QUERY, session.answer_s / _LISTED_ROLE_S)
 
     def all_roles(self) -> ListedTenures | None:
-        """Return the list of all roles, or None if no quorum sends it in time. Raises a query's errors."""
+        """Return the list of all roles, or None if no quorum sends it in time. Query errors propagate."""
         with self._session() as session:
             session.electorate(deadline=Deadline(TIMEOUT_S))
-            with suppress(NoQuorum):  # a query about a single role tells whether there is a quorum
+            with suppress(NoQuorum):  # a query for a single role will show whether there is a quorum
                 if listed := session.list_holders(Deadline(_LIST_S)):
                     self._failed_lists = 0
                     return ListedTenures(*listed)
@@ -131,7 +131,7 @@ class Quorum:
         return None
 
     def date(self, name: str, tenure: Tenure, deadline: Deadline) -> str | None:
-        """Return when a tenure started, by the voters' clocks. Raises a query's errors."""
+        """Return when a tenure started, by the voters' clocks. Query errors propagate."""
         with self._session() as session:
             entries = session.tenures(name, current=tenure, limit=1, deadline=deadline)
         return next((utc(entry.at) for entry in entries if entry.term == tenure.term), None)

@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 class QuorumWorker:
-    """Set `has_work` to make `serve` call its function."""
+    """Runs quorum queries in a worker thread. Set `has_work` to make `serve` call its function."""
 
     def __init__(self, name: str, quorum: Quorum) -> None:
         self.quorum = quorum
@@ -37,7 +37,7 @@ class QuorumWorker:
         return await self._worker.run(attempt)
 
     async def serve(self, work: Callable[[], Awaitable[bool]], pause_s: float) -> None:
-        """Call `work` whenever there is some, and pause if it returns that it has asked the voters."""
+        """Call `work` whenever `has_work` is set. Pause if it returns True, meaning it queried the voters."""
         while True:
             await self.has_work.wait()
             self.has_work.clear()

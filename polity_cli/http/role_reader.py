@@ -21,11 +21,11 @@ from polity_cli.http.quorum_worker import QuorumWorker
 from polity_cli.system.clock import Deadline, boottime_s
 
 _PAUSE_S = 0.05
-"""The pause once all roles are read, which gathers the requests for many roles into few lists."""
+"""The pause after all pending reads, which batches the requests for many roles into a few listings."""
 _SWEEP_S = 10.0
-"""How often forgotten roles leave the cache, which takes a pass over every role."""
+"""How often unused roles are evicted from the cache, which requires a pass over every role."""
 _DATE_S = 0.5
-"""The time limit for the start date of a tenure. Short, because the next read waits meanwhile."""
+"""The timeout for reading when a tenure started. It is short because it delays the next read."""
 
 
 class ReadPriority(IntEnum):
@@ -40,7 +40,7 @@ class ReadPriority(IntEnum):
 
 
 class _FoundTenures(NamedTuple):
-    """The result of a read: for each role the name that the voters know, and its tenure."""
+    """The result of a read: each role's name as the voters store it, and its tenure."""
 
     started_s: float
     roles: Mapping[str, tuple[str, Tenure]]
@@ -48,7 +48,7 @@ class _FoundTenures(NamedTuple):
 
 
 class RoleReader:
-    """Belongs to the server's event loop, where one task calls `run`. So reads never overlap.
+    """Reads roles in a single task (`run`) on the server's event loop, so reads never overlap.
 
     Role names are in composed Unicode form. Times are those of `boottime_s`.
 
@@ -69,12 +69,12 @@ class RoleReader:
         self._changed: set[str] = set()
         """The roles that may have changed hands since the read in progress started."""
         self._recent_s: dict[str, float] = {}
-        """The roles that were wanted lately. They are likely to be wanted again."""
+        """The roles that were requested recently, and are therefore likely to be requested again."""
 
     def request(self, role: str, priority: ReadPriority) -> asyncio.Event:
         """Schedule a read of `role`. The event is set when the read is over, even if it has failed.
 
-        For a client, a read that is already in progress will do.
+        For a client, a read that is already in progress is sufficient.
         """
         if priority is ReadPriority.AHEAD:
             self._changed.add(role)
@@ -86,15 +86,15 @@ class RoleReader:
         await self.voters.serve(self.read_all, _PAUSE_S)
 
     async def read_all(self) -> bool:
-        """Read until no role is wanted, and return whether any was."""
+        """Read until no requests are pending, and return whether there were any."""
         was_wanted = bool(self._wanted)
         while self._wanted:
             if await self._read(self._demand()):
-                await self._read(demand=1)  # lists may lack a role for long, and must not starve it
+                await self._read(demand=1)  # listings may omit a role for a long time; do not starve it
         return was_wanted
 
     async def _read(self, demand: int) -> bool:
-        """Read the most urgent role, or all roles if that is quicker. Return whether a list lacks a role."""
+        """Read the most urgent role, or all if that is faster. Return whether a listing omitted a role."""
         wanted = sorted(self._wanted, key=self._wanted.__getitem__)
         self._changed.clear()
         tenures = await self.voters.ask(_query, wanted, self.readings.copy() if demand > 1 else {}, demand)
@@ -146,7 +146,7 @@ class RoleReader:
                     return
 
     def _demand(self) -> int:
-        """Return the number of roles that are wanted now, or were a moment ago."""
+        """Return the number of roles with a pending or recent request."""
         since_s = boottime_s() - VALID_S
         self._recent_s = {role: at_s for role, at_s in self._recent_s.items() if at_s > since_s}
         return len(self._recent_s.keys() | self._wanted.keys())
@@ -155,7 +155,7 @@ class RoleReader:
 def _query(
     quorum: Quorum, wanted: Sequence[str], readings: Mapping[str, TenureReading], demand: int
 ) -> _FoundTenures:
-    """Read the first wanted role, or a list. A list refreshes `readings` too, which saves their queries."""
+    """Read the first wanted role, or list all roles, which also refreshes `readings` at no extra cost."""
     if quorum.is_listing_quicker(demand):
         started_s = boottime_s()
         if listed := quorum.all_roles():

@@ -26,7 +26,7 @@ _SEND_MARGIN_S = 0.1
 
 
 class RoleRoute:
-    """Answers for the node of `view`, as soon as the caller has set `started`."""
+    """Serves role checks for the node of `view`, once the caller has set `started`."""
 
     def __init__(self, reader: RoleReader, unknown: UnknownNames, view: LedgerView) -> None:
         self.started = asyncio.Event()

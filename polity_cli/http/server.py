@@ -40,17 +40,17 @@ _MAX_HEAD_BYTES = 8192
 _MAX_CLIENTS = 256
 _MIN_CLIENTS = 4
 _RESERVED_DESCRIPTORS = 64
-"""What the agent needs for itself. Clients get a quarter of the other descriptors."""
+"""The file descriptors reserved for the agent itself. Clients may use a quarter of the rest."""
 _BACKLOG = 1024
 _WORK_S = 0.002
-"""Short against the time of a vote, and long enough that the server seldom has to sleep."""
+"""Short compared with the duration of a vote, and long enough that the server seldom has to sleep."""
 _MAX_CPU_SHARE = 1 / 3
 """After each _WORK_S of processor time the server sleeps if it has used more than this share of a core. The
 voter runs in the same interpreter."""
 _CLIENT_TIMEOUT_S = 60.0
 """The time limit for a request and its response together."""
 _BIND_RETRY_S = 5.0
-"""An address may appear some seconds after a boot, or its earlier user may exit."""
+"""The address may appear a few seconds after boot, or the process that is using it may exit."""
 
 
 class HttpResponse(NamedTuple):
@@ -74,7 +74,7 @@ class BadRequest(Exception):
 
 
 class Server:
-    """Needs an event loop apart from the voter's, because it sleeps to limit its share of the processor."""
+    """The HTTP server. It sleeps to limit its CPU use, so it must not share the voter's event loop."""
 
     def __init__(
         self,
@@ -117,12 +117,12 @@ class Server:
             connection, _ = await accept(listener)
             client = asyncio.create_task(self._serve_client(connection))
             self._clients[client] = None
-            await asyncio.sleep(0)  # a client that can be answered at once displaces no other
+            await asyncio.sleep(0)  # a client that can be served immediately should not evict another
             if len(self._clients) > _max_clients():
                 await self._drop_client()
 
     async def _drop_client(self) -> None:
-        """Drop the oldest client of the most common kind, so that idle clients displace no waiting check."""
+        """Drop the oldest client of the most common kind, so that idle ones cannot evict pending checks."""
         ((kind, _),) = Counter(self._clients.values()).most_common(1)
         client = next(client for client, route in self._clients.items() if route == kind)
         client.cancel()
@@ -203,12 +203,15 @@ def _max_clients() -> int:
 
 
 def _is_complete(head: bytes) -> bool:
-    """A blank line ends the headers. A request line without a version (HTTP/0.9) has no headers."""
+    """Return whether the headers are complete.
+
+    They end with a blank line. A request line without a version (HTTP/0.9) has no headers.
+    """
     request_line, newline, _ = head.partition(b"\n")
     return b"\n\r\n" in head or b"\n\n" in head or (bool(newline) and b" HTTP/" not in request_line)
 
 
-@lru_cache(maxsize=64)  # checks repeat themselves, and h11 takes much of their time
+@lru_cache(maxsize=64)  # health checks repeat the same request, and h11 accounts for much of their cost
 def _parse(request_line: bytes) -> h11.Request:
     """Parse the request line. Raises BadRequest.
 

@@ -32,7 +32,7 @@ from polity_cli.wire import codec
 
 
 class HttpService:
-    """Call `run` in a dedicated thread, and the other methods from any other thread.
+    """The agent's HTTP service. Call `run` in a dedicated thread, and other methods from any other thread.
 
     The state of the routes belongs to the event loop of `run`, and no other thread writes it.
     """
@@ -70,7 +70,7 @@ class HttpService:
         self._loop.stop()
 
     def start_answering(self, node: str, path: str) -> None:
-        """Start to answer for `node`, whose ledger is at `path`. Only the first call counts."""
+        """Start serving for `node`, whose ledger is at `path`. Only the first call has an effect."""
         self._loop.call(self._set_ledger, node, path)
 
     def _set_ledger(self, node: str, path: str) -> None:
@@ -85,7 +85,7 @@ class HttpService:
             self._hosts.add(node)
             self._health.is_voting = True
             start_thread("http-count", self._count_operations, node)
-            with contain_errors():  # `/health` and the page must outlive a bug in the reads
+            with contain_errors():  # `/health` and the status page must survive a bug in the readers
                 await self._follow_roles(node, path)
 
     def _count_operations(self, node: str) -> None:
@@ -99,7 +99,7 @@ class HttpService:
             logger.warning("the metrics cannot count operations: the socket %s failed: %s", path, error)
 
     async def _follow_roles(self, node: str, path: str) -> None:
-        """Start the readers with what the disk knows of this node's roles, and run them."""
+        """Initialize the readers from this node's saved roles, and run them."""
         held_roles = HeldRolesFile(file_of(self._state_dir, self._namespace, node, "http"), node)
         disk = Worker("http-start")
         readings = self._reader.readings = await disk.run(held_roles.load)

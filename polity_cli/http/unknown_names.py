@@ -14,14 +14,14 @@ from polity_cli.system.clock import boottime_s
 
 _PAUSE_S = 0.25
 """The pause after each query, which limits the load that invented names put on the voters."""
-_LIST_WORTH = 100
+_MAX_LIST_COST = 100
 """However many names clients invent, a list is fetched only if it is quicker than this many queries."""
 _MAX_WAITING = 32
-"""More clients get no answer from the voters, so that they do not occupy the server's connections."""
+"""Additional clients do not wait for the voters, so that they cannot use up the server's connections."""
 
 
 class UnknownNames:
-    """Belongs to the server's event loop, where one task calls `run`."""
+    """Looks up unknown names. It is owned by the server's event loop, where one task calls `run`."""
 
     def __init__(self, quorum: Quorum) -> None:
         self.voters = QuorumWorker("http-unknown-names", quorum)
@@ -32,7 +32,7 @@ class UnknownNames:
         self._done = asyncio.Event()
 
     async def exists(self, role: str) -> bool | None:
-        """Return whether a node has ever held `role`, or None if the voters have not told."""
+        """Return whether a node has ever held `role`, or None if the voters have not responded."""
         asked_s, exists = self._cached(role)
         now_s = boottime_s()
         if now_s > asked_s + REFRESH_S:
@@ -87,6 +87,6 @@ class UnknownNames:
 
 def _query(quorum: Quorum, role: str, may_list: bool) -> ListedTenures | tuple[float, bool]:
     """Return the list of all roles, or else when the voters were asked about `role` and whether it exists."""
-    if may_list and quorum.is_listing_quicker(_LIST_WORTH) and (listed := quorum.all_roles()):
+    if may_list and quorum.is_listing_quicker(_MAX_LIST_COST) and (listed := quorum.all_roles()):
         return listed
     return boottime_s(), quorum.role(role)[1].term > 0
