@@ -17,8 +17,8 @@ T = TypeVar("T")
 
 _KINDS: dict[object, tuple[str, type | UnionType]] = {
     str: ("a string", str),
-    bool: ("True or False", Real | NoneType),  # as in an `if`; but the string "false" is a mistake
-    int: ("a whole number", Real),  # the methods check values, and some take 10.0
+    bool: ("True or False", Real | NoneType),  # truthiness is accepted, but not the string "false"
+    int: ("a whole number", Real),  # the methods validate the values, and some accept 10.0
     float: ("a number", Real | Decimal),
     NoneType: ("None", NoneType),
     os.PathLike: ("a path", os.PathLike),
@@ -26,11 +26,11 @@ _KINDS: dict[object, tuple[str, type | UnionType]] = {
     collections.abc.Iterable: ("an iterable", collections.abc.Iterable),
     collections.abc.Mapping: ("a dictionary", collections.abc.Mapping),
 }
-"""For each annotation: its name in an error, and what it accepts."""
+"""Maps each annotation to its description in error messages and the types that it accepts."""
 
 
 def checks_types(cls: type[T]) -> type[T]:
-    """Have the constructor and the public methods of a class raise BadType, by their annotations."""
+    """Make a class's constructor and public methods raise BadType for arguments of the wrong type."""
     for name, member in list(vars(cls).items()):
         if isinstance(member, classmethod):
             setattr(cls, name, classmethod(_checked(member.__func__)))
@@ -54,7 +54,7 @@ def _checked(method: Callable[..., T]) -> Callable[..., T]:
             _check(method, parameter, value)
         for name in keywords.keys() & parameters.keys():
             if keywords[name] is None and parameters[name].default == "":
-                keywords[name] = ""  # a common way to give no text
+                keywords[name] = ""  # callers often pass None to mean no text
             _check(method, parameters[name], keywords[name])
         return method(*args, **keywords)
 
@@ -83,4 +83,4 @@ def _accepts(kind: Any, value: object) -> bool:
         return isinstance(value, _KINDS[kind][1])
     if kind in (Parameter.empty, Any) or not isinstance(kind, type):
         return True
-    return isinstance(value, kind) or type(value).__module__ != "builtins"  # it may be a test's stand-in
+    return isinstance(value, kind) or type(value).__module__ != "builtins"  # it may be a test double

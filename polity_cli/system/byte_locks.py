@@ -16,7 +16,7 @@ _FLOCK = "hhqqi4x"
 
 
 def lock_byte(fd: int, position: int, *, unlocks: bool = False) -> bool:
-    """Lock a byte, or unlock it. Returns False if another has locked it. Raises OSError."""
+    """Lock or unlock a byte. Return False if it is locked through another open file. Raises OSError."""
     kind = fcntl.F_UNLCK if unlocks else fcntl.F_WRLCK
     try:
         fcntl.fcntl(fd, fcntl.F_OFD_SETLK, struct.pack(_FLOCK, kind, os.SEEK_SET, position, 1, 0))
@@ -33,7 +33,7 @@ def unlock_all(fd: int) -> None:
 
 
 def locked_byte(fd: int, start: int, end: int | None = None) -> int | None:
-    """The position of any byte from `start` to before `end` that another has locked. Raises OSError."""
+    """Return the offset of any byte in [start, end) that another open file has locked. Raises OSError."""
     query = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, start, 0 if end is None else end - start, 0)
     kind, _, position, _, _ = struct.unpack(_FLOCK, fcntl.fcntl(fd, fcntl.F_OFD_GETLK, query))
     return None if kind == fcntl.F_UNLCK else int(position)

@@ -10,11 +10,11 @@ from inspect import CO_GENERATOR
 from types import FrameType
 
 _ENTERING = ("__enter__", "enter_context", "acquire")
-"""Functions of these names enter something for their caller."""
+"""Functions with these names enter a context manager on behalf of their caller."""
 
 
 class Callers:
-    """The function on whose behalf the module `skipping` is called now, and its `contextmanager` wrappers."""
+    """Records the frame that is calling into the module `skipping`, and its `contextmanager` wrappers."""
 
     def __init__(self, *, skipping: str) -> None:
         self._places: dict[FrameType, int] = {}
@@ -26,7 +26,10 @@ class Callers:
                 break
 
     def have_moved_on(self) -> bool:
-        """Whether one of them makes the present call, from another place. A pool's loop has only one."""
+        """Return whether a recorded frame is on the current stack, at a different instruction.
+
+        This excludes the loop of a thread pool, which always calls from the same instruction.
+        """
         return any(
             self._places.get(frame, frame.f_lasti) != frame.f_lasti for frame in _stack(sys._getframe(1))
         )

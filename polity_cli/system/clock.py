@@ -34,12 +34,12 @@ def boot_id() -> str:
 
 
 def utc(at: int) -> str:
-    """A time in seconds since 1970, for JSON."""
+    """Format a Unix time as an ISO 8601 UTC timestamp, for JSON."""
     return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(at))
 
 
 def backoff_s(failures: int, first_s: float, longest_s: float) -> float:
-    """The pause after this many failures in a row. It doubles with each failure."""
+    """Return the delay after this many consecutive failures. It doubles with each failure."""
     return min(longest_s, first_s * 2.0 ** min(failures - 1, 64))
 
 
@@ -57,7 +57,7 @@ class Deadline:
         return max(0.0, self.at_s - self._clock())
 
     def within(self, timeout_s: float) -> "Deadline":
-        """Return the deadline of a step that may take `timeout_s` at most. This deadline may have passed."""
+        """Return the earlier of this deadline, which may have passed, and `timeout_s` from now."""
         if timeout_s >= self.left_s():
             return self
         return Deadline(timeout_s, self._clock)

@@ -6,7 +6,7 @@ import subprocess
 from polity_cli.errors import Unfit
 
 HUNG_S = 3.0
-"""An election takes up to three writes, so a slower disk fails it within the default time limit."""
+"""An election needs up to three writes, so on a slower disk it exceeds the default timeout."""
 
 
 def hung_disk(folder: str) -> Unfit:
@@ -17,15 +17,15 @@ def hung_disk(folder: str) -> Unfit:
 
 
 def is_hung(folder: str, limit_s: float) -> bool:
-    """Whether a write in this folder takes longer than `limit_s`. False if this user cannot try one.
+    """Return whether a write in this directory takes longer than `limit_s`; False without permission.
 
-    Another process writes, because a process cannot exit while one of its threads waits for a disk.
+    A child process does the write, because a process cannot exit while one of its threads waits for a disk.
     """
     if not os.access(folder, os.W_OK):
         return False
-    words, null = ["/bin/sh", "-c", 'touch -c -- "$0" && exec sync -- "$0"', folder], subprocess.DEVNULL
+    args, null = ["/bin/sh", "-c", 'touch -c -- "$0" && exec sync -- "$0"', folder], subprocess.DEVNULL
     try:
-        writer = subprocess.Popen(words, stdin=null, stdout=null, stderr=null)
+        writer = subprocess.Popen(args, stdin=null, stdout=null, stderr=null)
         writer.wait(limit_s)
     except subprocess.TimeoutExpired:
         writer.kill()

@@ -34,7 +34,7 @@ _PROBE_S = 0.15
 
 
 class Announcer:
-    """Keeps one packet socket, because closing one takes the kernel tens of milliseconds."""
+    """Announces addresses. It reuses one packet socket, because closing one takes tens of milliseconds."""
 
     def __init__(self) -> None:
         self._link: socket.socket | None = None
@@ -55,7 +55,7 @@ class Announcer:
 
 
 def who_has(ips: Collection[IP], interface: int) -> defaultdict[IP, set[str]]:
-    """Return the hardware addresses of the cards that answer for each address. Raises OSError."""
+    """Return the hardware addresses of the interfaces that answer for each address. Raises OSError."""
     owners: defaultdict[IP, set[str]] = defaultdict(set)
     with ExitStack() as stack:
         link = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM))
@@ -71,13 +71,13 @@ def who_has(ips: Collection[IP], interface: int) -> defaultdict[IP, set[str]]:
             _collect(list(sockets.values()), owners)
         own = _own_hardware()
     for answers in owners.values():
-        answers -= own  # another card of this machine may be on the same Ethernet
+        answers -= own  # another interface of this machine may be on the same segment
     return owners
 
 
 def _probe(sock: socket.socket, ip: IP, interface: int, hardware: bytes) -> None:
     if ip.version == 4:
-        _send_arp(sock, sender=IPv4Address(0), target=ip)  # changes no cache (RFC 5227, 2.1.1)
+        _send_arp(sock, sender=IPv4Address(0), target=ip)  # updates no ARP cache (RFC 5227, 2.1.1)
         return
     group = _SOLICITED_NODES + (int(ip) & 0xFFFFFF)
     message = _DISCOVERY.pack(_SOLICITATION, 0, ip.packed, _SOURCE_HARDWARE, 1, hardware)
@@ -89,7 +89,7 @@ def _collect(sockets: list[socket.socket], owners: defaultdict[IP, set[str]]) ->
     while deadline.left_s():
         readable, _, _ = select.select(sockets, [], [], deadline.left_s())
         for sock in readable:
-            with suppress(struct.error):  # a short packet is no answer
+            with suppress(struct.error):  # ignore packets that are too short
                 _read_answer(sock, owners)
 
 
@@ -108,13 +108,13 @@ def _own_hardware() -> set[str]:
     own = set()
     with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as link:
         for interface, _ in socket.if_nameindex():
-            with suppress(OSError):  # the card has just gone
+            with suppress(OSError):  # the interface was just removed
                 own.add(_bind(link, interface, protocol=0).hex(":"))
     return own
 
 
 def _bind(link: socket.socket, interface: int, *, protocol: int) -> bytes:
-    """Bind a packet socket. Returns the card's hardware address, or b"" if the card is not an Ethernet's."""
+    """Bind a packet socket. Return the interface's hardware address, or b"" if it is not Ethernet."""
     link.bind((socket.if_indextoname(interface), protocol))
     *_, kind, hardware = link.getsockname()
     return bytes(hardware) if kind == _ETHERNET else b""

@@ -25,10 +25,10 @@ class _Exit:
 
 
 def traceable_exit(method: F) -> F:
-    """Decorate `__exit__`, for `exit_of`."""
+    """Decorate `__exit__` so that `exit_of` can track it."""
     return cast("F", _Exit(method))
 
 
 def exit_of(manager: object) -> object | None:
-    """In `__enter__`: an object that lives as long as the `with` statement; None if there is no statement."""
+    """Return an object that lives as long as the `with` statement, or None. Call this in `__enter__`."""
     return getattr(manager, "_fetched_exit", lambda: None)()

@@ -40,12 +40,13 @@ def sync(path: str) -> None:
 
 
 def make_private_folder(path: str) -> None:
-    """Create a folder for this user alone, unless it exists. Raises OSError."""
+    """Create a directory that only this user can access, unless it exists. Raises OSError."""
     _make_folder(os.path.abspath(path), 0o700)
 
 
 def _make_folder(path: str, mode: int) -> None:
-    # `os.makedirs` leaves the parents to the umask, and a parent's writers can replace the folder.
+    # `os.makedirs` creates parents with the permissions that the umask allows, and anyone who can write to a
+    # parent can replace the directory.
     if not os.path.exists(parent := os.path.dirname(path)):
         _make_folder(parent, 0o755)
     os.makedirs(path, mode, exist_ok=True)

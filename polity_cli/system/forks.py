@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 _LONGEST_DELAY_S = 2.0
-"""A disk may hang, and a signal handler may fork inside a section of its own thread."""
+"""Limits the delay, because a disk may hang, or a signal handler may fork inside its own thread's section."""
 
 
 class _Sections:
@@ -22,7 +22,7 @@ class _Sections:
 
     @contextmanager
     def section(self) -> Iterator[None]:
-        """No thread forks meanwhile. Several threads may be in such sections at once."""
+        """Delay forks until the block exits. Several threads may be in such sections at once."""
         changed = self._changed
         with changed:
             changed.wait_for(lambda: not self._forks)
@@ -30,7 +30,7 @@ class _Sections:
         try:
             yield
         finally:
-            if changed is self._changed:  # else this is a child, which has started counting anew
+            if changed is self._changed:  # otherwise this is a forked child, whose counters were reset
                 with changed:
                     self._open -= 1
                     changed.notify_all()

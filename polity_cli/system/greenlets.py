@@ -15,14 +15,17 @@ _inherited: list[Any] = []
 
 
 def native_poll() -> "select.poll":
-    """For a poll that does not wait. gevent's replacement knows no POLLRDHUP."""
+    """Return an unpatched poll object, for non-blocking use only. gevent's version lacks POLLRDHUP."""
     monkey = sys.modules.get("gevent.monkey")
     poll: Callable[[], select.poll] = monkey.get_original("select", "poll") if monkey else select.poll
     return poll()
 
 
 def run_until_fork(pid: int, function: Callable[..., object], *args: object) -> None:
-    """The body of a thread of process `pid`. A greenlet would survive a fork, and go on renewing."""
+    """Run `function` as the body of a thread, but only in process `pid`.
+
+    Unlike a real thread, a greenlet would survive a fork and keep renewing leases in the child.
+    """
     gevent = sys.modules.get("gevent")
     if gevent is None or (greenlet := gevent.getcurrent()).parent is None:
         function(*args)
@@ -31,10 +34,10 @@ def run_until_fork(pid: int, function: Callable[..., object], *args: object) -> 
     try:
         if pid == os.getpid():
             function(*args)
-        else:  # the fork came before the greenlet's first step
+        else:  # the process forked before the greenlet started
             _inherited.append(greenlet)
     finally:
-        while greenlet in _inherited:  # `threading` has forgotten this thread, and would fail at its end
+        while greenlet in _inherited:  # `threading` no longer tracks this thread, and would fail on its exit
             gevent.get_hub().switch()
         _running.discard(greenlet)
 

@@ -67,7 +67,7 @@ _IFF_UP = 0x1
 _IFF_RUNNING = 0x40
 
 _VIRTUAL_IP_METRIC = struct.pack("=I", 65000)
-"""Marks an address of `assign`, since Linux 4.18, and ranks its route behind those of the machine."""
+"""Marks the addresses added by `assign` (Linux 4.18+), and ranks their routes below the machine's own."""
 FOR_EVER = 0xFFFFFFFF
 _ANY_PORT = 9
 
@@ -101,13 +101,13 @@ class Assigned(NamedTuple):
 
 
 class LinkEvents:
-    """Hears of changed links and addresses. Raises OSError."""
+    """Receives kernel notifications about changed links and addresses. Raises OSError."""
 
     def __init__(self) -> None:
         self._kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
         self._kernel.bind((0, _LINK_AND_ADDRESS_GROUPS))
         self.switched_off: set[str] = set()
-        """The cards that a program has taken down. The reader may clear this."""
+        """The interfaces that were administratively taken down. The caller may clear this set."""
 
     def fileno(self) -> int:
         return self._kernel.fileno()
@@ -138,7 +138,8 @@ class LinkEvents:
 
 
 def assigned() -> list[Assigned]:
-    """Return all addresses in the kernel's order, also those of interfaces that are down. Raises OSError."""
+    """Return all addresses in the kernel's order, including those of interfaces that are down. Raises
+    OSError."""
     return [_assigned_in(message) for message in _dump() if message[0] in (socket.AF_INET, socket.AF_INET6)]
 
 
@@ -159,13 +160,14 @@ def _assigned_in(message: bytes) -> Assigned:
 def assign(address: IPv4Interface | IPv6Interface, interface: int, lifetime_s: int) -> None:
     """Add an address that is usable at once, or renew its lifetime. Raises OSError.
 
-    The machine's own connections must not come from it. So it gets no route, and in IPv6 it is deprecated.
+    The machine's own connections must not use it as their source address, so it gets no route, and in IPv6 it
+    is deprecated.
     """
     _assign(address, interface, lifetime_s, _NO_PREFIX_ROUTE)
 
 
 def assign_with_route(address: IPv4Interface | IPv6Interface, interface: int, lifetime_s: int) -> None:
-    """Assign an address with its prefix, and a route to the subnet that ends with it. Raises OSError.
+    """Assign an address with its prefix, and a route to the subnet that expires with it. Raises OSError.
 
     In IPv4, the prefix makes it the source of the routes through a gateway in that subnet.
     """
@@ -185,14 +187,14 @@ def assign_with_route(address: IPv4Interface | IPv6Interface, interface: int, li
 
 
 def promote_secondaries(interface: int) -> None:
-    """Let a card keep the other IPv4 addresses of a subnet when the first one goes. Raises OSError."""
+    """Make an interface keep its secondary IPv4 addresses if the primary is removed. Raises OSError."""
     setting = _attribute(_DEVCONF_PROMOTE_SECONDARIES, struct.pack("=I", 1))
     of_ipv4 = _attribute(socket.AF_INET, _attribute(_IFLA_INET_CONF, setting))
     _request(_RTM_SETLINK, 0, _LINK.pack(socket.AF_UNSPEC, 0, interface, 0, 0), {_IFLA_AF_SPEC: of_ipv4})
 
 
 def as_virtual_ip(address: IPv4Interface | IPv6Interface) -> IPv4Interface | IPv6Interface:
-    """Return the form in which an address leaves the machine's own addresses alone: in IPv4, as a /32.
+    """Return the address in a form that does not disturb the machine's own addresses: a /32 in IPv4.
 
     With the subnet's prefix, it would become the subnet's primary address at a restart of the network. The
     machine's own address would come back as a secondary one, without a route, and vanish with the primary.
@@ -214,7 +216,7 @@ def _assign(address: IPv4Interface | IPv6Interface, interface: int, lifetime_s: 
 
 
 def unassign(entry: Assigned) -> None:
-    """Remove an address. Of several with one IP address, this takes the given prefix. Raises OSError."""
+    """Remove an address. If the IP is assigned more than once, the prefix selects which. Raises OSError."""
     try:
         _change(_RTM_DELADDR, 0, entry, {_IFA_ADDRESS: entry.address.packed})
     except OSError:  # on a point-to-point link, IFA_ADDRESS is the other end
@@ -226,7 +228,7 @@ def has_link(interface: int) -> bool:
 
 
 def is_unplugged(name: str) -> bool:
-    """Whether a card of this name is switched on, but has no link."""
+    """Return whether the named interface is administratively up but has no link."""
     try:
         interface = socket.if_nametoindex(name)
     except OSError:
@@ -261,7 +263,7 @@ def _check(answer: bytes) -> None:
 def own_addresses() -> list[OwnAddress]:
     """Return the addresses of the interfaces that are up, without loopback and link-local addresses.
 
-    Returns none where netlink is forbidden.
+    The list is empty where netlink is forbidden.
     """
     with suppress(OSError):
         return [address for message in _dump() if (address := _parse(message))]
@@ -269,13 +271,13 @@ def own_addresses() -> list[OwnAddress]:
 
 
 def lasting(addresses: list[OwnAddress]) -> list[OwnAddress]:
-    """Return the addresses that will stay with this machine. One that may float counts only if all may."""
+    """Return the machine's permanent addresses, excluding possible virtual IPs unless there are no others."""
     permanent = [own for own in addresses if not own.is_temporary]
     return [own for own in permanent if not own.may_float] or permanent
 
 
 def alternatives(host: str, addresses: list[OwnAddress]) -> list[OwnAddress]:
-    """Return the lasting addresses that could serve in place of `host`, and might lead to other machines."""
+    """Return the permanent addresses that could replace `host`, and might reach different machines."""
     interface = next((own.interface for own in addresses if own.host == host), "")
     return [
         own
@@ -325,10 +327,10 @@ def _look_up(kind: int, head: bytes, attributes: bytes = b"") -> dict[int, bytes
 
 
 def is_local(host: str) -> bool:
-    """Whether this machine has an IP address."""
+    """Return whether the IP address `host` belongs to this machine."""
     if ":" in host:
         return source_towards(host) == host
-    # Binding alone proves nothing, because machines with floating addresses often set ip_nonlocal_bind.
+    # Binding alone proves nothing, because machines with virtual IPs often set ip_nonlocal_bind.
     with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.bind((host, 0))
         sock.connect((host, _ANY_PORT))
@@ -378,7 +380,8 @@ def _parse(message: bytes) -> OwnAddress | None:
 
 
 def _name_if_up(index: int, flag: int = _IFF_UP) -> str:
-    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:  # it may just have gone
+    # The interface may have just been removed.
+    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         name = socket.if_indextoname(index)
         answer = fcntl.ioctl(sock, _SIOCGIFFLAGS, os.fsencode(name).ljust(40, b"\0"))
         return name if struct.unpack_from("=H", answer, 16)[0] & flag else ""

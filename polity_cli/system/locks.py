@@ -55,7 +55,7 @@ def acquire(
 
 
 def acquire_open(fd: int, timeout_s: float) -> int | None:
-    """Like `acquire`, for a file that is open already. Takes over `fd`, and may return another number."""
+    """Lock an open file, like `acquire`. This closes `fd` and returns a new descriptor, or None."""
     deadline_s = monotonic() + timeout_s
     failures = 0
     try:
@@ -96,10 +96,9 @@ def is_writable(path: str) -> bool:
 
 
 def restrict_to_writers(path: str) -> None:
-    """Take a file away from the group, and from other users, if they may not write it.
+    """Remove all permissions from the group and from others, unless they have write permission.
 
-    Any reader of a file can lock it. Nothing happens to a link, or to a file that is missing or that this
-    user does not own.
+    Anyone who can read a file can lock it. Symbolic links, missing files and other users' files are skipped.
     """
     with suppress(OSError):
         # O_PATH: closing any other descriptor would release this process's POSIX locks, such as SQLite's.
@@ -116,13 +115,13 @@ def restrict_to_writers(path: str) -> None:
 
 
 def share_like(fd: int, path: str) -> None:
-    """Give a lock file the owner and the mode of the file at `path`, as far as this user may.
+    """Give a lock file the owner and the mode of the file at `path`, as far as permitted.
 
-    Otherwise one start as root would lock the usual user out. SQLite treats its own files alike.
+    Otherwise one start as root would lock the usual user out. SQLite does the same.
     """
     with suppress(OSError):
         own, model = os.fstat(fd), os.stat(path)
-        if own.st_nlink == 1 and not own.st_size:  # and so no link to a file that matters
+        if own.st_nlink == 1 and not own.st_size:  # so it cannot be a hard link to an important file
             os.fchmod(fd, model.st_mode & 0o666)
             if (own.st_uid, own.st_gid) != (model.st_uid, model.st_gid):
                 os.fchown(fd, -1 if os.geteuid() else model.st_uid, model.st_gid)

@@ -17,7 +17,7 @@ SYSLOG_PRIORITIES = {
     logging.ERROR: 3,
     logging.CRITICAL: 2,
 }
-"""The numbers of syslog(3), whose module some systems lack."""
+"""The syslog(3) priorities. They are defined here because some systems lack the `syslog` module."""
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 _LEVEL_VARIABLE = "POLITY_LOG_LEVEL"
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")

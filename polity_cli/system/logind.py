@@ -16,7 +16,7 @@ class LoginSession(NamedTuple):
 
     id: str
     opened_us: int
-    """By the monotonic clock. After a restart, logind may use an ID again."""
+    """When the session was opened, on the monotonic clock. logind may reuse an ID after it restarts."""
     control_group: str
     pam_service: str
     desktop: str

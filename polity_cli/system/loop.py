@@ -45,7 +45,7 @@ class EventLoop:
 
 
 class Worker:
-    """Does the blocking calls of an event loop in one thread, in the order of their arrival.
+    """Runs the blocking calls of an event loop in one thread, in the order of their arrival.
 
     The thread is a daemon, because a call may hang on a disk. It starts with the first call, and exits after
     `stop` or when the worker is garbage collected: `Worker(name).run(function)` suits a single call.
@@ -60,7 +60,7 @@ class Worker:
         weakref.finalize(self, self._calls.put, None)
 
     def run(self, function: Callable[..., T], *args: object) -> asyncio.Future[T]:
-        """Queue a call. Cancelling the future drops a call that has not started, and ends no other call."""
+        """Queue a call. Cancelling the future drops the call only if it has not started."""
         if not self._is_started:
             start_thread(self._name, _work, self._calls)
             self._is_started = True
@@ -71,7 +71,7 @@ class Worker:
         return future
 
     def share(self, function: Callable[[], T]) -> asyncio.Future[T]:
-        """Like `run`, but all who ask during a call of `function` get its result, and none can cancel it."""
+        """Queue a call like `run`, but share its result among concurrent callers, who cannot cancel it."""
         if function not in self._shared or self._shared[function].done():
             self._shared[function] = self.run(function)
         return asyncio.shield(self._shared[function])

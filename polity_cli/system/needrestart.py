@@ -14,7 +14,7 @@ $nrconf{override_rc}{qr(^serf[.]service)} = 0;
 
 
 def exempt_units() -> None:
-    """Write the rule, also if needrestart is installed only later. An administrator's own file stays."""
+    """Write the rule, even if needrestart is not installed yet. An existing file is left unchanged."""
     try:
         if not read(PATH):
             apply(FileChanges({PATH: _TEXT}, []))

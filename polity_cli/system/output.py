@@ -4,7 +4,7 @@ KEPT_BYTES = 4096
 """How much of the end of a check's output is searched for its last line."""
 PIPE_BYTES = 65_536
 _LONGEST_LINE = 300
-"""In characters. A pipe then takes the line whole."""
+"""The limit in characters, small enough for the line to be written to a pipe atomically."""
 
 
 def last_line(output: bytes) -> str:

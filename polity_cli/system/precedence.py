@@ -10,7 +10,7 @@ _OOM_SCORE = "/proc/self/oom_score_adj"
 
 
 def give_up() -> None:
-    """Make this child process an ordinary one. Takes no lock, so it is safe between fork and exec."""
+    """Reset this child's nice value and OOM score. Takes no lock, so it is safe between fork and exec."""
     if not os.environ.get(VARIABLE):
         return
     with suppress(OSError):

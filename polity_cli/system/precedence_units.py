@@ -38,7 +38,7 @@ Environment={precedence.VARIABLE}=1
 
 
 def texts(folder: str) -> dict[str, str]:
-    """Return the text of each file by its path in a folder of units."""
+    """Return the contents of each file, keyed by its path under the unit directory `folder`."""
     drop_ins = {f"{folder}/{unit}.d/{_DROP_IN}": _HEAD + _SERVICE for unit in _UNITS}
     return {f"{folder}/polity.slice": _HEAD + _SLICE, **drop_ins}
 
@@ -56,7 +56,7 @@ def missing() -> dict[str, str]:
 
 
 def install() -> None:
-    """Write the missing files. Each unit takes them up at its next start, and also works without them."""
+    """Write the missing files. Each unit applies them at its next start, and also works without them."""
     try:
         if files := missing():
             apply(FileChanges(files, []))

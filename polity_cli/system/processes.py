@@ -21,7 +21,7 @@ _PR_SET_CHILD_SUBREAPER = 36
 _GONE_OR_HIDDEN = (FileNotFoundError, ProcessLookupError, PermissionError)
 """The process has exited, or /proc hides it from this user (`hidepid`, systemd's `ProtectProc=`)."""
 EXIT_POLL_S = 0.005
-"""How often to look whether a process has ended, if something waits for that. Most end at once."""
+"""The polling interval while waiting for a process to exit. Most exit immediately."""
 
 
 def adopt_orphans() -> None:

@@ -13,11 +13,14 @@ from polity_cli.system.threads import start_thread
 
 _OK = "ok"
 _TIMEOUT_S = 60.0
-"""Less than the time for which systemd waits for a reload."""
+"""Shorter than systemd's timeout for a reload."""
 
 
 def listen(reload: Callable[[], str]) -> None:
-    """Call `reload` for each caller that could also send a signal. It returns why it has failed, or ""."""
+    """Serve reload requests from users who could also signal this process.
+
+    `reload` returns an error message, or "" on success.
+    """
     try:
         listener = socket.create_server(_name(os.getpid()), family=socket.AF_UNIX)
     except OSError as error:
@@ -38,7 +41,7 @@ def _serve(listener: socket.socket, reload: Callable[[], str]) -> None:
 
 
 def request(pid: int) -> None:
-    """Return when the process has reloaded. An earlier version only gets SIGHUP. Raises Unfit."""
+    """Ask a process to reload, and wait for it. An older version is only sent SIGHUP. Raises Unfit."""
     try:
         with socket.socket(socket.AF_UNIX) as line:
             line.settimeout(_TIMEOUT_S)
@@ -57,6 +60,6 @@ def _name(pid: int) -> str:
 
 
 def _peer_of(connection: socket.socket) -> tuple[int, int]:
-    """Return the process and the user at the other end."""
+    """Return the PID and UID of the peer."""
     pid, uid, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
     return pid, uid

@@ -9,10 +9,10 @@ from typing import Any
 
 
 class Wakeup:
-    """Ends the sleep of one thread, or else its next sleep. A signal handler or a finalizer may call `wake`.
+    """Interrupts one thread's current or next sleep. Signal handlers and finalizers may call `wake`.
 
-    `threading.Event.set` takes a lock. And before Python 3.13, `queue.SimpleQueue.get` sleeps for ever if
-    its timeout passes while the thread waits for the processor.
+    The standard classes are unsuitable: `threading.Event.set` takes a lock, and before Python 3.13,
+    `queue.SimpleQueue.get` blocks forever if its timeout expires while the thread is waiting for a CPU.
     """
 
     def __init__(self) -> None:
@@ -48,7 +48,7 @@ class Stop:
 
     @contextmanager
     def waking(self, wake: Callable[[], object]) -> Iterator[None]:
-        """Have `set` call `wake`, which must take no lock either. Check `is_set` inside the block."""
+        """Make `set` call `wake`, which must not take a lock. Check `is_set` inside the block."""
         for stop in self._family:
             stop._wakers.add(wake)
         try:
@@ -58,7 +58,7 @@ class Stop:
                 stop._wakers.discard(wake)
 
     def wait(self, timeout_s: float = inf, *, until: Future[Any] | None = None) -> bool:
-        """Sleep until the stop is set, the time is over, or the future is done. Returns `is_set`."""
+        """Sleep until the flag is set, the timeout expires, or `until` is done. Return `is_set()`."""
         wakeup = Wakeup()
         if until is not None:
             until.add_done_callback(wakeup.wake)

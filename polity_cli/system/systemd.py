@@ -37,7 +37,7 @@ State = dict[str, str]
 
 
 class ActiveState(StrEnum):
-    """The values of this property that polity tells apart. systemd has more."""
+    """The values of this property that polity distinguishes. systemd has more."""
 
     ACTIVE = "active"
     RELOADING = "reloading"
@@ -49,7 +49,7 @@ class ActiveState(StrEnum):
 
 
 class LoadState(StrEnum):
-    """The values of this property that polity tells apart. systemd has more."""
+    """The values of this property that polity distinguishes. systemd has more."""
 
     LOADED = "loaded"
     NOT_FOUND = "not-found"
@@ -57,7 +57,7 @@ class LoadState(StrEnum):
 
 
 class SubState(StrEnum):
-    """The values of this property that polity tells apart. systemd has more."""
+    """The values of this property that polity distinguishes. systemd has more."""
 
     DEAD = "dead"
     EXITED = "exited"
@@ -66,13 +66,13 @@ class SubState(StrEnum):
 
 
 class UnitFileState(StrEnum):
-    """The values of this property that polity tells apart. systemd has more."""
+    """The values of this property that polity distinguishes. systemd has more."""
 
     ENABLED = "enabled"
 
 
 class ServiceType(StrEnum):
-    """The values of `Type` that polity tells apart. systemd has more."""
+    """The values of `Type` that polity distinguishes. systemd has more."""
 
     SIMPLE = "simple"
     EXEC = "exec"
@@ -84,7 +84,7 @@ class ServiceType(StrEnum):
 
 
 class UnitResult(StrEnum):
-    """The values of `Result` that polity tells apart. systemd has more."""
+    """The values of `Result` that polity distinguishes. systemd has more."""
 
     SUCCESS = "success"
     TIMEOUT = "timeout"
@@ -95,16 +95,17 @@ class UnitResult(StrEnum):
 
 
 class ExecLine(NamedTuple):
-    """A line of ExecStart= or the like, without its quotes. `has_succeeded` is about the unit's last run."""
+    """An unquoted command from ExecStart= or similar. `has_succeeded` refers to the unit's last run."""
 
     line: str
     has_succeeded: bool
 
 
 class Unit(NamedTuple):
-    """`state` is the unit's SubState, such as running or auto-restart. `pid` is 0 without a main process.
+    """The state of a systemd service.
 
-    `command` is ExecStart as systemctl shows it. `user` is empty for root.
+    `state` is its SubState, such as running or auto-restart. `pid` is 0 if it has no main process. `command`
+    is ExecStart as systemctl shows it. `user` is empty for root.
     """
 
     state: str
@@ -175,7 +176,10 @@ def _parse_state(block: str, properties: Collection[str]) -> State:
 
 
 def closure(names: Iterable[str], relations: Collection[str], more: Collection[str] = ()) -> dict[str, State]:
-    """Return these units and all that these relations lead to, with `more` properties. Raises Unfit."""
+    """Return these units and all units reachable through `relations`.
+
+    Each state includes the `relations` and the properties in `more`. Raises Unfit.
+    """
     states_by_name: dict[str, State] = {}
     new = sorted(names)
     while new:
@@ -214,7 +218,10 @@ def commands_in(value: str) -> list[ExecLine]:
 
 
 def failure_in(value: str) -> str:
-    """Return how a command of ExecStartPre= or the like has failed, or "". Its arguments may be secret."""
+    """Describe how a command in ExecStartPre= or similar failed, or return "".
+
+    The command's arguments are omitted because they may contain secrets.
+    """
     for line, ignores_errors, code, status in _COMMAND.findall(value):
         if code in ("exited", "killed", "dumped") and status != "0" and ignores_errors != "yes":
             how = "ended with" if code == "exited" else "got the signal"
@@ -237,7 +244,7 @@ def settings(unit: str, section: str) -> list[tuple[str, str]]:
 
 
 def unit_folder(wanted: str) -> str:
-    """Return `wanted` if systemd reads units there, and else the administrator's folder. Raises Unfit."""
+    """Return `wanted` if it is in systemd's unit search path, otherwise `FOLDER`. Raises Unfit."""
     return wanted if wanted in systemctl("show", "--property=UnitPath", "--value").split() else FOLDER
 
 

@@ -36,11 +36,14 @@ class SignalKind(Enum):
     JOB_QUEUED = auto()
     SHUTDOWN_QUEUED = auto()
     RELOADED = auto()
-    """Also follows each new connection, because signals may have been missed."""
+    """Also emitted after each new connection, because signals may have been missed."""
 
 
 class Signal(NamedTuple):
-    """A signal about a `unit` has a `value`, which is the same as before if nothing of its kind is new."""
+    """A signal from systemd.
+
+    A signal about a `unit` has a `value`. If nothing has changed, it equals the previous value of that kind.
+    """
 
     kind: SignalKind
     unit: str = ""
@@ -56,7 +59,7 @@ class Signal(NamedTuple):
 
 
 class Listener:
-    """Connects at the first subscription, and again whenever the connection ends."""
+    """Receives systemd's signals. It connects on the first subscription, and reconnects automatically."""
 
     def __init__(self, path: str) -> None:
         self.is_connected = False

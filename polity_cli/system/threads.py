@@ -36,12 +36,12 @@ def start_thread(name: str, function: Callable[..., object], *args: object) -> t
 
 
 def start_thread_atomically(name: str, function: Callable[..., object], *args: object) -> None:
-    """Like `start_thread`, where a signal handler may raise, which `Thread.start` does not always survive."""
+    """Start a thread safely even if a signal handler raises, which can break `Thread.start`."""
 
     def start() -> None:
         try:
             start_thread(name, function, *args)
-        except RuntimeError:  # this was the last thread to be had
+        except RuntimeError:  # no more threads can be started, so use this one
             _starting.discard(start)
             function(*args)
         _starting.discard(start)

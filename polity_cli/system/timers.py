@@ -24,7 +24,7 @@ class _SignalEvent(ctypes.Structure):
 
 
 class KillTimer:
-    """Kills this process, and needs neither a thread nor the interpreter lock for that. See timer_create(2).
+    """Kills this process at a set time, without needing a thread or the GIL. See timer_create(2).
 
     A child process does not inherit the timer. Raises OSError.
     """
@@ -35,7 +35,7 @@ class KillTimer:
         _check(_library().timer_create(time.CLOCK_BOOTTIME, ctypes.byref(event), ctypes.byref(self._id)))
 
     def set(self, at_s: float) -> None:
-        """Kill at this time, by `boottime_s`, instead of at any earlier setting."""
+        """Schedule the kill for `at_s` on the `boottime_s` clock, replacing any previous time."""
         _check(_library().timer_settime(self._id, _TIMER_ABSTIME, _once_at(at_s), None))
 
     def close(self) -> None:
@@ -49,7 +49,7 @@ class Alarm:
         self._fd = _check(_library().timerfd_create(time.CLOCK_BOOTTIME, os.O_CLOEXEC))
 
     def set(self, at_s: float) -> None:
-        """Ring at this time, by `boottime_s`, instead of at any earlier setting."""
+        """Set the alarm for `at_s` on the `boottime_s` clock, replacing any previous time."""
         _check(_library().timerfd_settime(self._fd, _TIMER_ABSTIME, _once_at(at_s), None))
 
     def fileno(self) -> int:
@@ -65,7 +65,11 @@ class Alarm:
 
 
 def _fatal_signal() -> int:
-    """Process 1 gets only signals that it handles (pid_namespaces(7)). So its handler is _exit(2)."""
+    """Return a signal that kills this process.
+
+    PID 1 receives only the signals that it handles (pid_namespaces(7)), so in that case _exit(2) is installed
+    as a handler.
+    """
     if os.getpid() != 1:
         return signal.SIGKILL
     libc = ctypes.CDLL(None)
@@ -74,7 +78,7 @@ def _fatal_signal() -> int:
 
 
 def _once_at(at_s: float) -> "ctypes.Array[ctypes.c_long]":
-    """A `struct itimerspec` without an interval."""
+    """Return a `struct itimerspec` that fires once."""
     return (ctypes.c_long * 4)(0, 0, int(at_s), int(at_s % 1 * 1e9))
 
 

@@ -32,7 +32,7 @@ def apply(changes: FileChanges) -> None:
     try:
         for path, text in changes.written.items():
             os.makedirs(os.path.dirname(path), exist_ok=True)
-            if os.path.realpath(path) == os.devnull:  # the file would get its mode, writable for all
+            if os.path.realpath(path) == os.devnull:  # the new file would inherit its world-writable mode
                 os.unlink(path)
             files.replace(path, os.fsencode(text), 0o644)
         for path in changes.deleted:
@@ -57,7 +57,7 @@ def read(path: str) -> str:
 
 
 def command_line(args: Iterable[str]) -> str:
-    """Words for ExecStart=, in which systemd expands nothing. See systemd.service(5)."""
+    """Quote arguments for ExecStart= so that systemd expands nothing. See systemd.service(5)."""
     return " ".join(map(_quoted, args))
 
 
@@ -69,7 +69,7 @@ def script_line(script: str, name: str, arguments: Iterable[str]) -> str:
 
 
 def args_of(line: str) -> list[str]:
-    """Undo `command_line`."""
+    """Parse the output of `command_line` back into arguments."""
     args = re.findall(rb'"((?:[^"\\]|\\.)*)"|(\S+)', os.fsencode(line))
     return [os.fsdecode(bare or _ESCAPE.sub(_unescaped, quoted)) for quoted, bare in args]
 

@@ -9,19 +9,19 @@ from polity_cli.system.timers import Alarm
 
 
 class Waker:
-    """Sleeps by a clock that counts while the machine is suspended. Raises OSError."""
+    """Sleeps on a clock that counts while the machine is suspended. Raises OSError."""
 
     def __init__(self) -> None:
         self._alarm = Alarm()
         self._read_end, self._write_end = socket.socketpair()
 
     def wake(self, *_: object) -> None:
-        """End the sleep, or else the next one. Any thread or signal handler may call this, at any time."""
+        """Interrupt the current or next sleep. Any thread or signal handler may call this at any time."""
         with suppress(OSError):
             self._write_end.send(b".", socket.MSG_DONTWAIT)
 
     def sleep_until(self, at_s: float, *fds: int) -> set[int]:
-        """Sleep until this time, by `boottime_s`, or until any of `fds` is readable. Returns those."""
+        """Sleep until `at_s` (see `boottime_s`) or until one of `fds` is readable. Return the ready fds."""
         self._alarm.set(min(at_s, boottime_s() + DAY_S))
         ready = select.poll()
         for fd in (self._alarm.fileno(), self._read_end.fileno(), *fds):
