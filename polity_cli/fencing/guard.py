@@ -1,4 +1,4 @@
-"""The guard of a resource: it remembers the highest term it has seen, and refuses lower ones.
+"""Guards a resource by recording the highest term seen and refusing lower ones.
 
 A holder that was replaced may not know it yet, so the resource itself has to refuse the holder. The guard
 protects anything that commands on the resource's own host can touch. It needs no clock and no network, only a
@@ -119,7 +119,7 @@ def run(
     assert fd is not None
     try:
         _replace_running(fd, path, term)
-        # A higher term may have come and gone during the wait.
+        # A higher term may have been recorded during the wait.
         _, now = _record(path, term, role)
         return _run(fd, term, now.role, command)
     finally:

@@ -1,4 +1,4 @@
-"""The guard's state file: the highest term that the guard has seen, and the role, if a caller has named it.
+"""Reads and writes the guard's state file: the highest term seen, and the role if one was given.
 
     polity guard 1
     term 7
@@ -92,7 +92,7 @@ def _parse(data: bytes) -> GuardState | None:
 
 
 def _decode(data: bytes, path: str) -> GuardState:
-    """Parse a state file. Raises GuardError, which names the reason.
+    """Parse a state file. Raises GuardError, which gives the reason.
 
     An editor may have saved the file with other line endings, without the final newline, or in another
     encoding. The checksum still verifies the content.
