@@ -1,4 +1,4 @@
-"""Local clusters of real Serf agents on loopback addresses, for `polity demo` and for tests.
+"""Runs local clusters of real Serf agents on loopback addresses, for `polity demo` and for tests.
 
     with DevCluster(3) as cluster:
         cluster["n1"].polity("elect", "leader")

@@ -1,4 +1,4 @@
-"""Child processes that die with their parent, even after an exception, Ctrl-C, SIGTERM or kill -9.
+"""Starts child processes that die with their parent, even after an exception, Ctrl-C, SIGTERM or kill -9.
 
 A killed parent cannot clean up, so a second process does: the reaper, a short shell script. The parent writes
 its current list of children to the reaper through a pipe, and holds the pipe's only write end. When the

@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 _ATTEMPTS = 3
 _JOIN_AGAIN_S = 5.0
-"""Gossip that was missed would otherwise wait for Serf's full exchange, every 30 s."""
+"""How often to repeat a join. Otherwise missed gossip is repaired only by Serf's full sync every 30 s."""
 # How many nodes a new node joins. One seed is enough, unless that seed dies at the same moment.
 _SEEDS = 3
 
@@ -99,7 +99,7 @@ class DevCluster:
 
     @property
     def running(self) -> list[DevNode]:
-        """The nodes whose agent runs and is not paused."""
+        """The nodes whose Serf agent is running and not paused."""
         return [node for node in self.nodes if node.running]
 
     def start(self, *, timeout_s: float = 30) -> None:

@@ -1,4 +1,4 @@
-"""Loopback networks, one for each local cluster.
+"""Allocates a loopback network to each local cluster.
 
 Linux answers for all of 127.0.0.0/8. Each cluster claims a /24 network, and each of its nodes gets an address
 there: n1 is 127.77.1.1, n2 is 127.77.1.2. So all nodes can use Serf's standard ports.
@@ -23,7 +23,7 @@ MAX_NODES = 250
 
 @dataclass(frozen=True, slots=True)
 class Ports:
-    """The ports of the agents of a cluster: `gossip` by TCP and UDP, `rpc` by TCP."""
+    """The Serf ports of a cluster: `gossip` uses TCP and UDP, and `rpc` uses TCP."""
 
     gossip: int
     rpc: int

@@ -1,4 +1,4 @@
-"""A node of a local cluster: a real `serf agent` and its voter.
+"""Provides `DevNode`, a node of a local cluster that runs a real `serf agent` and a voter.
 
 A node's folder has `serf.json`, `serf.snapshot`, `serf.log`, `voter.log` and `state`, polity's state
 directory. With the snapshot, Serf's logical clocks do not go backwards when the agent restarts.
@@ -26,7 +26,7 @@ SERF_HINT = (
 
 
 class PortTaken(Unfit):
-    """Another program uses a port of the agent."""
+    """Another program is using one of the Serf agent's ports."""
 
 
 class DevNode:
@@ -85,7 +85,7 @@ class DevNode:
 
     @property
     def running(self) -> bool:
-        """Whether the agent runs and is not paused."""
+        """Whether the Serf agent is running and not paused."""
         return self.serf_pid is not None and self.serf_pid not in self._paused
 
     @property
@@ -140,7 +140,7 @@ class DevNode:
         self._serf = self._spawn(["serf", "agent", f"-config-file={self._config}"], self.serf_log)
 
     def wait_ready(self, *, timeout_s: float) -> None:
-        """Wait until the agent answers by RPC. Raises the same errors as `start`."""
+        """Wait until the Serf agent responds to RPC calls. Raises the same errors as `start`."""
         wait_for(
             self._answers,
             timeout_s,

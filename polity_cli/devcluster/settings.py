@@ -16,12 +16,14 @@ Voters = Literal["hook", "agent", "none", "non-voter"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """`voters` selects the program that votes: "hook", "agent", or "none" for nodes without the voters' tag.
-    A "non-voter" lacks the tag too, and runs `polity agent`.
+    """The settings of a local cluster.
+
+    `voters` selects the program that votes: "hook", "agent", or "none" for nodes without the voter tag. A
+    "non-voter" also lacks the tag, but runs `polity agent`.
 
     `handler` is the shell command of Serf's event handler, by default polity-hook. `agent_command` is an
-    argument list. `env` and `serf_config` override the environment of each process and the configuration of
-    each agent.
+    argument list. `env` overrides the environment of each process, and `serf_config` overrides the
+    configuration of each Serf agent.
     """
 
     voters: Voters = "hook"
@@ -67,7 +69,7 @@ class Settings:
             "POLITY_STATE_DIR": str(state_dir),
             "POLITY_NAMESPACE": self.namespace,
             "POLITY_CONFIG": os.devnull,
-            # No automatic changes of the electorate, unless `env` enables them.
+            # Disable automatic changes to the voter list, unless `env` enables them.
             "POLITY_TEND": "0",
         }
         if "event_handlers" not in self.serf_config:  # no handler could miss a join
