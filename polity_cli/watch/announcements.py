@@ -17,14 +17,14 @@ from polity_cli.watch.poller import WakeUp
 from polity_cli.wire import codec
 
 _TICK_S = 1.0
-"""How soon the thread notices a stop."""
+"""How often the thread checks the stop flag."""
 _RETRY_S = 0.25, 4.0
 """The first and longest reconnect delays. An agent restarts within a second, but some nodes have none."""
 _ASK_EVERY_S = EVENTS_WANTED_S / 3
 
 
 def follow_agent(settings: Settings, node: str, wake_up: WakeUp, poll_every_s: float, stop: Stop) -> None:
-    """Follow the agent until `stop` is set. While there is none, have the other agents send Serf events."""
+    """Receive the local agent's announcements until `stop` is set. Without an agent, request Serf events."""
     agent = Dialer().agent(settings, node)
     next_request = Deadline(_ASK_EVERY_S)
     failures = 0
@@ -34,8 +34,8 @@ def follow_agent(settings: Settings, node: str, wake_up: WakeUp, poll_every_s: f
                 _follow(link, settings.namespace, node, wake_up, stop)
                 failures = 0
                 next_request = Deadline(_ASK_EVERY_S)
-        do_polls_ask = poll_every_s <= _ASK_EVERY_S and not agent.was_reached
-        if not do_polls_ask and not next_request.left_s():
+        polls_request_events = poll_every_s <= _ASK_EVERY_S and not agent.was_reached
+        if not polls_request_events and not next_request.left_s():
             _ask_for_events(settings)
             next_request = Deadline(_ASK_EVERY_S)
         failures += 1

@@ -20,9 +20,9 @@ from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped, Sink, SinkClosed
 
 FIRST_RETRY_S = 1.0
-"""A receiver that only restarts is often back by then."""
+"""A receiver that is only restarting is often back after this delay."""
 LONGEST_RETRY_S = 300.0
-"""A receiver that restarts gets its changes at once, and one that is down for days a call in 5 minutes."""
+"""The maximum backoff. A receiver that is down for days is retried once every five minutes."""
 
 
 class _Retry(NamedTuple):

@@ -27,9 +27,9 @@ _SINK = "library"
 
 
 class Feed:
-    """Polls in a thread of its own, and keeps the changes until they are taken. Thread-safe.
+    """Polls in a background thread, and queues changes until they are consumed. Thread-safe.
 
-    `ended` is done when the thread has ended.
+    The future `ended` completes when the thread exits.
     """
 
     def __init__(
@@ -62,12 +62,12 @@ class Feed:
         self.ended = run_in_thread("polity watch", partial(self._run, poller))
 
     def stop(self) -> None:
-        """End all waits for a change at once, and the thread soon."""
+        """Interrupt all waiters immediately, and ask the thread to exit."""
         self._stop.set()
         self._notify()
 
     def abandon(self) -> None:
-        """Have the thread end. Takes no lock, because the garbage collector may call this anywhere."""
+        """Ask the thread to exit. Takes no lock, because the garbage collector may call this anywhere."""
         self._stop.set()
 
     def next(self) -> RoleChange:
@@ -84,7 +84,7 @@ class Feed:
         self._async_waiters.add(wake)
         try:
             while not self._stop.is_set():
-                # No `await` follows the taking, so a cancellation loses no change.
+                # There is no `await` after a change is dequeued, so cancellation cannot lose it.
                 if change := self._take():
                     return change
                 await updated.wait()

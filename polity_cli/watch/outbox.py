@@ -1,10 +1,10 @@
-"""A watcher's state file: for each sink, the terms that were delivered and the changes that are pending.
+"""Maintains a watcher's state file, which holds each sink's delivered terms and pending changes.
 
     {"version": 1, "polity": "98a5...", "sinks": {
         "webhook": {"delivered": {"backup": 7}, "knows_all": true, "pending": [a change, a change]}}}
 
-Earlier versions refuse a change with further keys. So the holders' addresses and tags are in the sink's list
-"contacts", which has an entry for each pending change. Earlier versions ignore that list, and drop it.
+Earlier versions refuse a change with additional keys, so the holders' addresses and tags are in the sink's
+list "contacts", which has an entry for each pending change. Earlier versions ignore that list, and drop it.
 
 A change is saved before the first attempt to deliver it, and removed after a successful delivery. So a crash
 never loses a change, but may cause a second delivery. Every update replaces the whole file. A lock file keeps
@@ -146,7 +146,7 @@ class Outbox:
         """Return the newest term of the role that every sink has received or has pending.
 
         0 means that the role had no term yet. Sinks that do not know the role do not count, because they
-        start with the present state. None means that no sink knows the role in this polity.
+        start with the present state. None means that no sink knows the role in this cluster.
         """
         if self.polity not in ("", polity):
             return None
@@ -156,7 +156,7 @@ class Outbox:
         return min((term for term in terms if term is not None), default=None)
 
     def set_polity(self, polity: str) -> None:
-        """Switch to the terms of this polity. The next update saves the switch."""
+        """Switch to the terms of the cluster with this ID. The next update saves the switch."""
         with self.updated:
             if self.polity not in ("", polity):
                 for sinks in (self._sinks, self._unused):

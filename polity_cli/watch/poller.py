@@ -44,9 +44,10 @@ _HISTORY_TIMEOUT_S = 60.0
 
 
 class Reading(NamedTuple):
-    """A tenure that a quorum reported. The role "" means that the polity has no roles.
+    """A tenure that a quorum reported. The role "" means that the cluster has no roles.
 
-    `is_past` marks a tenure that was over before this answer. `contact` is the holder's, if Serf knows it.
+    `is_past` marks a tenure that had already ended. `contact` has the holder's address and tags, if Serf
+    knows them.
     """
 
     polity: str
@@ -58,10 +59,10 @@ class Reading(NamedTuple):
 
 
 class Hints(Protocol):
-    """Tells the poller when to ask."""
+    """Signals when the poller should query the voters."""
 
     def wait(self, timeout_s: float, is_new: Callable[[str, int], bool]) -> frozenset[str] | None:
-        """Wait for roles that may have changed. None means all roles, and comes after `timeout_s` at last."""
+        """Wait for roles that may have changed. Return None, meaning all, after at most `timeout_s`."""
 
 
 class WakeUp:
@@ -250,7 +251,7 @@ def ask_quorum(
 
 
 def _read_roles(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
-    known_contacts = cache(session.contacts)  # most polls find no change, and need none
+    known_contacts = cache(session.contacts)  # most polls find no change, and do not need the contacts
     electorate = session.electorate(deadline=Deadline(DEFAULT_TIMEOUT_S))
     polity = electorate.polity.hex()
     tenures = session.holders(roles, deadline=Deadline(DEFAULT_TIMEOUT_S))

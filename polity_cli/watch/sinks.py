@@ -1,4 +1,4 @@
-"""The sinks to which a watcher delivers changes: stdout and a command. See also `webhook.py`.
+"""Defines the sinks that a watcher delivers changes to: stdout and a command. See also `webhook.py`.
 
 A worker delivers one change at a time by calling `deliver`. The call returns after a successful delivery. It
 raises DeliveryFailed if the delivery has to be retried, and DeliveryStopped if the watcher is stopping.
@@ -31,9 +31,9 @@ class Sink(Protocol):
 
 
 _EXIT_CHECK_S = 0.02
-"""Nothing announces the end of a whole process group."""
+"""The polling interval while a process group exits, because there is no notification for that."""
 _KILL_GRACE_S = 5.0
-"""From TERM to KILL: enough for a script to clean up, and far less than systemd waits for the agent."""
+"""The delay between TERM and KILL: enough for a script to clean up, and well within systemd's timeout."""
 _LOG_WAIT_AFTER_S = 1.0
 """A shorter wait for the lock is normal after a restart."""
 
@@ -41,7 +41,7 @@ _LOG_WAIT_AFTER_S = 1.0
 class DeliveryFailed(Exception):
     """The delivery has to be retried; the message gives the reason.
 
-    `pause_s` is how long the receiver has asked to be left alone, for changes of all roles.
+    `pause_s` is the retry delay that the receiver requested. It applies to all roles.
     """
 
     def __init__(self, reason: str, pause_s: float = 0.0) -> None:
@@ -50,7 +50,7 @@ class DeliveryFailed(Exception):
 
 
 class SinkClosed(DeliveryFailed):
-    """The sink will never take another change."""
+    """The sink is permanently closed."""
 
 
 class DeliveryStopped(Exception):
@@ -180,7 +180,7 @@ class CommandSink:
             )
         except OSError as error:
             raise DeliveryFailed(f"cannot start the command: {error.strerror}") from error
-        except ValueError as error:  # a node's name has a character that no environment can have
+        except ValueError as error:  # a node name contains a character that is invalid in an environment
             raise DeliveryFailed(f"cannot start the command: {error}") from error
         code = self._wait(process)
         if code is None:
@@ -194,7 +194,7 @@ class CommandSink:
 
     def _wait(self, process: subprocess.Popen[bytes]) -> int | None:
         """Return the exit code, or None after a time-out or a stop request."""
-        # The command stays a zombie, so that `_terminate` still owns the number of its group.
+        # Leave the command unreaped, so that its process group ID is not reused before `_terminate`.
         ended = run_in_thread("exec", lambda: os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOWAIT))
         self._stop_requested.wait(self._timeout_s, until=ended)
         return process.poll()
@@ -203,7 +203,7 @@ class CommandSink:
         """Send TERM to the command's process group, and KILL to the processes that are left."""
         deadline = Deadline(self._kill_grace_s)
         processes.signal_group(process.pid, signal.SIGTERM)
-        # `process.wait` must come last: it frees the group's number for other processes.
+        # `process.wait` must come last: it frees the process group ID for other processes.
         while deadline.left_s() and any(map(processes.is_running, processes.members(process.pid))):
             sleep(_EXIT_CHECK_S)
         processes.signal_group(process.pid, signal.SIGKILL)

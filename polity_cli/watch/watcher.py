@@ -31,9 +31,9 @@ from polity_cli.watch.sinks import CommandSink, LineSink, Sink, SinkClosed
 from polity_cli.watch.webhook import WebhookSink, import_requests
 
 _TICK_S = 0.5
-"""How soon the subscription notices a stop while Serf has no events."""
+"""How often the subscription checks the stop flag while Serf has no events."""
 _FAILURE_CHECK_S = 1.0
-"""How soon a watcher without changes notices that the reader of its stdout is gone."""
+"""How often an idle watcher checks whether its stdout has been closed."""
 _RESTART_S = 10.0
 """An operator has to fix most causes, so an earlier restart would only fill the log."""
 _CLOSE_TIMEOUT_S = 8.0
@@ -43,7 +43,7 @@ _CLOSE_TIMEOUT_S = 8.0
 class Watcher:
     """A poller and the workers of all sinks, each in its own thread. Call `start`, and finally `close`.
 
-    `state` is the outbox's file; without it nothing outlasts the process. Raises Busy, BadInput and
+    `state` is the outbox's file; without it nothing is persisted. Raises Busy, BadInput and
     BadConfiguration.
     """
 

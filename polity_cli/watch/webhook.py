@@ -1,11 +1,11 @@
-"""The webhook sink: delivers each change as a signed POST.
+"""Implements the webhook sink, which delivers each change as a signed POST.
 
     Content-Type: application/json
-    Idempotency-Key: 98a52cced82cde18/backup/7       polity, role (percent-encoded), term
+    Idempotency-Key: 98a52cced82cde18/backup/7       cluster ID, role (percent-encoded), term
     X-Polity-Timestamp: 1789000000                   time of sending, in seconds since 1970
     X-Polity-Signature: sha256=...                   HMAC-SHA256 of "TIMESTAMP.BODY" with the secret, in hex
 
-Only a 2xx answer confirms the delivery. Redirections are not followed, because the body would go to a server
+Only a 2xx answer confirms the delivery. Redirects are not followed, because the body would go to a server
 that the user did not name.
 """
 
@@ -30,7 +30,7 @@ from polity_cli.watch.outbox import RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped
 
 CONNECT_TIMEOUT_S = 5.0
-"""Enough for TCP to send a lost SYN again twice."""
+"""Long enough for TCP to retransmit a lost SYN twice."""
 MIN_SECRET_BYTES = 16
 _TEMPORARY_REFUSALS = (408, 425, 429)
 _BAD_SIGNATURE = (400, 401, 403)
@@ -93,7 +93,7 @@ def sign(secret: bytes, timestamp: str, body: bytes) -> str:
 
 
 def retry_after_s(header: str, now_s: float) -> float:
-    """Return the seconds that a header `Retry-After` asks for, as a number or a date; 0 if it has neither."""
+    """Parse a `Retry-After` header, a number or a date, into seconds. Return 0 if it is invalid."""
     if header.isascii() and header.isdigit():
         return float(header)
     try:
@@ -110,7 +110,7 @@ class _WebhookAnswer(NamedTuple):
 
 
 class BoundedRequests:
-    """Limits the whole time of each request to one receiver. `receiver` is its name in errors."""
+    """Limits the total duration of each request to one receiver. `receiver` is its name in errors."""
 
     def __init__(self, receiver: str, timeout_s: float, stop: Stop) -> None:
         self._receiver = receiver
@@ -119,7 +119,7 @@ class BoundedRequests:
         self._unfinished: list[futures.Future[Any]] = []
 
     def call(self, post: Callable[[], T]) -> T:
-        """Raises DeliveryFailed and DeliveryStopped."""
+        """Return `post()`, subject to the timeout. Raises DeliveryFailed and DeliveryStopped."""
         self._unfinished = [request for request in self._unfinished if not request.done()]
         if len(self._unfinished) >= _MAX_HANGING:
             raise DeliveryFailed(f"{self._receiver}: {_MAX_HANGING} earlier requests have not finished yet")
