@@ -369,7 +369,8 @@ class SerfClient:
             "RelayFactor": check_int("relay_factor", relay_factor, 0, 255),
             "Timeout": _nanoseconds(timeout_s),
             "Name": check_text("name", name),
-            # Serf allows its ping only with nil, which it tells from empty bytes since 0.10.2.
+            # Serf accepts its ping query only with a nil payload, and since 0.10.2 it distinguishes nil from
+            # empty bytes.
             "Payload": check_bytes("payload", payload) or None,
         }
         silence_s = self._timeout_s + (_MAX_DEFAULT_QUERY_S if timeout_s is None else timeout_s)

@@ -32,10 +32,10 @@ _TEXTS = {
 }
 _LISTS = {"join": "start_join", "retry-join": "retry_join", "event-handler": "event_handlers"}
 _SWITCHES = ("rejoin", "replay", "syslog", "disable-compression", "mdns-disable-ipv4", "mdns-disable-ipv6")
-"""The options without a value. Every other option takes the next word, whatever that looks like."""
+"""The options that take no value. Every other option consumes the next argument, whatever it looks like."""
 _PATHS = ("keyring_file", "snapshot_path", "tags_file")
 _OWN_DESCRIPTORS = ("/dev/stdin", "/dev/fd/", "/proc/self/")
-"""Paths that lead each process to another file."""
+"""Paths that resolve to a different file in each process."""
 
 
 class SerfConfig(NamedTuple):
@@ -63,7 +63,7 @@ class SerfConfig(NamedTuple):
         return os.path.join(self.cwd, value) if key in _PATHS else value
 
     def source_of(self, key: str) -> str:
-        """Return the source that decides a setting. An empty text or `false` overrides nothing."""
+        """Return the source whose value takes effect. An empty string or `false` does not override."""
         return next((source for source, settings in reversed(self.sources.items()) if settings.get(key)), "")
 
     def entries(self, key: str) -> list[str]:
@@ -86,7 +86,10 @@ class SerfConfig(NamedTuple):
 
 
 def read_serf_config(rpc_addr: str, pid: int = 0, directory: str = DEFAULT_DIRECTORY) -> SerfConfig:
-    """Read the options and files of the agent at `rpc_addr`, else of the process `pid`, else `directory`."""
+    """Read the options and configuration files of the Serf agent at `rpc_addr`.
+
+    If its process cannot be found, use the process `pid`, or else the files in `directory`.
+    """
     if process := process_at(rpc_addr) or (Path("/proc", str(pid)) if pid else None):
         with suppress(OSError):
             return _config_of(process)
@@ -115,7 +118,7 @@ def _config_of(process: Path) -> SerfConfig:
 
 
 def _options(args: list[str]) -> Iterator[tuple[str, str]]:
-    """Yield the options and their values, as Go's package `flag` does: up to the first other word."""
+    """Yield options and their values like Go's `flag` package, stopping at the first non-option."""
     rest = iter(args)
     for arg in rest:
         if arg in ("-", "--") or not arg.startswith("-"):
@@ -142,14 +145,14 @@ def _read(directory: str, paths: list[str], options: dict[str, Any]) -> SerfConf
 
 
 def _files_in(directory: str) -> list[str]:
-    """Hidden files count too."""
+    """Return the JSON files in a directory in sorted order, including hidden files."""
     with os.scandir(directory) as entries:
         files = [e.path for e in entries if e.name.endswith(".json") and not e.is_dir(follow_symlinks=False)]
     return sorted(files, key=os.fsencode)
 
 
 def _settings_in(file: str) -> dict[str, Any]:
-    """Serf ignores the case of keys, settings that are null, and whatever follows the first JSON value."""
+    """Parse a file as Serf does, ignoring key case, null settings and anything after the first value."""
     if file.startswith(_OWN_DESCRIPTORS) or Path(file).is_fifo():
         raise ValueError("only Serf can read this input")
     text = Path(file).read_text(encoding="utf-8", errors="replace")

@@ -190,7 +190,7 @@ class Connection:
         self._lose(SerfUnreachable, f"the connection to the Serf agent at {self.addr} was closed here")
 
     def check_peer(self, serf_user: str | None) -> None:
-        """Raise SerfUnreachable unless the other end may have the token. Call this after the handshake."""
+        """Raise SerfUnreachable unless the peer is trusted with the token. Call this after the handshake."""
         try:
             check_listener(self._sock, self.addr, serf_user)
         except SerfError:
@@ -394,7 +394,7 @@ class Connection:
                 self._owners.clear()
                 self.lock.notify_all()
                 with suppress(OSError):  # the agent may have closed the socket already
-                    if self._pid == os.getpid():  # a child would end its parent's connection
+                    if self._pid == os.getpid():  # a forked child must not shut down its parent's connection
                         self._sock.shutdown(socket.SHUT_RDWR)  # wakes any thread that polls the socket
                 self._close_socket_if_unused()
 

@@ -31,7 +31,7 @@ _HEADER = struct.Struct("=IHH8x")
 _REQUEST = struct.Struct("=BB2xI4s44x")
 _SOCKET = struct.Struct("=8x16s16s24xI")
 _V4_MAPPED = bytes(10) + b"\xff\xff"
-_NOT_OFFERED = (
+_UNSUPPORTED_ERRNOS = (
     errno.EAFNOSUPPORT,
     errno.EPROTONOSUPPORT,
     errno.EOPNOTSUPP,
@@ -41,19 +41,20 @@ _NOT_OFFERED = (
 )
 """The errors of a kernel without sock_diag, and of a sandbox that forbids it."""
 _last_users: dict[str, int] = {}
-"""For each address, the user whose program last got the token from this process."""
+"""For each address, the UID of the process to which the token was last sent."""
 
 
 def check_listener(sock: socket.socket, addr: str, serf_user: str | None) -> None:
-    """Raise SerfUntrusted unless the other end of the connection may have the token. Raises OSError.
+    """Raise SerfUntrusted unless the peer is trusted with the token. Raises OSError.
 
-    The other end must have answered once: until it accepts the connection, the kernel may name root.
+    The peer must have responded once. Until it accepts the connection, the kernel may report root as the
+    owner.
     """
     check_user(_peer_uid(sock), addr, serf_user)
 
 
 def check_user(uid: int | None, addr: str, serf_user: str | None) -> None:
-    """Raise SerfUntrusted unless a program of this user may have the token. None is an unknown user."""
+    """Raise SerfUntrusted unless this user is trusted with the token. An unknown user (None) passes."""
     if uid is None:
         return
     if uid in (0, os.geteuid()) or (_is_user(uid, serf_user) if serf_user else _may_be_serf(uid, addr)):
@@ -86,14 +87,21 @@ def _is_user(uid: int, user: str) -> bool:
 
 
 def _is_service(uid: int) -> bool:
-    """Whether only root can start a program with this ID: a system user's, or a container's."""
+    """Return whether only root can start a process with this UID, as for system users and containers."""
     if uid in _SYSTEM_USERS or uid in _DYNAMIC_USERS:
         return True
-    return uid != _NOBODY and not account_name(uid) and all(owner in _SYSTEM_USERS for owner in _lenders(uid))
+    return (
+        uid != _NOBODY
+        and not account_name(uid)
+        and all(owner in _SYSTEM_USERS for owner in _subuid_owners(uid))
+    )
 
 
 def _is_outside(uid: int) -> bool:
-    """A user namespace that shares the machine's network sees all users outside as one, root included."""
+    """Return whether this UID represents the users outside the current user namespace.
+
+    A user namespace that shares the host's network sees all of them, including root, as a single UID.
+    """
     with suppress(OSError):
         return os.stat("/proc/net/tcp").st_uid == uid
     return False
@@ -106,7 +114,7 @@ def account_name(uid: int) -> str:
     return ""
 
 
-def _lenders(uid: int) -> Iterator[int]:
+def _subuid_owners(uid: int) -> Iterator[int]:
     """Yield the users who may start programs with this ID in a user namespace (subuid(5))."""
     with suppress(OSError), open(_SUBORDINATE_IDS, errors="replace") as file:
         for line in file:
@@ -117,7 +125,7 @@ def _lenders(uid: int) -> Iterator[int]:
 
 
 def _peer_uid(sock: socket.socket) -> int | None:
-    """Return the owner of the other end; None if that is in another network, or the kernel does not tell."""
+    """Return the peer's UID, or None if it is outside this network namespace or cannot be determined."""
     (there, their_port, *_), (here, my_port, *_) = sock.getpeername(), sock.getsockname()
     hosts = [socket.inet_pton(sock.family, host.partition("%")[0]) for host in (there, here)]
     wanted = [host if len(host) == 16 else _V4_MAPPED + host for host in hosts]
@@ -128,7 +136,7 @@ def _peer_uid(sock: socket.socket) -> int | None:
                 if ends == wanted:
                     return uid
     except OSError as error:
-        if error.errno not in _NOT_OFFERED:
+        if error.errno not in _UNSUPPORTED_ERRNOS:
             raise
     return None
 

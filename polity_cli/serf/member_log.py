@@ -20,7 +20,7 @@ _WITHOUT_ADDRESS = ("Update", "Reap")
 _REPLAY_PAUSE_S = 0.05
 """Serf sends its buffered lines in one burst, so a pause this long marks their end."""
 _REPLAY_TIMEOUT_S = 1.0
-"""Ends the replay on a Serf agent that logs without a pause."""
+"""Limits the replay if the Serf agent logs continuously."""
 
 
 class MemberChange(NamedTuple):

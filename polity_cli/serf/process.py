@@ -14,7 +14,7 @@ from polity_cli.serf.connection import parse_address
 
 ALL_ADDRESSES = ("::", "0.0.0.0")
 _LISTENING = {"tcp": "0A", "udp": "07"}
-"""The state of a socket that waits for peers, in /proc/net."""
+"""The state code of a listening socket in /proc/net."""
 
 
 class _Socket(NamedTuple):
@@ -82,14 +82,14 @@ def _listening(protocol: str) -> Iterator[_Socket]:
 
 
 def _decode_host(digits: str) -> str:
-    """The kernel prints an address as 32-bit words in the machine's byte order."""
+    """Decode an address from /proc/net, which prints it as 32-bit words in native byte order."""
     words = struct.iter_unpack(">I", bytes.fromhex(digits))
     address = ipaddress.ip_address(b"".join(struct.pack("=I", *word) for word in words))
     return str(getattr(address, "ipv4_mapped", None) or address)
 
 
 def _process_of(sock: _Socket) -> Path | None:
-    """Only root and the socket's user can find its process."""
+    """Return the /proc directory of the socket's process. Only root and the socket's owner can find it."""
     return next((path for path in Path("/proc").glob("[0-9]*") if sock.link in _descriptors(path)), None)
 
 

@@ -13,7 +13,7 @@ class SerfSnapshot(NamedTuple):
 
 
 def read_snapshot(path: str) -> SerfSnapshot:
-    """A missing file is an empty snapshot. Serf drops the nodes that are gone when it compacts the file."""
+    """Parse a snapshot, treating a missing file as empty. Serf drops departed nodes when it compacts it."""
     addresses: dict[str, str] = {}
     gone = set()
     with suppress(OSError):

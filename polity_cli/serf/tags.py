@@ -13,8 +13,8 @@ from polity_cli.errors import SerfRequestError
 from polity_cli.serf.client import SerfClient
 
 MAX_TAG_BYTES = 512
-_STILL_SPREADING = "timeout waiting for update broadcast"
-"""With this error Serf has set the tag, and goes on telling the other nodes (memberlist's `UpdateNode`)."""
+_BROADCAST_TIMEOUT = "timeout waiting for update broadcast"
+"""Despite this error, Serf has set the tag and keeps broadcasting it (see memberlist's `UpdateNode`)."""
 
 
 def excess_bytes(tags: Mapping[str, str]) -> int:
@@ -35,5 +35,5 @@ def change_tags(serf: SerfClient, changes: Mapping[str, str]) -> None:
     try:
         serf.tags(values, delete=[name for name in changes if name not in values])
     except SerfRequestError as error:
-        if _STILL_SPREADING not in str(error):
+        if _BROADCAST_TIMEOUT not in str(error):
             raise
