@@ -88,9 +88,10 @@ class Handshake:
 
 
 class AgentAddress:
-    """Where this node's agent is. `path` is its socket in this process's state directory, if it has one.
+    """The address of this node's `polity agent`.
 
-    `read_token` asks the Serf agent at `rpc_addr`, and may raise SerfError.
+    `path` is its socket in this process's state directory, if it has one. `read_token` queries the Serf agent
+    at `rpc_addr`, and may raise SerfError.
     """
 
     def __init__(self, path: str, rpc_addr: str = "", read_token: Callable[[], str] = lambda: "") -> None:

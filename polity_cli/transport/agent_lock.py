@@ -49,7 +49,7 @@ class _OtherAgent(NamedTuple):
 
 
 class AgentLock:
-    """The right to be a node's agent. Once `stop` is set, a new agent waits instead of refusing to start."""
+    """The lock that a node's agent holds. Once `stop` is set, a new agent waits for it instead of failing."""
 
     def __init__(self, stop: Stop) -> None:
         self._stop = stop

@@ -50,7 +50,7 @@ NOTICE = 0
 ABSENT = pack([NOTICE])
 """Marks a notice about a node whose agent is not running. Older versions only stop waiting for that node."""
 HEARTBEAT_S = 0.06
-"""How often the agent shows a waiting process that it is alive."""
+"""How often the agent sends a heartbeat to a waiting process."""
 QUERY_AFTER_S = 0.25
 """A holder waits this long for a silent agent, which may hang, or be too old to send heartbeats."""
 AGENT_WAIT_LIMIT_S = 1.0
@@ -59,8 +59,10 @@ _SHORT_LEASE_S = 4
 _SHORT_LEASE_QUERY_AFTER_S = 2 * HEARTBEAT_S
 """The same wait when renewing a short lease, which needs most of its time for the Serf fallback."""
 _MANY_QUERY_AFTER_S = 2.0
-"""The delay for messages about many roles, which take longer to answer. An answer by Serf has room for only a
-few roles, so one Serf query would lead to hundreds more."""
+"""The fallback delay for messages about many roles, which take longer to answer.
+
+A Serf response fits only a few roles, so one Serf query would lead to hundreds more.
+"""
 _MANY = (ListBallots, ListRegisters, ListLeases, PrepareMany, AcceptMany, RenewMany)
 _SEND_TIMEOUT_S = 1.0
 """The agent is considered hung if it does not read a full socket for this long."""
@@ -74,7 +76,7 @@ own_agent_unavailable = threading.Event()
 
 
 def connect(serf: SerfClient, namespace: str, agent: AgentAddress) -> "DirectNetwork":
-    """Return a transport that uses Serf, and also this node's agent whenever that listens."""
+    """Return a transport that uses this node's agent whenever it is listening, and Serf as a fallback."""
     link = AgentLink(agent, is_optional=True)
     by_serf = SerfFallback(serf, namespace, lambda: link.is_open)
     by_serf.needs_events = lambda: not agent.was_reached
@@ -82,7 +84,7 @@ def connect(serf: SerfClient, namespace: str, agent: AgentAddress) -> "DirectNet
 
 
 def is_served(agent: AgentAddress | str) -> bool:
-    """Whether an agent listens, and this user may use it."""
+    """Return whether an agent is listening, and this user may connect to it."""
     try:
         AgentLink(agent).close()
     except OSError:
@@ -116,13 +118,13 @@ class AgentLink:
         self.is_open = True
 
     def _finish_handshake(self) -> None:
-        """Check the agent's proof, if that is due and has arrived."""
+        """Verify the agent's proof, if a handshake is pending and the proof has arrived."""
         if self._handshake is None or not self.is_open:
             return
         try:
             self._handshake.finish(self._socket)
         except BlockingIOError:
-            # An impostor that keeps silent must not keep this process from the next agent.
+            # A silent impostor must not prevent this process from connecting to the next real agent.
             if not self._handshake.is_trusted and monotonic() > self._handshake.started_s + _PROOF_TIMEOUT_S:
                 self.close()
         except OSError:
@@ -133,7 +135,7 @@ class AgentLink:
             self._unsent.clear()
 
     def await_proof(self) -> None:
-        """Wait briefly, so that the next message leaves at once."""
+        """Wait briefly for the agent's proof, so that the next message can be sent immediately."""
         if self.is_open and self._handshake is not None and not self._handshake.is_trusted:
             self.wait(QUERY_AFTER_S)
 
@@ -150,7 +152,7 @@ class AgentLink:
             self._connect()
 
     def notice_hang_up(self) -> None:
-        """Close the connection if the agent has ended, or hangs and has let it fill up.
+        """Close the connection if the agent has exited, or is hung and has let the buffer fill up.
 
         The kernel withholds POLLOUT from a socket that is a quarter full, long before a send has to wait.
         """
@@ -171,7 +173,7 @@ class AgentLink:
             self._for_news.close()
 
     def hang_up(self) -> None:
-        """Like `close`, and end the `wait` of another thread, which would keep the connection open."""
+        """Close the connection, and interrupt any other thread's `wait`, which would keep it open."""
         if self.is_open:
             with suppress(OSError):
                 self._socket.shutdown(socket.SHUT_RDWR)
@@ -282,8 +284,8 @@ class DirectNetwork:
     """Implements `Network` with this node's agent and with Serf queries. Not thread-safe.
 
     `wait_limit_s` is how long the agent may be silent, unless this process asks as a holder.
-    `own_voter` is this node's name if its voter is known to be enrolled, and so knows the queues.
-    `listed_voters` are the nodes of the electorate if known: a question about a queue then needs no list of
+    `own_voter` is this node's name if its voter is known to be on the voter list, and so knows the queues.
+    `listed_voters` are the nodes on the voter list, if known. A request about a queue then needs no list of
     Serf's members. `choose_nodes` selects the recipients of a message among Serf's members. If it returns
     none, the agent chooses them. `known_voters` returns the nodes that the operation needs even if they lack
     the voter tag. `is_quorum` returns whether some nodes are a quorum, or None if the voter list is unknown.
@@ -354,7 +356,7 @@ class DirectNetwork:
 
     @property
     def expects_answers(self) -> bool:
-        """Whether direct answers are under way, however slowly."""
+        """Whether direct replies are still expected, however slow they are."""
         return any(request.under_way for request in self._requests.values())
 
     @property

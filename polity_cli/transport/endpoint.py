@@ -29,7 +29,7 @@ class Endpoint(NamedTuple):
 
 
 class Peer(NamedTuple):
-    """Another agent: the host to connect to, and the endpoint from its tag."""
+    """The address of another agent: the host to connect to, and the endpoint from its tag."""
 
     host: str
     endpoint: Endpoint
@@ -46,7 +46,7 @@ def events_tag(namespace: str) -> str:
 
 
 def peers_of(serf: SerfClient, namespace: str) -> dict[str, Peer]:
-    """The agents that have published an endpoint, by node. Raises SerfError."""
+    """Return the agents that have published an endpoint, by node. Raises SerfError."""
     endpoints = ((member, Endpoint.of(member.tags.get(tag_name(namespace), ""))) for member in serf.members())
     return {
         member.name: Peer(endpoint.host or member.addr, endpoint)

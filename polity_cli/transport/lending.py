@@ -33,7 +33,7 @@ class RunFiles:
 
 
 def report_end(agent: AgentAddress, role: str, term: int, polity: bytes) -> None:
-    """Have the agent call `Ledger.save_end`. After a failure, the next holder waits for the lease."""
+    """Ask the agent to call `Ledger.save_end`. If that fails, the next holder waits out the lease."""
     _call(agent, [SAVE_END, role, term, polity])
 
 

@@ -34,7 +34,7 @@ _NEWS = b"!"
 _WITH_TENURE = "+"
 """A suffix on a waiter's rank that requests the tenure in notifications. Older waiters cannot parse that."""
 _MOST_SUBSCRIPTIONS = 4096
-"""For each connection."""
+"""The limit per connection."""
 _RETRY_S = 1.0, 10.0
 """The first and longest reconnect delays.
 
@@ -54,11 +54,11 @@ class Subscribers:
 
     def __init__(self) -> None:
         self._ranks: dict[bytes, dict[Reply, bytes]] = defaultdict(dict)
-        """By the key of a role: how to reply to each subscriber, and its rank if it is a waiter."""
+        """For each role key, maps each subscriber's reply function to its rank (empty for non-waiters)."""
 
     @contextmanager
     def of_connection(self) -> Iterator[Callable[[int, bytes, Reply], None]]:
-        """Yield a function that handles a request, given with its number. The subscriptions end with it."""
+        """Yield a handler for one connection's numbered requests, and cancel its subscriptions on exit."""
         ends: dict[bytes, ExitStack] = {}
 
         def handle(number: int, request: bytes, reply: Reply) -> None:
@@ -254,7 +254,7 @@ class News:
                     for role in subscription.numbers:
                         self._send(subscription, role)
                 if link is not None and self._reader is not None:
-                    # It went to sleep without a connection, so nothing is being read.
+                    # The reader went to sleep without a connection, so nothing is being read.
                     self._wake(self._reader)
 
     def _send(self, subscription: Subscription, role: str) -> None:
@@ -281,7 +281,7 @@ class News:
             os.eventfd_read(self._event_fd)
 
     def _take(self, number: int, answer: bytes | None) -> None:
-        if number == self._last_cancel:  # this agent ends subscriptions only with their connection
+        if number == self._last_cancel:  # an older agent, which cancels only on disconnect
             self._disconnect()
             self._retry_at_s = 0.0
         elif number in self._requests and answer and answer.startswith(_NEWS):
@@ -296,7 +296,7 @@ class News:
         if not self._subscriptions:
             self._retry_at_s = 0.0
         for subscription in self._subscriptions:
-            # Otherwise a thread that is about to wait would miss the end.
+            # Otherwise a thread that is about to wait would miss the disconnect.
             subscription.changed |= dict.fromkeys(subscription.served, MAX_TERM)
             subscription.served = set()
             self._wake(subscription)

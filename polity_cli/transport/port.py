@@ -11,7 +11,7 @@ from polity_cli.consensus.messages import Announce, Query, Read, Reply
 from polity_cli.serf.member_status import MemberStatus
 
 GOSSIP_TICK_S = 0.2
-"""Serf sends its messages this often, so each round trip by Serf takes up to this long."""
+"""Serf's gossip interval. Each round trip through Serf takes up to this long."""
 ANSWER_S = 2.0
 """A short timeout for non-essential queries. It allows for one hook reply and one lost query."""
 LEAVING = "leaving"
@@ -28,9 +28,9 @@ class Received(NamedTuple):
 class Node(NamedTuple):
     """A node as the failure detector knows it.
 
-    `status` is a word of `MemberStatus`. `votes` is True if the node has the voters' tag.
+    `status` is a `MemberStatus` value. `votes` is True if the node has the voter tag.
     `address` is the node's gossip address, or empty if unknown. `expects` is the number of voters that
-    `polity init` on that node has planned for the founding, or 0. `auto` is the value of the tag that marks a
+    `polity init` on that node expects for bootstrapping, or 0. `auto` is the value of the tag that marks a
     replaceable node (`spares.py`), and is empty for any other node.
     """
 
@@ -75,7 +75,7 @@ class Network(Protocol):
 
     @property
     def may_be_unsent(self) -> bool:
-        """Whether a message may not have left this node yet, so that the voters' silence says nothing."""
+        """Whether a message may still be on this node, in which case missing replies prove nothing."""
 
     def ask(self, message: Query, *, again: bool) -> None:
         """Send a message to all voters. `again` is True if it was sent before."""

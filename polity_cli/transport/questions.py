@@ -16,16 +16,16 @@ from polity_cli.transport.direct import NOTICE, AgentLink
 from polity_cli.transport.endpoint import Peer
 
 QUESTION = b"status of \0"
-"""Agents of earlier versions take this for `directory.ASK_STATUS`: they pass it on, and log no warning."""
+"""Older agents treat this prefix as `directory.ASK_STATUS`, so they forward it without logging a warning."""
 WITHIN_S = "within_s"
-"""The key under which a question may say how long its asker waits."""
+"""The optional key that holds the sender's timeout."""
 
 Body = dict[str, Any]
-"""The map of a question or an answer. It comes from another process, so its reader checks each value."""
+"""The payload of a request or reply. It comes from another process, so every value must be validated."""
 
 
 class Topic(NamedTuple):
-    """How an agent answers. `answer` runs in the event loop and must not block, unless it `reads_disk`."""
+    """A request handler. `answer` runs in the event loop and must not block, unless `reads_disk` is set."""
 
     answer: Callable[[Body], Body]
     reads_disk: bool = False
@@ -37,7 +37,7 @@ def encode(body: Body) -> bytes:
 
 
 def decode(data: bytes | None) -> Body | None:
-    """Return None unless `data` is a map."""
+    """Decode a msgpack map. Return None if `data` is anything else."""
     with suppress(ValueError, TypeError, msgpack.UnpackException):
         if isinstance(body := msgpack.unpackb(data or b"", unicode_errors="replace"), dict):
             return body
@@ -55,7 +55,7 @@ def ask(
     message: bytes,
     deadline: Deadline,
 ) -> Iterator[tuple[str, Body]]:
-    """Yield each node's answer. This process connects by itself to nodes that its agent does not reach."""
+    """Yield each node's reply, connecting directly to any nodes that the local agent cannot reach."""
     unreached = set(nodes)
     for node, data in _by_agent(agent, nodes, message, deadline):
         unreached.discard(node)

@@ -36,7 +36,7 @@ class SerfFallback(SerfNetwork):
         return not self._has_failed and not is_lost(self._serf)
 
     def assume_members(self, voters: Collection[str]) -> None:
-        """Forget the members. The `voters` count as alive until Serf has listed its members again."""
+        """Discard the cached members, and assume that `voters` are alive until Serf is queried again."""
         self._nodes = tuple(Node(name, MemberStatus.ALIVE, votes=True) for name in voters)
 
     def ask(self, message: Query, *, again: bool, only: Collection[str] = ()) -> None:
@@ -63,9 +63,9 @@ class SerfFallback(SerfNetwork):
         return self.last_members
 
     def has_room(self) -> bool:
-        """Whether Serf can carry a query in place of a direct message. Raises SerfError.
+        """Return whether Serf has capacity for a query in place of a direct message. Raises SerfError.
 
-        Each node passes all queries on, so its own queue shows the load of the whole cluster.
+        Every node forwards every query, so the local queue reflects the load of the whole cluster.
         """
         if self.is_for_holder:
             return True
@@ -88,7 +88,7 @@ class SerfFallback(SerfNetwork):
 
 
 def is_lost(serf: SerfClient) -> bool:
-    """Whether the Serf agent has closed the connection. The client itself notices only at its next call."""
+    """Return whether Serf has closed the connection. The client would notice only at its next call."""
     if serf.closed:
         return True
     hang_up = native_poll()

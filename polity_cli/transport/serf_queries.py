@@ -30,12 +30,12 @@ QUERY_LIFETIME_S = 15.0
 # 59 of 60 queries then reach a majority of five voters, instead of 55.
 RELAY_FACTOR = 2
 
-# If there are more other nodes than this, the first gossip message of a stand reaches too few of them to win
+# With more other nodes than this, the first gossip packet of a `Stand` message reaches too few of them to win
 # the election, so nothing is gained by asking the candidate's own voter last.
 _MAX_OTHERS = 8
 
 _LOCK_TIMEOUT_S = 0.05
-"""Serf accepts a query within milliseconds, so a process that keeps the lock longer hangs."""
+"""Serf accepts a query within milliseconds, so a process that holds the lock longer is hung."""
 
 
 # An operation listens several times a second. After a longer pause the arrival time of answers is unknown.
@@ -45,7 +45,7 @@ _own_threads = threading.Lock()
 
 
 class SerfNetwork:
-    """Implements `Network` with queries of the local agent. Not thread-safe.
+    """Implements `Network` with queries through the local Serf agent. Not thread-safe.
 
     `serial_entries` returns the serial numbers to add to each query; see `consensus/rollback.py`.
     """
@@ -64,7 +64,7 @@ class SerfNetwork:
         """The time of the last query or `listen`, and the end of the last pause between such calls."""
         self._nodes: tuple[Node, ...] = ()
         self._own_vote: tuple[Stream[QueryRecord], str, bytes] | None = None
-        """The stand that the candidate's own voter gets later: (query to the others, candidate, payload)."""
+        """The `Stand` deferred for the candidate's own voter: (query to the others, candidate, payload)."""
         self.undecodable = 0
 
     @property
@@ -94,10 +94,10 @@ class SerfNetwork:
         """Send a message as a new query, to all nodes or `only` to some. Serf does not resend lost queries.
 
         A query reaches its own node at once and leaves it at the next gossip tick. If several candidates
-        stood at the same time, each would therefore get its own vote first, and the vote would split. So a
-        stand goes to the other nodes first, and to the candidate's own voter once another node has answered.
-        The candidate with the earliest tick then gets its own vote and the votes of all nodes that its first
-        gossip message reaches.
+        requested a role at the same time, each would therefore get its own vote first, and the vote would
+        split. So a `Stand` message goes to the other nodes first, and to the candidate's own voter once
+        another node has answered. The candidate with the earliest tick then gets its own vote and the votes
+        of all nodes that its first gossip message reaches.
         """
         serial_entries = self.serial_entries()
         if not self.needs_events():
@@ -146,7 +146,7 @@ class SerfNetwork:
         return now_s
 
     def _ask_own_voter(self, answered: Stream[QueryRecord]) -> None:
-        """Send the deferred stand to the candidate's own voter, if `answered` is that stand's query."""
+        """Send the deferred `Stand` to the candidate's own voter, if `answered` is that message's query."""
         if self._own_vote is not None and self._own_vote[0] is answered:
             _, candidate, data = self._own_vote
             self._own_vote = None
@@ -200,7 +200,7 @@ class SerfNetwork:
         return self._nodes
 
     def members(self) -> tuple[Node, ...]:
-        """Return all nodes that the local agent knows."""
+        """Return all nodes that the local Serf agent knows."""
         self._nodes = tuple(node_of(member, self._namespace) for member in self._serf.members())
         return self._nodes
 
@@ -237,7 +237,7 @@ def _count(tag: str) -> int:
 
 @contextmanager
 def _one_query_at_a_time(addr: str) -> Iterator[None]:
-    """Make the processes of this machine send their queries to an agent one by one.
+    """Make the processes of this machine send their queries to a Serf agent one by one.
 
     The agent may give the same Lamport time to two queries that arrive at the same moment. All answers to one
     of the two are then lost. If the lock is not available in time, the query is sent anyway, because

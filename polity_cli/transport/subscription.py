@@ -70,7 +70,7 @@ def subscribe(
 ) -> None:
     """Pass the events of `namespace` to `handle` until `stop` is set, then disconnect safely.
 
-    `more` are further filters for Serf's event stream.
+    `more` are additional filters for Serf's event stream.
 
     `handle` gets the client that received the event, and None as the event after connecting and after
     `tick_s` of silence. Events keep arriving during the disconnect. A lost connection is reported to

@@ -24,7 +24,7 @@ RELAY = ASK_STATUS + b"\1"
 FEW_NON_VOTERS = 16
 """Up to this many non-voters get every announcement at once. More get them at a limited rate."""
 _NON_VOTERS_PER_SHARE = 25
-"""Each share adds a tenth of a second between two announcements to many non-voters."""
+"""Each group of this many nodes adds 0.1 s to the interval between rate-limited announcements."""
 _CONNECT_PAUSE_S = 0.003
 """About the time for a TLS handshake. Starting a hundred at once would delay heartbeats."""
 _CHECK_AFTER_S = 0.5
@@ -134,7 +134,7 @@ class AnnouncementRouter:
             link.ask(RELAY + self._node.encode() + b"\0" + delivery.message, lambda answer: None)
 
     def _check(self, delivery: "_AnnouncementDelivery", links: Mapping[str, Link]) -> None:
-        """Deal with the nodes that have not acknowledged. One that is merely slow has the message."""
+        """Probe unreachable nodes that have not acknowledged. A node that is only slow has the message."""
         for node in links.keys() - delivery.reached:
             link = self._links.get(node)
             if link is links[node] and not delivery.has_event and link.why_overdue():

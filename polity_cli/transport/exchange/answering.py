@@ -76,7 +76,7 @@ class VoterThread:
         """Two counters, so that each has only one thread that writes it."""
 
     def ask(self, message: bytes, reply: _Reply) -> None:
-        """Have the event loop call `reply` with the answer, or with empty bytes if there is none."""
+        """Queue a message. The event loop calls `reply` with the answer, or with b"" if there is none."""
         if not self._is_started:
             start_thread(self._name, self._run, asyncio.get_running_loop())
             self._is_started = True

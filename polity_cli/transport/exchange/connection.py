@@ -25,11 +25,11 @@ from polity_cli.wire.frames import HEAD, MAX_BYTES, frame
 
 NEW_TOKEN = b"new token "
 HANDSHAKE_TIMEOUT_S = 5.0
-"""Leaves TCP time to repeat a lost packet twice, after 1 s and after 3 s."""
+"""Long enough for TCP to retransmit a lost packet twice, after 1 s and after 3 s."""
 IDLE_S = 600
 """A client closes a connection that has been unused for this long, and TCP starts to probe it."""
 MAX_UNSENT_BYTES = 4 << 20
-"""While more than this waits for a slow reader, further messages are dropped."""
+"""New messages are dropped while more than this is buffered for a slow reader."""
 PEER_ERRORS = (OSError, EOFError, ValueError, TypeError, LookupError)
 """What is raised when a peer disconnects, fails the handshake or sends malformed data."""
 _MESSAGES_PER_ITERATION = 16
@@ -63,7 +63,7 @@ class _Reader(asyncio.StreamReader):
 
 
 class MessageStream:
-    """Sends and receives messages in the frames of `wire/frames.py`. An accepted one has a `client`."""
+    """Sends and receives framed messages (`wire/frames.py`). `client` is set for accepted connections."""
 
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, client: PortClient | None = None
@@ -176,7 +176,10 @@ async def connect_to_peer(
 
 
 async def check_preamble(sock: socket.socket, tokens: Collection[str]) -> str:
-    """The server's first step. Returns the token, or closes the socket and raises one of PEER_ERRORS."""
+    """Perform the server's first handshake step, and return the matching token.
+
+    On failure, this closes the socket and raises one of PEER_ERRORS.
+    """
     with ExitStack() as on_error:
         on_error.enter_context(sock)
         _configure(sock)
@@ -192,7 +195,7 @@ async def check_preamble(sock: socket.socket, tokens: Collection[str]) -> str:
 async def authenticate_peer(
     sock: socket.socket, token: str, context: ssl.SSLContext, client: PortClient
 ) -> MessageStream:
-    """The server's other steps, after which asyncio owns the socket. Raises one of PEER_ERRORS."""
+    """Complete the server's handshake, after which asyncio owns the socket. Raises one of PEER_ERRORS."""
     reader = _Reader(client)
     async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
         connection = await _take_over(sock, reader, client, context)
@@ -231,7 +234,7 @@ def _configure(sock: socket.socket) -> None:
 
 
 def resend_soon(sock: socket.socket) -> None:
-    """Make TCP resend lost packets soon, on a socket that is yet to connect, or on all that it accepts.
+    """Enable quick TCP retransmission on an unconnected socket, or on all connections of a listener.
 
     By default TCP doubles its wait after each loss, so three losses in a row outlast a short lease. Linear
     time-outs apply only after the first slow start, which BBR never ends on a quiet connection.

@@ -46,8 +46,8 @@ class ClusterView(NamedTuple):
 class Directory:
     """Makes the exchange's calls to Serf, and reconnects after an error. Not thread-safe.
 
-    `enrolled` returns the nodes of the electorate, or None if this node does not know them. `find_bound` gets
-    Serf's advertised port, and returns `ClusterView.bound`. Every method may raise SerfError.
+    `listed_voters` returns the nodes on the voter list, or None if this node does not know them. `find_bound`
+    gets Serf's advertised port, and returns `ClusterView.bound`. Every method may raise SerfError.
     """
 
     def __init__(

@@ -28,7 +28,7 @@ class _Unsent(NamedTuple):
 
 
 class Gossip:
-    """`send` sends one announcement. `agents` returns how many agents share the cluster's rate."""
+    """A rate-limited queue. `send` sends one announcement, and `agents` returns how many share the rate."""
 
     def __init__(self, send: Callable[[bytes], Awaitable[object]], agents: Callable[[], int]) -> None:
         self._send = send
@@ -37,7 +37,7 @@ class Gossip:
         self._has_unsent = asyncio.Event()
 
     def add(self, news: Announcement, message: bytes) -> None:
-        """Queue `message`, the bytes of `news`, in place of an older announcement of the role."""
+        """Queue `message`, the encoded `news`, replacing any older announcement for the same role."""
         term = news.tenure.term if isinstance(news, Announce) else news.epoch
         earlier = self._unsent.get(news.role, _Unsent(message, term, 0))
         latest = earlier if earlier.term > term else _Unsent(message, term, 0)

@@ -19,7 +19,7 @@ from polity_cli.system.stop import Stop
 _REMOVAL = "serf: Received remove-key query"
 _NO_ENCRYPTION = frozenset({""})
 _TICK_S = 1.0
-"""How soon the thread notices a stop, or that Serf is back."""
+"""How often the thread checks the stop flag, or tries to reconnect to Serf."""
 _LIST_TIMEOUT_S = 60.0
 """Longer than Serf waits for a silent node."""
 _LIST_WITHIN_S = 30.0
@@ -29,7 +29,7 @@ _LIST_WITHIN_S = 30.0
 class KeyWatch:
     """Calls `on_removal` whenever Serf stops accepting a key, or starts to encrypt.
 
-    Its argument is False if a non-voter only assumes so.
+    The callback's argument is False on a non-voter that only assumes a change because Serf restarted.
     """
 
     def __init__(
@@ -45,7 +45,7 @@ class KeyWatch:
             try:
                 with self._connect() as serf:
                     self._follow(serf, stop)
-            except SerfError:  # the voter logs that Serf is away
+            except SerfError:  # the voter already logs that Serf is unreachable
                 stop.wait(_TICK_S)
 
     def _follow(self, serf: SerfClient, stop: Stop) -> None:
@@ -64,7 +64,10 @@ class KeyWatch:
 
 
 def _list_keys(serf: SerfClient, may_query: bool) -> frozenset[str]:
-    """Return the keys that all answering nodes have, or else a key that no later list contains."""
+    """Return the keys that all responding nodes have.
+
+    Without `may_query`, return a random placeholder, so that the next comparison looks like a key removal.
+    """
     if serf.stats().get("serf", {}).get("encrypted") != "true":
         return _NO_ENCRYPTION
     if not may_query:

@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 from polity_cli.system.log import logger, occurrence
 
 MAX_BUFFERED_BYTES = 32 << 20
-"""For all connections of a port together: incomplete messages, and answers that nobody reads."""
+"""The limit for incomplete messages and unread replies, summed over all connections of a port."""
 _CHECK_EVERY_BYTES = 2 << 20
 _MESSAGES_PER_ITERATION = 64
 """How many messages of one host or user an iteration of the event loop handles, on all connections."""
@@ -27,7 +27,7 @@ It is enough for continuous handovers, but below a voter's capacity, so that suc
 shared queues.
 """
 _EVICTED_SHARE = 1 / 16
-"""How many of the heaviest origin's connections are closed at once. Finding the origin takes 1 ms."""
+"""The fraction of the heaviest origin's connections that is closed at once. Finding the origin takes 1 ms."""
 _WANTED_DESCRIPTORS = 8192
 """Not the hard limit: commands inherit the soft limit, and some close every possible descriptor."""
 _RESERVED_DESCRIPTORS = 64
@@ -48,7 +48,7 @@ def claim_descriptors(wanted: int, share: float) -> int:
 
 
 class PortClient:
-    """An accepted connection, as its port's limit sees it. `count_bytes` is called when its buffers grow."""
+    """An accepted connection, tracked by `PortLimit`. `count_bytes` is called when its buffers grow."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class PortClient:
 
 
 class PortLimit:
-    """Keeps at most `max_clients` connections, which the log calls `name`. Belongs to one event loop."""
+    """Limits a port to `max_clients` connections, logged as `name`. Use it from a single event loop."""
 
     def __init__(self, name: str, max_clients: int) -> None:
         self._name = name
@@ -132,7 +132,7 @@ class PortLimit:
 
 
 def _heaviest(clients: Collection[PortClient], weight: Callable[[list[PortClient]], int]) -> list[PortClient]:
-    """Return the clients of the heaviest host, or of the heaviest user's heaviest process; all that tie."""
+    """Return the clients of the heaviest host, or of the heaviest user's heaviest process, including ties."""
     heaviest = list(clients)
     for level in range(1, len(heaviest[0].origin) + 1):
         groups = defaultdict(list)

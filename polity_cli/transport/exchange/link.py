@@ -30,7 +30,7 @@ _MAX_PENDING = 8192
 
 
 class Link:
-    """Sends requests to `peer`. A request opens a connection, in a task of `tasks`, if there is none."""
+    """Sends requests to `peer`. It connects on demand, in a task that belongs to `tasks`."""
 
     def __init__(self, peer: Peer, context: ssl.SSLContext, tasks: asyncio.TaskGroup) -> None:
         self.peer = peer
@@ -52,7 +52,7 @@ class Link:
         self.was_connected = False
         self.may_connect = True
         self.refused_since_s = inf
-        """Since when the peer's machine has been closing or refusing connections, as opposed to silence."""
+        """When the peer's machine began to close or refuse connections. Timeouts do not count."""
 
     @property
     def is_connected(self) -> bool:
@@ -75,7 +75,7 @@ class Link:
         return self._path.fault() or self._silence.fault()
 
     def why_overdue(self) -> str:
-        """Return the fault if it holds up an answer now, or else ""."""
+        """Return the fault if it is currently delaying a reply, otherwise ""."""
         fault = self.fault()
         return fault if self.has_failed or self.is_late else ""
 
@@ -86,9 +86,9 @@ class Link:
 
     @property
     def is_clogged(self) -> bool:
-        """Whether the peer hangs, and has just been sent a request.
+        """Whether the peer is hung and was sent a request recently.
 
-        More questions would only pile up. An occasional one shows whether the connection still exists.
+        More requests would only pile up, but an occasional one shows whether the connection still exists.
         """
         return bool(self._silence.fault()) and monotonic() < self._last_used_s + _LOST_AFTER_S
 
@@ -107,7 +107,7 @@ class Link:
             self._reset()
 
     def follow(self, peer: Peer) -> bool:
-        """Return whether `peer` is this link's agent. If its token is new, show it on the open connection."""
+        """Return whether `peer` is this link's agent. If its token is new, send it on the open connection."""
         token = peer.endpoint.token
         if peer != Peer(self.peer.host, self.peer.endpoint._replace(token=token)):
             return False
@@ -118,7 +118,7 @@ class Link:
         return True
 
     def close_if_idle(self, idle_s: float) -> None:
-        """Close the connection after `idle_s` without a request, or after IDLE_S while an answer is due."""
+        """Close the connection after `idle_s` without a request, or after IDLE_S if a reply is pending."""
         if monotonic() > self._last_used_s + (IDLE_S if self._pending else idle_s):
             self.close()
 

@@ -13,7 +13,7 @@ from polity_cli.transport.access import shared_name
 from polity_cli.transport.endpoint import socket_address
 
 _ACCEPT_RETRY_S = 0.1
-"""Keeps a process without free descriptors from spinning, and delays its clients little."""
+"""Prevents a busy loop when file descriptors run out, without delaying clients much."""
 
 
 def listen(host: str, port: int, address: str, bound: str = "") -> socket.socket:
@@ -50,7 +50,7 @@ def listen_tcp(host: str, port: int, backlog: int = socket.SOMAXCONN) -> socket.
 
 def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
     """Listen at a unix socket that only this user and root can use. Raises OSError."""
-    # The file's own name may be too long for an address, so the socket gets it by a rename.
+    # The path may be too long for a socket address, so bind a short name and then rename it.
     folder, temporary = os.path.dirname(path), f".{secrets.token_hex(8)}.socket"
     listener = socket.socket(socket.AF_UNIX, kind)
     try:
@@ -80,7 +80,7 @@ async def accept(listener: socket.socket) -> tuple[socket.socket, Any]:
     runs out of file descriptors. `sock_accept` logs one if a connection arrives just as it is cancelled.
     """
     listener.setblocking(False)
-    await asyncio.sleep(0)  # other tasks get their turn also while connections are queued
+    await asyncio.sleep(0)  # let other tasks run even while connections are queued
     while True:
         try:
             connection, address = listener.accept()

@@ -27,7 +27,7 @@ from polity_cli.wire.frames import HEAD
 
 _MAX_CONNECTIONS = 2048
 _MAX_UNAUTHENTICATED = 128
-"""How many connections may have yet to send their proof. They cannot displace those that have sent it."""
+"""The limit on connections that have not sent their proof yet. They cannot evict authenticated ones."""
 _MAX_CALL_BYTES = 1024
 
 

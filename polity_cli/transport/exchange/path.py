@@ -40,16 +40,16 @@ class TcpInfo(NamedTuple):
 
     @property
     def lost(self) -> int:
-        """How many packets were resent with good reason.
+        """The number of packets that were retransmitted because they were really lost.
 
-        The kernel of a slow peer delays its acknowledgement, so TCP probes with a copy of the last packet.
-        The peer reports that copy as a duplicate, unless it is still under way.
+        A slow peer's kernel delays its acknowledgement, so TCP probes with a copy of the last packet. The
+        peer reports that copy as a duplicate, unless it is still in flight.
         """
         return self.total_retrans - self.dsack_dups - min(1, self.unacked)
 
 
 def read_tcp_info(sock: socket.socket) -> TcpInfo | None:
-    """Return None if the socket is closed, and in a sandbox or before Linux 4.19."""
+    """Return a socket's TCP statistics, or None if it is closed, in a sandbox, or before Linux 4.19."""
     try:
         return TcpInfo(
             *_TCP_INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size))
@@ -63,14 +63,14 @@ class Path:
 
     def __init__(self) -> None:
         self.usual_s = MARGIN_S
-        """Ample time for an answer, as of the last call of `fault`."""
+        """A generous estimate of the reply time, updated by `fault`."""
         self._socket: socket.socket | None = None
         self._opened_s = 0.0
         self._lost = 0
         self._lossy_until_s = -inf
 
     def watch(self, sock: socket.socket | None) -> None:
-        """Follow a socket that is about to connect, or none."""
+        """Monitor a socket that is about to connect. None stops the monitoring."""
         self._socket = sock
         self._opened_s = monotonic()
         self._lost = 0

@@ -26,7 +26,7 @@ from polity_cli.transport.exchange.listener import accept, listen
 from polity_cli.transport.exchange.tls import server_context
 
 _MAX_UNAUTHENTICATED = 128
-"""How many connections may have yet to send the preamble. They cannot displace those that have sent it."""
+"""The limit on connections that have not sent the preamble yet. They cannot evict those that have."""
 _MAX_PEERS = 256
 """How many connections may use TLS, which takes 300 KB for each."""
 _MAX_UNANSWERED = 64
@@ -38,7 +38,8 @@ class PeerPort:
     """Passes each message of an authenticated peer to `answer`, with a function that sends the reply.
 
     `listen_on` is a host and a port; an empty host means this node's address in Serf. `endpoint` is what the
-    agent publishes in its tag, or None while it does not listen. Raises Unfit if there can be no certificate.
+    agent publishes in its tag, or None while it does not listen. Raises Unfit if it cannot create a
+    certificate.
     """
 
     def __init__(
@@ -53,9 +54,9 @@ class PeerPort:
         self._answer = answer
         self._tasks = tasks
         self._tokens = [token]
-        """The tokens that open the port. The last one is published."""
+        """The tokens that are accepted. The last one is published."""
         self._shown: dict[asyncio.Task[object], str] = {}
-        """For the task of each connection: the latest token that its peer has shown."""
+        """Maps each connection's task to the latest token that its peer presented."""
         self._context, self._fingerprint = server_context()
         self._address: tuple[str, str] | None = None
         self._accepting: asyncio.Task[None] | None = None
@@ -73,14 +74,14 @@ class PeerPort:
             self.endpoint = self.endpoint._replace(token=token)
 
     def revoke(self, token: str) -> None:
-        """Refuse an earlier token, and close the connections that have shown no newer one."""
+        """Stop accepting an old token, and close the connections that have not presented a newer one."""
         self._tokens.remove(token)
         for task, shown in self._shown.items():
             if shown == token:
                 task.cancel()
 
     def move(self, listen_on: tuple[str, int]) -> None:
-        """Have the next `follow` listen elsewhere. Open connections stay."""
+        """Change the listening address at the next call of `follow`. Existing connections stay open."""
         if listen_on != self._listen_on:
             self._listen_on = listen_on
             self._address = None

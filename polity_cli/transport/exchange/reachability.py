@@ -90,7 +90,7 @@ class Reachability:
         self._worker = Worker("exchange-probes")
         self._probes: dict[str, _NodeProbe] = {}
         self._booted_s: dict[str, float] = {}
-        """For each node that has had an agent: since when it has been alive without an endpoint."""
+        """For each node that used to have an agent, when it was first seen alive without an endpoint."""
 
     def stop(self) -> None:
         self._worker.stop()

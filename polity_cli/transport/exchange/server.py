@@ -6,10 +6,10 @@
 Each agent publishes a Serf tag with its port, the fingerprint of its certificate and a token. Certificate and
 token are new at each start, and the handshake in `connection.py` checks both. So a node can talk to the
 voters only if it can read the tags of Serf's members. Those are the nodes that can send Serf queries too.
-When Serf gives up a key (`keyring.py`), the agent replaces its token, so that this remains true.
+When a Serf key is removed (`keyring.py`), the agent replaces its token, so that this remains true.
 
 Messages may get lost here, as in Serf: they are dropped if a connection fails or its reader is too slow. The
-process that sent a message then sends it by Serf as well (see `../direct.py`).
+process that sent a message then sends it through Serf as well (see `../direct.py`).
 """
 
 import asyncio
@@ -59,17 +59,17 @@ _Tell = Callable[[Body, Callable[[Body], object]], None]
 _Forward = Callable[[str, bytes | None], None]
 
 _POLL_EVERY_S = 5.0
-"""A change of Serf's members starts a poll at once, so this only bounds the harm of a missed one."""
+"""A membership change triggers a poll immediately, so this interval matters only if one is missed."""
 _POLL_PAUSE_S = 0.1
 """Polls are at least this far apart, however many members change."""
 _OLD_TOKEN_S = 5.0
 """How long a replaced token stays valid, so that gossip can bring the new token to the other agents."""
-_SHUT_OUT_FAILS_S = 120.0
-"""A node that Serf shows alive this long after a change of the key has the new key."""
+_KEY_CHANGE_SETTLE_S = 120.0
+"""A node that Serf still reports as alive this long after a key change must have the new key."""
 _TO_NON_VOTER_IDLE_S = 2.0
 """A link to a non-voter is closed soon after its use, because a TLS connection takes 300 KB in asyncio."""
 _FROM_NON_VOTER_IDLE_S = 70.0
-"""A non-voter keeps its links to the voters this long, so that a job of each minute needs no handshake."""
+"""A non-voter keeps its links to the voters this long, so that a once-a-minute job can reuse them."""
 _POLL_TIMEOUT_S = 0.25
 """How long a message may wait for a poll. That takes milliseconds, unless Serf hangs."""
 _LOOK_AGAIN_S = 1.0
@@ -77,7 +77,7 @@ _LOOK_AGAIN_S = 1.0
 _UNLISTED_KEPT_S = 300.0
 """How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
 _HEARTBEAT_LINK_IDLE_S = 60.0
-"""Longer than the time between two beats of any lease."""
+"""Longer than the heartbeat interval of any lease."""
 _MAX_QUEUED = 100
 """How many messages may wait for a worker. More are dropped."""
 _PER_COMMIT, _MAX_QUEUED_VOTES = 256, 4096
@@ -97,7 +97,7 @@ class Exchange:
 
     `path` is the unix socket for those processes. `open_voter` is called once by each thread that answers
     messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
-    `enrolled` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
+    `listed_voters` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
     directly. Neither it nor `answer_heartbeat` may block. `lender` handles the calls of `../lending.py`.
     `topics` answer `../questions.py`, and `listen_to_run` is `ReportStore.connection`. `publish` gets the
     endpoint for the node's tag after each poll, or None if the agent does not listen. It must not block.
@@ -161,7 +161,7 @@ class Exchange:
         self._key_removed = asyncio.Event()
         self._is_removal_certain = False
         self._outdated: dict[Endpoint, float] = {}
-        """The endpoints that a change of Serf's key may have shut out, and the time of that change."""
+        """The endpoints that a Serf key change may have excluded, and the time of that change."""
         self._tasks = asyncio.TaskGroup()
         self._dispatcher = TopicDispatcher(topics or {}, self._tasks)
         self._reachability = Reachability(self._links, partial(probe_node, connect, namespace), self._tasks)
@@ -200,7 +200,7 @@ class Exchange:
         self._loop.call(self._key_removed.set)
 
     def run(self) -> None:
-        """Serve until another thread calls `stop`. After a failure the agent works on with Serf alone."""
+        """Serve until another thread calls `stop`. After a failure, the agent continues with Serf only."""
         try:
             self._loop.run(self._serve())
         except (OSError, Unfit) as error:
@@ -309,7 +309,7 @@ class Exchange:
                 del self._links[node]
         new_nodes = view.peers.keys() - self._links.keys()
         for node, peer in view.peers.items():
-            if monotonic() > self._outdated.get(peer.endpoint, inf) + _SHUT_OUT_FAILS_S:
+            if monotonic() > self._outdated.get(peer.endpoint, inf) + _KEY_CHANGE_SETTLE_S:
                 del self._outdated[peer.endpoint]
             if node not in self._links:
                 self._links[node] = Link(peer, self._client_context, self._tasks)

@@ -20,11 +20,11 @@ T = TypeVar("T", bound=bytes | None)
 HUNG_S = 5.0
 """A voter that sends no reply for this long is considered hung, even if TCP looks healthy.
 
-A proxy may be acknowledging the packets, and a hook may be able to reply instead. This equals a run's query
-timeout.
+A proxy may be acknowledging the packets, and a hook may be able to reply instead. This equals the query
+timeout of `polity run`.
 """
 _CHECK_EVERY_S = 0.02
-"""A fifth of the margin of `path.py`, so a broken path is reported little later than it shows."""
+"""A fifth of `path.MARGIN_S`, so that a broken path is reported soon after it can be detected."""
 _QUICK_CHECKS = 12
 """The number of frequent checks.
 
@@ -48,11 +48,11 @@ class ReplyTimer:
         return max(0.0, monotonic() - self._since_s)
 
     def fault(self) -> str:
-        """Return why the voter counts as hanging, or ""."""
+        """Return why the voter is considered hung, or ""."""
         return f"it has not responded for {self.lasted_s:.0f} s" if self.lasted_s >= HUNG_S else ""
 
     def timed(self, on_answer: Callable[[T], object]) -> Callable[[T], None]:
-        """Start to wait for an answer. Call the result once: with the answer, or with None if it is lost."""
+        """Start timing a request. Call the returned function once, with the reply or None if it is lost."""
         self._owed += 1
         self._since_s = min(self._since_s, monotonic())
 
@@ -84,7 +84,7 @@ class Notices:
         self._waiting: set[WaitingProcess] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._checks = 0
-        """How many checks have followed the latest question."""
+        """The number of checks since the latest request."""
 
     def expect(self, process: WaitingProcess, node: str) -> None:
         """Record that `process` has asked the voter on `node`."""

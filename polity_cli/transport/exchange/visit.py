@@ -24,7 +24,8 @@ def visit(peers: Mapping[str, Peer], message: bytes, timeout_s: float) -> dict[s
     async def ask_all() -> None:
         await asyncio.gather(*map(ask, peers))
 
-    # The caller's thread may have an event loop already. The errors are those of too few threads or files.
+    # The calling thread may already have an event loop. The suppressed errors occur when the process runs out
+    # of threads or file descriptors.
     with suppress(RuntimeError, OSError):
         run_in_thread("polity visit", lambda: asyncio.run(ask_all())).result()
     return answers
