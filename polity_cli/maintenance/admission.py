@@ -17,21 +17,21 @@ from polity_cli.maintenance.rollback import remove_mark
 
 
 class DrainAdmission:
-    """Takes the mark of `node`. Without a `reason` of its own, it keeps that of an earlier drain."""
+    """Writes the drain mark of `node`. If `reason` is empty, the reason of an earlier drain is kept."""
 
     def __init__(self, node: str, reason: str, checks: NodeChecks, *, force: bool) -> None:
         self.reason = reason
         self.own_term = 0
-        """The term of the mark, unless somebody has drained the node again."""
+        """The term in which this drain wrote the mark. A later drain of the node starts a new term."""
         self.is_withdrawn = False
         self._node = node
         self._mark = mark_of(node)
         self._checks = checks
         self._force = force
         self._won_term = 0
-        """The term in which this drain has marked a node that had no mark."""
+        """The term in which this drain created the mark, or 0 if it has not created one."""
         self._refusal: Obstacle | None = None
-        """Why this drain gives that mark up."""
+        """The reason why this drain has to remove the mark that it created."""
 
     @property
     def is_repeated(self) -> bool:
@@ -39,7 +39,7 @@ class DrainAdmission:
         return self.own_term != self._won_term
 
     def take_mark(self, session: Session) -> Obstacle | None:
-        """Take the mark in a term of this drain, so that no other drain of the node takes the mark back."""
+        """Write the mark in a new term, so that no other drain of this node can roll it back."""
         tenures = session.holders(deadline=soon())
         earlier = drained_in(tenures).get(self._node)
         check_no_pin_on(session, self._node, tenures)
@@ -54,7 +54,7 @@ class DrainAdmission:
         return self._elect(session)
 
     def withdraw(self, session: Session) -> None:
-        """Remove the mark for a pin, unless another drain has made it or taken it over."""
+        """Remove the mark because a service is pinned, unless another drain created it or took it over."""
         if self._won_term:
             remove_mark(session, self._node, "a service was pinned at the same time", self._won_term)
         self.is_withdrawn = not is_drained(session, self._node, soon())
@@ -79,9 +79,9 @@ class DrainAdmission:
         return None
 
     def _step_back_if_needed(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
-        """Remove the new mark if there is an objection, and return that.
+        """Repeat the checks. If they fail, remove the new mark and return the obstacle.
 
-        A step back whose outcome is unknown must be completed, or it could remove the mark later.
+        A removal with an unknown outcome is always completed, or it could still take effect later.
         """
         if not self._force and self._refusal is None:
             self._refusal = self._checks.to_marking(session, tenures)

@@ -28,14 +28,15 @@ from polity_cli.view.view import View
 from polity_cli.wire.report import LONGEST_START_S, Phase, WorkReport
 
 REJOIN_S = 45.0
-"""A standby leaves its queue when it sees the mark. It is back this long after a step back (`DrainWatch`)."""
+"""The maximum time for a standby to rejoin its queue after a drain mark is removed (see `DrainWatch`)."""
 _WAIT_FOR_START = WAIT_LONGER + ". `polity status` shows the progress"
 
 
 class TargetStartup:
-    """The terms of `seat` after `term`, in which one of the `candidates` should bring the service up.
+    """Follows the terms of `seat` after `term`, in which one of the `candidates` should start the service.
 
-    `reporting` are nodes that are known to report the service. All properties are as of the last `look`.
+    `reporting` lists the nodes that are known to report the service. The attributes and properties reflect
+    the most recent call to `look`.
     """
 
     def __init__(
@@ -47,19 +48,23 @@ class TargetStartup:
         self.is_steady = False
         """Whether the service has been up for long enough."""
         self.ends: list[tuple[str, str]] = []
-        """Node and cause of each start that has not lasted, newest first."""
+        """The node and the cause of each failed start, newest first."""
         self.after_term = term
         self._candidates = set(candidates)
         self.reporting = set(reporting)
         self._hangs = False
         self._leased_since_s = inf
         self._up_by: Deadline | None = None
-        """Runs only once the earlier work is gone: a slow stop says nothing against the new holder."""
+        """The deadline for the service to come up.
+
+        It starts only once the previous instance has stopped, so that a slow stop does not count against the
+        new holder.
+        """
         self._start_by = Deadline(2 * FIRST_LEASE_S)
 
     @property
     def failure(self) -> str:
-        """Why the service will not come up; "" while it may."""
+        """The reason why the service will not come up, or an empty string while it still may."""
         if self._start_by.left_s() and not self._hangs and not self._is_out_of_candidates():
             return ""
         latest_causes = dict(reversed(self.ends))
@@ -78,7 +83,7 @@ class TargetStartup:
 
     @property
     def doubt(self) -> str:
-        """A warning if only a lease speaks for the service, and else ""."""
+        """A warning if a lease is the only evidence that the service is up, or an empty string."""
         node = self.tenure.holder
         if node in self.reporting or self.tenure.is_paused:
             return ""
@@ -124,7 +129,7 @@ class TargetStartup:
             return unknown
         leases = session.leases(self.seat, deadline=soon())
         if any(lease.left_s or lease.older_s for lease in leases):
-            # The start is under way, or waits for the earlier holder.
+            # The service is starting, or is waiting for the previous holder to stop.
             self._start_by = Deadline(2 * FIRST_LEASE_S)
         self.reporting.update(reporting_nodes(view, self.seat))
         if not any(lease.term == tenure.term and lease.left_s for lease in leases):
@@ -156,7 +161,7 @@ class TargetStartup:
         return service_progress
 
     def _read_ends(self, session: Session, tenure: Tenure) -> list[tuple[str, str]]:
-        """Return `ends` by the role's log. A person's recall, or another drain, counts against no node."""
+        """Read the failed starts from the role's log. A manual recall or another drain is not a failure."""
         log = session.tenures(self.seat, current=tenure, deadline=soon())
         ends = [
             (run.holder, end.reason)
@@ -173,7 +178,10 @@ class TargetStartup:
 
 
 class MoveBack:
-    """Brings a service back to `node` after its arrival has failed. A run must stand by there in time."""
+    """Moves a service back to `node` after it failed to start elsewhere.
+
+    This requires a standby on `node` to rejoin the queue within `REJOIN_S`.
+    """
 
     def __init__(self, failed: TargetStartup, node: str) -> None:
         self._node = node
@@ -209,11 +217,11 @@ class MoveBack:
         if tenure.holder == self._node and startup.failure:
             return None
         if tenure.holder in self._failed_on and not startup.is_up:
-            self._fetch(session, tenure)  # a node that has failed may take minutes to fail again
+            self._fetch(session, tenure)  # A node that has failed may take minutes to fail again.
         return Obstacle(f"{self._seat} did not come up on another node, and is moving back to {self._node}")
 
     def _fetch(self, session: Session, tenure: Tenure) -> None:
-        """Transfer the service to its former node, if a run stands by there."""
+        """Transfer the service to its previous node, if that node has a standby."""
         view = read_view(session, [self._seat], target=self._node)
         if self._node not in view.places(self._seat):
             return
@@ -225,7 +233,7 @@ class MoveBack:
 
 
 def reporting_nodes(view: View, seat: str) -> list[str]:
-    """Return the nodes that report a run of the service. Later silence from them is not taken for success."""
+    """Return the nodes that report the service. A missing report from them never counts as success."""
     return [node for node, runs in view.work(seat).items() if any(work.is_running for work in runs)]
 
 

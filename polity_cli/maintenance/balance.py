@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 
 class SeatOptions(NamedTuple):
-    """Where a service's seats are, and where else they may go. A `preferred_node` is one of these nodes."""
+    """The current and the possible nodes of a service's seats. `preferred_node`, if set, is one of them."""
 
     holders: frozenset[str]
     standbys: frozenset[str]
@@ -23,7 +23,7 @@ class SeatOptions(NamedTuple):
 
     @property
     def free_nodes(self) -> frozenset[str]:
-        """The nodes for the seats that do not go home."""
+        """The nodes available to the seats that are not placed on the preferred node."""
         return (self.holders | self.standbys) - {self.preferred_node}
 
     def moves_to(self, node: str) -> int:
@@ -37,7 +37,7 @@ class Move(NamedTuple):
 
 
 class _Route(NamedTuple):
-    """A way to give one node one more seat. `moves` is what that adds to the length of the plan."""
+    """A way to add one seat to a node. `moves` is the number of moves that it adds to the plan."""
 
     moves: int
     first_node: str
@@ -45,7 +45,10 @@ class _Route(NamedTuple):
 
 
 def plan(services: Mapping[str, SeatOptions], staying: Mapping[str, int]) -> list[Move]:
-    """Return the moves, those to a home first. `staying` counts each node's seats that cannot move."""
+    """Return the moves, starting with those to a preferred node.
+
+    `staying` is the number of seats on each node that cannot move.
+    """
     placement = _Placement(services, staying)
     for role, options in sorted(services.items()):
         preferred_nodes = 0 if options.preferred_node is None else 1
@@ -61,7 +64,7 @@ def plan(services: Mapping[str, SeatOptions], staying: Mapping[str, int]) -> lis
 
 
 class _Placement:
-    """The best placement of the seats that were added so far. `nodes` leaves out the homes."""
+    """The best placement of the seats that were added so far. `nodes` excludes the preferred nodes."""
 
     def __init__(self, services: Mapping[str, SeatOptions], staying: Mapping[str, int]) -> None:
         self.nodes: dict[str, set[str]] = {role: set() for role in sorted(services)}
@@ -80,7 +83,7 @@ class _Placement:
             self.nodes[push.role].add(push.target)
 
     def _shortest_routes(self, role: str) -> dict[str, _Route]:
-        """Return the route to each node that a new seat of `role` can reach, by Bellman and Ford's method."""
+        """Return the shortest route to each node that a new seat of `role` can reach (Bellman-Ford)."""
         routes = {node: _Route(self._services[role].moves_to(node), node) for node in self._open_nodes(role)}
         pushes = self._cheapest_pushes()
         has_changed = True

@@ -17,24 +17,37 @@ from polity_cli.view.standbys import standbys
 from polity_cli.view.view import View
 
 _WATCHED = 3
-"""Each place costs a query in each poll. A waiter that hears the question and is unfit leaves the queue."""
+"""How many queue entries to watch.
+
+Each costs one query per poll. A standby that is not eligible leaves the queue when it sees the request.
+"""
 _QUESTION_S = 15
-"""A waiter without news reads the queue within 10 s. An older reading of a place proves no recent renewal."""
+"""How long a renewal request, and a reading of a queue entry, stay valid.
+
+A standby reads the queue within 10 s even if it is not notified. An older reading cannot prove that a renewal
+was recent.
+"""
 _AGENTS_ASK_AGAIN_S = 2.5
-"""Voters show whole seconds, so a renewal shows only if the one before is two seconds old."""
+"""The interval between renewal requests if the voters are agents.
+
+Voters report whole seconds, so a renewal is visible only if the previous one is two seconds old.
+"""
 _HOOKS_ASK_AGAIN_S = 10.0
-"""Longer, because hook voters can handle fewer queries."""
+"""The interval if the voters run as hooks, which can handle fewer queries."""
 
 
 class _PlaceReading(NamedTuple):
-    """When a voter was asked about a place, and when the place would lapse there at the latest."""
+    """The time when a voter was asked about a queue entry, and the entry's latest expiry on that voter."""
 
     asked_s: float = -inf
     lapses_s: float = inf
 
 
 class StandbyConfirmation:
-    """Waits for a sign of life from any eligible standby of a seat, or `only` from the one on that node."""
+    """Waits for an eligible standby of a seat to confirm that it is ready.
+
+    If `only` is set, only the standby on that node counts.
+    """
 
     def __init__(self, seat: str, only: str | None = None) -> None:
         self.nodes: list[str] = []
@@ -43,7 +56,7 @@ class StandbyConfirmation:
         self._seat = seat
         self._only = only
         self._readings: dict[tuple[str, Place, bytes], _PlaceReading] = {}
-        """By role, place and voter."""
+        """The latest reading for each role, queue entry and voter."""
         self._asked_s = -inf
 
     def is_one_ready(self, session: Session, view: View) -> bool:
@@ -70,7 +83,7 @@ class StandbyConfirmation:
 
     @property
     def obstacle(self) -> str:
-        """Why none is ready, as the end of a sentence about the role."""
+        """The reason why no standby is ready, worded to follow the role's name."""
         if self.nodes:
             return f"cannot move until {' or '.join(self.nodes[:_WATCHED])} confirms that it can take over"
         lack = f"has no standby on {self._only}" if self._only else "has no other standby"
@@ -80,7 +93,7 @@ class StandbyConfirmation:
         return f"{lack} ({'; '.join(causes[:_WATCHED])})"
 
     def _is_renewed(self, session: Session, role: str, place: Place) -> bool:
-        """Return whether a place lasts longer than at a recent reading.
+        """Return whether a queue entry now expires later than it did at a recent reading.
 
         Each voter is compared with itself, because another voter may have missed an earlier renewal.
         """
@@ -99,7 +112,8 @@ class StandbyConfirmation:
 def ask_to_renew(session: Session, role: str) -> None:
     """Ask the first waiters to renew their places.
 
-    Each question has a new ticket. The tickets are low, so the place is ahead of all waiters.
+    The request is itself a queue entry, with a new ticket each time. Its ticket is low, so it sorts ahead of
+    all waiters.
     """
     place = Place(ASKER, 0, 0, 0)
     last = max(lease.term for lease in session.place_leases(role, place, deadline=soon()))

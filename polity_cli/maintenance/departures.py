@@ -20,30 +20,30 @@ from polity_cli.transport.port import ANSWER_S
 
 
 class ReleasedRole(NamedTuple):
-    """A role that has left the node after `term`. With `start_by`, a standby is expected to start it."""
+    """A role that left the node after `term`. If `start_by` is set, a standby should start it by then."""
 
     term: int
     start_by: Deadline | None = None
 
 
 class LeavingCommands:
-    """The commands of `node`, each known by its role and term. `under_way` has those that are awaited now."""
+    """Tracks the commands on `node` by role and term. `under_way` holds those being waited for."""
 
     def __init__(self, node: str, services: MovedServices) -> None:
         self.under_way: dict[str, ReleasedRole] = {}
         self._node = node
         self._services = services
         self._seen: set[tuple[str, int]] = set()
-        """The commands that the node may have had."""
+        """The commands that may have been running on the node."""
         self._ended: set[tuple[str, int]] = set()
         self._asked: set[tuple[str, int]] = set()
-        """The roles and terms whose leases are known although a list was cut short."""
+        """The roles and terms whose leases are known even though a lease listing was truncated."""
 
     def note_held(self, held: Mapping[str, Tenure]) -> None:
         self._seen |= {(role, tenure.term) for role, tenure in held.items()}
 
     def await_all(self, session: Session) -> Obstacle | None:
-        """Return an obstacle while a departure is under way."""
+        """Return an obstacle while any role is still moving off the node."""
         for role, departure in list(self.under_way.items()):
             if obstacle := self._await(session, role, departure):
                 return obstacle
@@ -53,7 +53,7 @@ class LeavingCommands:
     def find_straggler(
         self, session: Session, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
     ) -> Obstacle | None:
-        """Begin to wait for a command that has lost its role, and is not known to have ended."""
+        """Start waiting for a command that has lost its role but is not known to have exited."""
         self._note_stopping(session, tenures)
         stragglers = [command for command in self._seen - self._ended if command != kept]
         if not stragglers:
@@ -63,13 +63,14 @@ class LeavingCommands:
         return self._leaving(role)
 
     def _note_stopping(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
-        """Find commands that lost their roles before this drain looked, as by an earlier drain."""
+        """Find commands that lost their roles before this drain saw them, as after an earlier drain."""
         listed = []
         is_complete = False
-        with suppress(NoQuorum):  # voters of earlier versions list no leases
+        with suppress(NoQuorum):  # Voters of earlier versions cannot list leases.
             answers = session.list_leases(deadline=Deadline(ANSWER_S))
             listed = [lease for leases in answers for lease in leases]
-            # A list that is cut has a lease of ELECTORATE in place of the shortest, which are those sought.
+            # A truncated listing replaces the shortest leases, which are the ones needed here, with one entry
+            # for ELECTORATE.
             is_complete = all(lease.role != ELECTORATE for lease in listed)
         named = [lease for lease in listed if lease.role != ELECTORATE]
         for lease in named:
@@ -89,7 +90,7 @@ class LeavingCommands:
             self._asked.add((role, tenure.term))
 
     def _await(self, session: Session, role: str, departure: ReleasedRole) -> Obstacle | None:
-        """Return an obstacle until the command has ended, and an expected successor has started."""
+        """Return an obstacle until the command has exited and its successor, if expected, has started."""
         is_start_expected = departure.start_by is not None and departure.start_by.left_s() > 0
         if is_start_expected and _seems_in_hand_over(session, role, departure.term):
             return self._leaving(role)
@@ -109,7 +110,7 @@ class LeavingCommands:
         return None
 
     def _give_up_on(self, role: str) -> None:
-        """Have the drain rolled back for a service. For any other role, raise StillWorking."""
+        """Record a service as failed, which rolls back the drain. For other roles, raise StillWorking."""
         if role not in self._services.arrivals:
             raise StillWorking(
                 f"{role} was stopped on {self._node}, and no standby has started it",
@@ -124,7 +125,7 @@ class LeavingCommands:
 def _seems_in_hand_over(session: Session, role: str, term: int) -> bool:
     """Return whether this node's voter shows the end of `term`, but no later lease yet.
 
-    That saves queries to a quorum, each of which would widen the gap if the voters are hooks.
+    This avoids quorum queries, each of which would prolong the downtime if the voters run as hooks.
     """
     if not has_local_queues(session, soon()):
         return False
@@ -133,5 +134,5 @@ def _seems_in_hand_over(session: Session, role: str, term: int) -> bool:
 
 
 def _has_successor_started(session: Session, role: str, term: int) -> bool:
-    """Return whether a later term has a lease. A run takes that only after the earlier command has ended."""
+    """Return whether a later term has a lease, which is taken only after the previous command exits."""
     return max(lease.term for lease in session.leases(role, deadline=soon())) > term

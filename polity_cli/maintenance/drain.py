@@ -38,17 +38,17 @@ from polity_cli.system.clock import Deadline
 class Drain:
     """Drains `node`, by default this node.
 
-    The drain leaves alone the role and term in `kept`, at first those of the run under which this process
-    works. So `polity run reboot -- polity drain` works.
+    The drain ignores the role and term in `kept`. They default to those of the enclosing `polity run`, so
+    that `polity run reboot -- polity drain` works.
     """
 
     def __init__(self, node: str | None, reason: str, *, force: bool) -> None:
         self.node = _checked_name(node)
         self.kept = enclosing_run()
         self.moved: list[str] = []
-        """The roles that the drain has taken from the node."""
+        """The roles that the drain has moved off the node."""
         self.doubts: list[str] = []
-        """Warnings: the objections that did not stop a move, and what the drain could not observe."""
+        """Warnings about objections that did not prevent a move, and results that could not be verified."""
         self._reason = reason
         self._force = force
         self._dead_run_detector = DeadRunDetector()
@@ -70,7 +70,7 @@ class Drain:
             raise Pinned(f"{self.node} {state}: {refusal}", hint=refusal.hint) from None
 
     def _check_movable(self, session: Session) -> None:
-        """Refuse before the first change if the node holds a role that would stay."""
+        """Raise an error, before changing anything, if the node holds a role that a drain cannot move."""
         tenures = session.holders(deadline=soon())
         check_no_pin_on(session, self.node, tenures)
         if self.node not in drained_in(tenures):
@@ -91,7 +91,7 @@ class Drain:
             roll_back(retry_loop, self.node, admission.own_term, services.failure)
 
     def _find_node(self, session: Session) -> None:
-        """Find the node that is meant, and refuse at once if no quorum is possible without it."""
+        """Resolve the node's name, and fail immediately if no quorum is possible without the node."""
         tenures = session.holders(deadline=soon())
         self._tenures_at_start = tenures
         known = {voter.node for voter in session.electorate().voters}
@@ -126,7 +126,7 @@ def _checked_name(node: str | None) -> str:
 
 
 def _node_named(session: Session, typed: str, known: Collection[str]) -> str:
-    """Return the known node that `typed` means, or this node if nothing was typed. Raises BadInput."""
+    """Resolve the name `typed` to a known node, or to this node if it is empty. Raises BadInput."""
     if not typed:
         return session.node
     node = known_as(typed, known)

@@ -41,7 +41,7 @@ _MOVE_ELECTED = Hint(
 
 
 class DrainRequest(NamedTuple):
-    """What a user has asked of a drain. `kept` is a role and a term to leave alone."""
+    """The options of a drain. `kept` is a role and term that the drain must not move."""
 
     node: str
     reason: str
@@ -50,7 +50,7 @@ class DrainRequest(NamedTuple):
 
 
 class Evacuation:
-    """Empties a node that has its mark. `moved` are the roles that it has taken from the node."""
+    """Moves all roles off a node that is marked as drained. `moved` lists the roles moved so far."""
 
     def __init__(
         self,
@@ -70,10 +70,10 @@ class Evacuation:
         self._confirmations: dict[str, StandbyConfirmation] = {}
 
     def step(self, session: Session, *, is_second_pass: bool = False) -> Obstacle | None:
-        """Look at the node, and move one role. Returns None if the node is empty, or a service has failed.
+        """Check the node and move one role. Return None if the node is empty or a service has failed.
 
-        The node is empty when two passes in a row find the mark and no work. A pass takes time, and work that
-        ends during the first may have left a nested run (`run/nesting.py`).
+        The node is empty when two consecutive passes find it marked and running nothing. One pass is not
+        enough, because a command that exits during it may leave a nested run behind (`run/nesting.py`).
         """
         obstacle = self._departures.await_all(session)
         if obstacle or self._services.failure:
@@ -114,7 +114,7 @@ class Evacuation:
         return held
 
     def _blocked(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
-        """Return an obstacle if the work of a tie may still be on the node. Not even --force overrides it."""
+        """Return an obstacle if a managed service may still be running on the node, even with --force."""
         seats = {lock_of(role): role for role in roles_in(tenures)}
         kept_lock = lock_of(self._request.kept[0]) if self._request.kept else None
         for name, lock in tenures.items():
@@ -132,7 +132,7 @@ class Evacuation:
     def _move_one(
         self, session: Session, held: Mapping[str, Tenure], tenures: Mapping[str, Tenure]
     ) -> Obstacle | None:
-        """Move the first role that may move. If there is none, return what they all wait for."""
+        """Move the first role that can move. If none can, return what each of them is waiting for."""
         view = View(tenures)
         waits = []
         elected = []
@@ -159,7 +159,7 @@ class Evacuation:
         )
 
     def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle | None:
-        """Raise StillWorking for roles that no run holds, but only once the moved services are safe."""
+        """Raise StillWorking for roles from `polity elect`, but only once the moved services are stable."""
         obstacle = self._services.await_arrivals(session, is_last=True)
         if obstacle or self._services.failure:
             return obstacle
@@ -170,7 +170,10 @@ class Evacuation:
         )
 
     def _move(self, session: Session, role: str, kind: Kind | None, tenures: Mapping[str, Tenure]) -> str:
-        """Take one role from the node. Returns why not, as the end of a sentence about the role; or ""."""
+        """Move one role off the node.
+
+        Return an empty string on success, or else the reason, worded to follow the role's name.
+        """
         tenure = tenures[role]
         if self._dead_run_detector.has_lapsed(session, role, tenure, soon()):
             return self._recall(session, role, tenure, reasons.lease_over(self._node))
@@ -214,7 +217,7 @@ class Evacuation:
         self, session: Session, role: str, tenure: Tenure, reason: str, start_by: Deadline | None = None
     ) -> str:
         outcome = session.recall(role, term=tenure.term, if_slot=tenure.slot, reason=reason, deadline=soon())
-        if outcome.verdict is Verdict.GUARD:  # something else has ended the term, so no start is owed
+        if outcome.verdict is Verdict.GUARD:  # Something else ended the term, so no start is expected.
             self._departures.under_way[role] = ReleasedRole(tenure.term)
         elif outcome.verdict is not Verdict.NO_QUORUM:
             self._departures.under_way[role] = ReleasedRole(tenure.term, start_by)
@@ -242,7 +245,7 @@ def elected_roles(
 def check_none_elected(
     session: Session, node: str, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
 ) -> None:
-    """Raise StillWorking if a node without a mark holds roles that no drain would move."""
+    """Raise StillWorking if a node that is not yet drained holds roles that a drain would not move."""
     if elected := elected_roles(session, node, tenures, kept):
         raise StillWorking(
             f"{node} {NOT_DRAINED}: it holds elected roles, which do not move automatically: "
@@ -263,5 +266,5 @@ def _is_of_run(session: Session, role: str, tenure: Tenure, kind: Kind | None) -
 
 
 def _has_command(session: Session, role: str, tenure: Tenure) -> bool:
-    """Return whether a command runs in a tenure that is no run's: with --keep, or by an earlier version."""
+    """Return whether a command is running in an unleased tenure, as with --keep or an earlier version."""
     return wait_for_runs(session, role, tenure.emptied(b""), ended_up_to=0, deadline=soon()).left_s > 0

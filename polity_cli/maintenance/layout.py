@@ -25,20 +25,20 @@ _NOTES = {
 
 
 class Layout:
-    """The services in a view of the whole cluster. The seats in `settled` stay where they are."""
+    """The placement of services in a view of the whole cluster. The seats in `settled` are not moved."""
 
     def __init__(self, view: View, settled: Collection[str]) -> None:
         self.view = view
         self.options: dict[str, SeatOptions] = {}
-        """By role, for the seats that may move."""
+        """The placement options of each role, covering only the seats that may move."""
         self.staying: Counter[str] = Counter()
-        """How many of the other seats each node has."""
+        """The number of seats on each node that cannot move."""
         self.load: Counter[str] = Counter()
-        """How many seats each node has, of those nodes that hold or stand by for any."""
+        """The number of seats on each node that is a holder or a standby of any service."""
         self.starting: list[str] = []
         """The seats that have not been up for long enough yet."""
         self.notes: dict[str, str] = {}
-        """Why a seat cannot move, or cannot go home, as the end of a sentence about it."""
+        """Why each seat cannot move, or cannot reach its preferred node, worded to follow its name."""
         self._seats: dict[tuple[str, str], str] = {}
         self.roles = self._seats_by_role()
         """The held seats of each service."""
@@ -121,7 +121,7 @@ class Layout:
     def _reachable_preferred_node(
         self, role: str, holders: Collection[str], standbys: Collection[str]
     ) -> str | None:
-        """Return the service's home if it is there or can go there. Otherwise note why not."""
+        """Return the preferred node if the service is there or can move there. Otherwise record why not."""
         preferred_nodes = self._preferred_nodes(role)
         if not preferred_nodes:
             return None
@@ -139,14 +139,17 @@ class Layout:
         return None
 
     def _preferred_nodes(self, role: str) -> list[str]:
-        """Return each --prefer of the running supervisors. Those of earlier versions have none."""
+        """Return the distinct --prefer values of the running supervisors. Earlier versions report none."""
         running = (work for runs in self.view.work(role).values() for work in runs if work.is_running)
         return sorted({known_as(work.prefer, self.view.members) for work in running if work.prefer})
 
     def _targets(
         self, role: str, holders: Collection[str], standbys: dict[str, int], preferred_node: str | None
     ) -> frozenset[str]:
-        """Return the standbys to which a seat may move: its home, and those that are no worse than it has."""
+        """Return the standbys to which a seat may move.
+
+        These are its preferred node, and the nodes whose priority is no worse than that of its holder.
+        """
         others = [node for node in holders if node != preferred_node]
         worst = min((self._priority(role, node) for node in others), default=-1)
         targets = frozenset(

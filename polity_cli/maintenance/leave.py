@@ -29,7 +29,7 @@ from polity_cli.transport.port import LEAVING
 from polity_cli.transport.spares import auto_tag
 
 _SETTLE_S = 3.0
-"""Enough for the other processes to see the tag, and for an election or addition in progress to finish."""
+"""The time allowed for other processes to see the tag, and for a pending election or addition to finish."""
 _REASON = "the node is leaving the cluster"
 
 

@@ -25,11 +25,15 @@ from polity_cli.view.reader import Depth, read_view
 from polity_cli.view.standbys import waiting
 
 _SETTLED_S = 300
-"""A start that fails its health checks ends sooner, so a longer term was no failed start."""
+"""A start that fails its health checks ends within this time, so a longer term was not a failed start."""
 
 
 class Failure(NamedTuple):
-    """Why a drain gives up. If the service `was_settled` elsewhere, repairs on the node may have begun."""
+    """The reason why a drain failed.
+
+    `was_settled` means that the service may already have been stable elsewhere, so maintenance on the node
+    may have begun.
+    """
 
     text: str
     arrival: TargetStartup
@@ -57,7 +61,7 @@ class MovedServices:
         """The services that had left the node, and whose role it holds again."""
         self._without_standby: list[str] = []
         self._settled: set[str] = set()
-        """The services of an earlier drain that may have said yes."""
+        """The services that were moved by an earlier drain which may have reported success."""
 
     @property
     def doubts(self) -> list[str]:
@@ -71,10 +75,11 @@ class MovedServices:
         self.failure = Failure(text, self.arrivals[seat], seat in self._settled)
 
     def note_held(self, held: Mapping[str, Tenure]) -> None:
-        """Stop following the services that the node holds, but only for as long as it does.
+        """Suspend the tracking of a service for as long as the node holds it.
 
-        A recall may not have taken effect, or a role was forced back. But a drained node's run may also win
-        a role and give it back at once, and the drain then still answers for that service.
+        A recall may not have taken effect, or the role may have been transferred back by force. A run on a
+        drained node may also acquire a role and release it immediately, in which case the drain is still
+        responsible for that service.
         """
         for seat, tenure in held.items():
             startup = self.arrivals.pop(seat, None)
@@ -84,7 +89,7 @@ class MovedServices:
             self.arrivals.setdefault(seat, self._returned.pop(seat))
 
     def await_arrivals(self, session: Session, *, is_last: bool) -> Obstacle | None:
-        """Return an obstacle until each service is up; if this wait `is_last`, until each has stayed up."""
+        """Return an obstacle until every service is up or, if `is_last` is set, stable."""
         for seat, startup in self.arrivals.items():
             if startup.is_steady and not is_last:
                 continue
@@ -100,7 +105,7 @@ class MovedServices:
         return None
 
     def adopt_earlier_moves(self, session: Session) -> None:
-        """Follow the services of an earlier drain, which may have ended before they were up."""
+        """Track the services moved by an earlier drain, which may have exited before they were up."""
         tenures = session.holders(deadline=soon())
         marks = session.tenures(mark_of(self._node), deadline=soon())
         drained_at = min((mark.at for mark in takewhile(lambda mark: mark.holder, marks)), default=0)
@@ -114,17 +119,17 @@ class MovedServices:
     def _terms_since_move(
         self, tenure: Tenure, log: list[HistoryEntry], drained_at: int
     ) -> list[HistoryEntry]:
-        """Return the log since the service has left the node, or nothing if no drain answers for that."""
+        """Return the log entries since the service left the node, or none if no drain is responsible."""
         ends = [end for end, run in pairwise(log) if run.holder == self._node and not _was_barred(end)]
         if not ends:
-            is_out_of_sight = len(log) == TENURES and log[-1].at >= drained_at
-            return log if is_out_of_sight else []
+            is_before_log = len(log) == TENURES and log[-1].at >= drained_at
+            return log if is_before_log else []
         end = ends[0]
-        # The move may be of a drain long ago, but the log's times may be of a wrong clock.
+        # The move may belong to a much earlier drain, but the timestamps may also come from a wrong clock.
         is_moved = ending_of(end.reason).cause is Cause.DRAINED
-        is_owed = is_moved and (tenure.exit_code != 0 or log[0].at >= drained_at)
-        # The log has no reason if a rival has completed the proposal.
-        if is_owed or (end.at >= drained_at and (_has_failed(end) or not end.reason)):
+        is_start_expected = is_moved and (tenure.exit_code != 0 or log[0].at >= drained_at)
+        # The log entry has no reason if a competing proposer completed the proposal.
+        if is_start_expected or (end.at >= drained_at and (_has_failed(end) or not end.reason)):
             return [entry for entry in log if entry.term >= end.term]
         return []
 
@@ -170,7 +175,7 @@ class MovedServices:
     def _adopt(
         self, session: Session, seat: str, log: Sequence[HistoryEntry], tenures: Mapping[str, Tenure]
     ) -> None:
-        """Follow a service that this drain has not moved. `log` has the terms since it has left the node."""
+        """Track a service that this drain did not move. `log` lists the terms since it left the node."""
         view = read_view(session, [seat], depth=Depth.STANDBYS, registers=tenures)
         # A standby whose last start failed is still in the queue, and will get another try.
         candidates = {*view.places(seat), *(entry.holder for entry in log if entry.holder)}
@@ -182,11 +187,11 @@ class MovedServices:
 
 
 def _was_barred(end: HistoryEntry) -> bool:
-    """Return whether a run has won the role, and given it back at once because of a drain or a pause."""
+    """Return whether a run acquired the role and released it immediately because of a drain or pause."""
     return end.reason.startswith(f"{NOT_STARTED}: ")
 
 
 def _has_failed(end: HistoryEntry) -> bool:
-    """Return whether a run has given its role back although nobody had asked it to stop."""
+    """Return whether a run released its role without having been asked to stop."""
     ending = ending_of(end.reason)
     return end.holder is None and ending.is_unplanned and not ending.is_by_others

@@ -25,13 +25,13 @@ from polity_cli.view.standbys import may_start_later
 from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport, Phase, WorkReport
 
-# How far a drain has come, as its messages say after the node's name.
+# The states of a drain, worded to follow the node's name in a message.
 NOT_DRAINED = "is not drained"
 MUST_STAY_UP = "is drained, but must stay up"
 
 
 def check_dispensable(session: Session, node: str, state: str, more_hint: str = "") -> None:
-    """Raise StillWorking if the other voters are no quorum even when all of them answer."""
+    """Raise StillWorking if the other voters cannot form a quorum even when all of them respond."""
     electorate = session.electorate()
     others = {voter.voter for voter in electorate.voters if voter.node != node}
     if not (electorate.is_joint or electorate.is_quorum(others)):
@@ -51,7 +51,10 @@ def check_no_pin_on(session: Session, node: str, tenures: Mapping[str, Tenure]) 
 
 
 class NodeChecks:
-    """What one drain has against the absence of `node`. Each rule returns an obstacle, or None."""
+    """Checks for one drain whether the cluster can do without `node`.
+
+    Each check returns an obstacle, or None if it passes.
+    """
 
     def __init__(self, node: str, dead_run_detector: DeadRunDetector) -> None:
         self.warnings: list[str] = []
@@ -74,7 +77,7 @@ class NodeChecks:
         )
 
     def to_switching_off(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
-        """Return why the node must stay up although it runs nothing. Raises StillWorking if that is final."""
+        """Return why the empty node must stay up. Raises StillWorking if waiting would not help."""
         check_dispensable(session, self._node, MUST_STAY_UP)
         if obstacle := self._needed_for_quorum(session, tenures, MUST_STAY_UP):
             return obstacle
@@ -85,18 +88,18 @@ class NodeChecks:
     def _needed_for_quorum(
         self, session: Session, tenures: Mapping[str, Tenure], state: str
     ) -> Obstacle | None:
-        """Object if the voters that answer and are not drained are no quorum.
+        """Return an obstacle unless the other responding, undrained voters form a quorum.
 
-        The marks in `tenures` must be older than this roll call.
+        The drain marks in `tenures` must have been read before this method polls the voters.
         """
         drained = drained_in(tenures)
-        roll_call = voter_list(session, deadline=soon())
-        listed = [voter for voter in roll_call.voters if voter.enrolled]
+        voter_status = voter_list(session, deadline=soon())
+        listed = [voter for voter in voter_status.voters if voter.enrolled]
         if all(voter.node != self._node for voter in listed):
             return None
         others = [voter for voter in listed if voter.node != self._node]
         present = [voter for voter in others if voter.counts and voter.node not in drained]
-        if roll_call.electorate.is_quorum({bytes.fromhex(voter.voter) for voter in present}):
+        if voter_status.electorate.is_quorum({bytes.fromhex(voter.voter) for voter in present}):
             return None
         causes = ["too few other voters are available for a quorum"]
         causes += [_absence(voter, drained) for voter in others if voter not in present]
@@ -107,9 +110,10 @@ class NodeChecks:
         )
 
     def _needed_as_standby(self, session: Session, view: View) -> Obstacle | None:
-        """Object if a service is on the move, and may be on its way to this node.
+        """Return an obstacle if a service is moving and may need this node as its target.
 
-        Else two drains could wait for each other, or this one could leave the service without any run.
+        Otherwise two drains could wait for each other, or this one could leave the service with no node to
+        run on.
         """
         if self._node not in view.alive:
             return None
@@ -129,7 +133,7 @@ class NodeChecks:
         return None
 
     def _move_of(self, session: Session, view: View, role: str, seat: str) -> str:
-        """Return how a seat is on its way to this node, as the end of a sentence about it; or ""."""
+        """Return why a seat may be moving to this node, worded to follow its name, or an empty string."""
         tenure = view.tenure(seat)
         drained = view.drained.keys() - {self._node}
         are_moves_expected = bool(drained) or self._was_counted_on
@@ -143,7 +147,10 @@ class NodeChecks:
         return "has no holder" if are_moves_expected and tenure.is_vacant else ""
 
     def _is_just_won(self, session: Session, seat: str, tenure: Tenure) -> bool:
-        """Return whether a run has won this tenure and has no lease yet. A mark would make it give up."""
+        """Return whether a run has won this tenure but has no lease yet.
+
+        A drain mark would make that run release the role.
+        """
         if not tenure.is_leased:
             return False
         if any(lease.term >= tenure.term for lease in session.leases(seat, deadline=soon())):
@@ -172,7 +179,10 @@ class NodeChecks:
         return None
 
     def _service_not_up_elsewhere(self, view: View) -> Obstacle | None:
-        """Object while a service is not up on its holder: this node may be the only one that can start it."""
+        """Return an obstacle while a service is not up on its holder.
+
+        This node may be the only one that can start it.
+        """
         own_report = view.reports.get(self._node, NodeReport())
         eligible_here = {work.role: work for work in own_report.work if may_start_later(work)}
         for node, report in view.reports.items():
@@ -180,7 +190,8 @@ class NodeChecks:
                 if node == self._node or work.role not in eligible_here:
                     continue
                 if view.lock(work.seat).holder == self._node:
-                    continue  # the work may still be here, for which the evacuation has the better words
+                    # The service may still be running here, and the evacuation reports that more clearly.
+                    continue
                 if state := _why_not_up(node, work, eligible_here[work.role], view.registers):
                     return Obstacle(
                         f"{self._node} {NOT_DRAINED}: it is needed as a standby for {work.role}, which "
@@ -199,7 +210,10 @@ def _absence(voter: VoterStatus, drained: Collection[str]) -> str:
 
 
 def _why_not_up(node: str, work: WorkReport, here: WorkReport, tenures: Mapping[str, Tenure]) -> str:
-    """Return why `work` on `node` may yet need the standby `here`, as a phrase about the service; or ""."""
+    """Return why the service on `node` may still need the standby `here`, or an empty string.
+
+    The reason is worded to follow the service's name.
+    """
     if work.without_mount:
         return "is running without its mount"
     if work.is_down:

@@ -34,7 +34,10 @@ from polity_cli.wire.report import Phase
 
 
 class Pause:
-    """Pauses the first `seats` seats of `role`, and all that were ever used. `paused` has their tenures."""
+    """Pauses the first `seats` seats of `role`, and any other seat that has ever been used.
+
+    `paused` holds the tenures of the paused seats.
+    """
 
     def __init__(self, role: str, seats: int, reason: str, *, force: bool) -> None:
         check_seats(role, seats)
@@ -91,7 +94,11 @@ class Pause:
         return None
 
     def _runs_indefinitely(self, session: Session, seat: str, held: Tenure) -> bool:
-        """Return whether the role is a service, or else has waiters: earlier versions recorded no use."""
+        """Return whether the role is a service.
+
+        Earlier versions did not record how a role is used, so a role with waiters also counts, unless it is
+        known to be a job.
+        """
         kind = read_use_view(session, seat, held, soon()).kind_of(seat)
         if kind in (Kind.SERVICE, Kind.JOB):
             return kind is Kind.SERVICE
@@ -171,7 +178,10 @@ class Pause:
         return True
 
     def _work_left(self, session: Session, seat: str, pause: Tenure) -> Obstacle | None:
-        """Look for a pin first, because a pinned node renews its lease for ever. Raises Pinned."""
+        """Return an obstacle if the seat's command or service may still be running. Raises Pinned.
+
+        Pins are checked first, because a pinned node renews its lease indefinitely.
+        """
         lock = session.tenure_of(lock_of(seat), deadline=soon())
         if disk_pins.suspends_pause(lock):
             return blocked(seat, str(lock.holder))
@@ -181,7 +191,10 @@ class Pause:
 
 
 def _await_race_with_pin(session: Session, seat: str, lock: Tenure) -> Obstacle:
-    """Return an obstacle if the holder may have heard of the pause first, and so ends the pin. Else raise."""
+    """Return an obstacle if the holder may have seen the pause first, in which case it removes the pin.
+
+    Raises Pinned otherwise.
+    """
     node = str(lock.holder)
     runs = read_view(session, [seat], depth=Depth.PROGRESS).work(seat).get(node, ())
     active = Phase.STARTING, Phase.UP, Phase.STOPPING, Phase.BLOCKED
@@ -193,7 +206,7 @@ def _await_race_with_pin(session: Session, seat: str, lock: Tenure) -> Obstacle:
 
 
 def _has_given_way_to_pin(session: Session, role: str, deadline: Deadline) -> bool:
-    """Return whether a disk pin, or the request for one, stands in for the role's pause."""
+    """Return whether a disk pin, or a request for one, has replaced the role's pause."""
     tenure = session.tenure_of(role, deadline=deadline)
     if disk_pins.is_request(tenure):
         return disk_pins.is_pause_or_its_request(tenure)
@@ -217,11 +230,11 @@ def _command_left(session: Session, seat: str, pause: Tenure) -> Obstacle | None
 
 
 def _managed_work_left(session: Session, seat: str) -> Obstacle | None:
-    """Return an obstacle if a member of the seat's tie may be on some node."""
+    """Return an obstacle if a resource of the seat's managed service may still be active on any node."""
     lock = session.tenure_of(lock_of(seat), deadline=soon())
     if node := node_with_work(session, lock_of(seat), lock, soon()):
         return blocked(seat, node)
-    if not lock.term:  # the role has never been a tie's
+    if not lock.term:  # The role has never belonged to a managed service.
         return None
     return first_obstacle(blocked(role, node) for role, node in strays(session, [seat], soon()))
 
@@ -234,17 +247,17 @@ def resume(session: Session, role: str, reason: str, deadline: Deadline) -> tupl
     _check_resumable(session, role, deadline)
     was_paused = False
     for seat in (*_additional_seats(session, role, 1, deadline), role):
-        # Not released: the command that the pause has stopped may still run.
+        # Do not mark the role as released, because the paused command may still be running.
         outcome = session.recall(seat, holder=PAUSED, reason=reason or "resumed", deadline=deadline)
         decided(session, Purpose.RECALL, seat, outcome)
         was_paused |= outcome.verdict is Verdict.RECALLED
-    if not was_paused:  # a pin may have come in between
+    if not was_paused:  # The role may have been pinned in the meantime.
         _check_resumable(session, role, deadline)
     return role, was_paused
 
 
 def _settle(session: Session, seat: str) -> Tenure:
-    """Have a quorum accept the tenure again, so that no resume whose outcome is unknown ends it later.
+    """Have a quorum accept the tenure again, so that a pending resume cannot end it later.
 
     No holder has the term 0, so this recall changes nothing.
     """
@@ -252,7 +265,7 @@ def _settle(session: Session, seat: str) -> Tenure:
 
 
 def _additional_seats(session: Session, role: str, seats: int, deadline: Deadline) -> list[str]:
-    """Return the seats after the first, up to `seats`, and all that were ever used."""
+    """Return the names of seats 2 to `seats`, and of any higher seat that has ever been used."""
     names = [seat_name(role, number) for number in range(1, MAX_SEATS + 1)]
     usable = [name for name in names if len(name.encode()) <= MAX_ROLE_BYTES]
     _, *additional = read_seats(session, role, usable, deadline).seats

@@ -33,9 +33,9 @@ from polity_cli.wire.report import Origin, Phase
 
 
 class Pinning:
-    """Pins all seats of these roles, or all services that run. `nodes` has the node of each pinned seat.
+    """Pins all seats of `roles`, or all running services. `nodes` maps each pinned seat to its node.
 
-    A named service that is down gets a disk pin, `on` that node if one is given.
+    A service in `roles` that is down gets a disk pin, on the node `on` if that is given.
     """
 
     def __init__(
@@ -53,13 +53,13 @@ class Pinning:
         self._on = on
         self._seats: list[str] = []
         self._left_out: dict[str, str] = {}
-        """Why each of these seats needs no pin."""
+        """The seats that need no pin, each with the reason."""
         self._requested: set[str] = set()
         self._unhealthy: set[str] = set()
-        """The seats that were not up when they were pinned. Under a pin, no health check shows that."""
+        """The seats that were not up when they were pinned. Health checks cannot show this afterwards."""
 
     def run(self, retry_loop: RetryLoop) -> None:
-        """Return when each holder has dropped its deadline. Raises PolityError."""
+        """Pin the seats, and wait until each holder has suspended its stop deadline. Raises PolityError."""
         retry_loop.until(self._find_seats)
         try:
             retry_loop.until(self._pin_all)
@@ -76,7 +76,7 @@ class Pinning:
         self._seats = _seats_of(session, self._roles)
 
     def _pin_all(self, session: Session) -> Obstacle | None:
-        """Check every seat first, so that a refusal changes nothing."""
+        """Pin all seats. They are all checked first, so that a refusal changes nothing."""
         self._left_out = {}
         cases = _read_cases(session, [seat for seat in self._seats if seat not in self.nodes])
         plans = [self._plan(session, case) for case in cases]
@@ -89,7 +89,7 @@ class Pinning:
         return first_obstacle([plan() for plan in plans if callable(plan)])
 
     def _plan(self, session: Session, case: Case) -> Obstacle | Callable[[], Obstacle | None] | None:
-        """Return what a seat waits for, or its next step, or None if it is left out. Raises StillWorking."""
+        """Return a seat's obstacle, its next step, or None if it is skipped. Raises StillWorking."""
         why_idle = "" if case.lock.is_pinned else pin_cases.why_idle(case)
         is_only_seat = case.seats == 1 and case.seat in self._roles
         if why_idle and not is_only_seat:
@@ -171,7 +171,7 @@ class Pinning:
         return Obstacle(f"{node} has not acquired {seat} yet", hint=WAIT_FOR_NODE)
 
     def _confirm(self, case: Case) -> Obstacle | None:
-        """Record the seat as pinned once its node reports all that this form of the command promises."""
+        """Record the seat as pinned once its node reports the state that the command's options require."""
         seat = case.seat
         if not pin_cases.is_in_force(case):
             return Obstacle(
@@ -251,18 +251,18 @@ def _obstacle_to_pin(session: Session, case: Case, on: str | None) -> Obstacle |
 
 
 class Unpinning:
-    """Ends the pins of these roles, or all pins. `nodes` has the node of each seat that was pinned."""
+    """Removes the pins of `roles`, or all pins. `nodes` maps each seat that was pinned to its node."""
 
     def __init__(self, roles: Sequence[str]) -> None:
         self.nodes: dict[str, str] = {}
         self._roles = [check_role(role) for role in roles]
         self.paused: set[str] = set()
-        """The seats that have returned to their pause."""
+        """The seats that are paused again after their pin was removed."""
         self.warnings: list[str] = []
         self._open: list[str] = []
 
     def run(self, retry_loop: RetryLoop) -> None:
-        """Return when each holder has its deadline again. Raises PolityError."""
+        """Unpin the seats, and wait until each holder has a stop deadline again. Raises PolityError."""
         retry_loop.until(self._find_seats)
         retry_loop.until(self._unpin_all)
 
@@ -275,7 +275,10 @@ class Unpinning:
         return first_obstacle(obstacles.values())
 
     def _unpin(self, session: Session, seat: str) -> Obstacle | None:
-        """End a request, restore a pause, and end the pin. In this order, no service starts in between."""
+        """Withdraw any disk pin request, restore any pause, and then remove the pin.
+
+        This order ensures that the service cannot start between the steps.
+        """
         if not self._roles and disk_pins.blocks_starts(session.tenure_of(lock_of(seat), deadline=soon())):
             self.warnings.append(
                 f"{seat} stays pinned, because it was pinned with --no-start. "
@@ -316,7 +319,7 @@ class Unpinning:
                 self.warnings.append(warning)
             return None
         if work.is_pinned or lock.ends_pin:
-            self.nodes[seat] = str(lock.holder)  # an earlier command may have begun this
+            self.nodes[seat] = str(lock.holder)  # An earlier command may have started to unpin the seat.
         if self.nodes.get(seat) != lock.holder:
             return None
         if work.phase in (Phase.STOPPING, Phase.BLOCKED):
@@ -329,7 +332,7 @@ class Unpinning:
 
 
 def _known_name(session: Session, role: str) -> str:
-    """Return the name that the voters know. The name of a seat means its role."""
+    """Return the role's name as the voters know it. A seat name resolves to its role."""
     name, outcome = session.who_is_meant(role, deadline=soon())
     if answered(name, outcome, session.electorate()).is_unused:
         raise never_held(name)
@@ -361,7 +364,7 @@ def _seats_of(session: Session, roles: Sequence[str]) -> list[str]:
 
 
 def _read_cases(session: Session, seats: Sequence[str]) -> list[Case]:
-    """Read one view for these seats, in which the work locks are settled."""
+    """Return a `Case` for each seat, from one view whose work locks were confirmed by `_settled`."""
     registers = session.holders(deadline=soon())
     logs = {}
     for seat in seats:
@@ -379,7 +382,7 @@ def _read_holder(session: Session, seat: str, role: Tenure, lock: Tenure) -> Cas
 
 
 def _settled(session: Session, name: str) -> Tenure:
-    """Have a quorum accept the tenure again, so that no command whose outcome is unknown ends it.
+    """Have a quorum accept the tenure again, so that a pending operation cannot end it later.
 
     No holder has the term 0, so this recall changes nothing.
     """

@@ -27,7 +27,7 @@ _RECOVERED_S = 60.0
 
 
 class Case(NamedTuple):
-    """One seat in a view. `log` has its latest terms, newest first."""
+    """The state of one seat in a view. `log` lists its latest terms, newest first."""
 
     view: View
     seat: str

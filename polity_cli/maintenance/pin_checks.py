@@ -22,7 +22,10 @@ _CHANGED = (Verdict.RECALLED, Verdict.TRANSFERRED)
 def unless_pinned(
     session: Session, operation: Callable[..., Outcome], *, to: str | None = None
 ) -> Callable[..., Outcome]:
-    """Wrap a change of a role, so that it raises Pinned. A transfer `to` the pin's node is allowed."""
+    """Wrap a role operation so that it raises Pinned if the role is pinned.
+
+    A transfer is allowed if `to` is the pinned node.
+    """
 
     def checked(seat: str, *, deadline: Deadline, retry: bool) -> Outcome:
         if elected := _elected_tenure(session, check_role(seat)):
@@ -58,11 +61,12 @@ def _elected_tenure(session: Session, seat: str) -> Tenure | None:
 
 
 def _check_no_late_pin(session: Session, seat: str, node: str, deadline: Deadline) -> None:
-    """Raise Pinned if a pin has overtaken the change that took the seat from `node`.
+    """Raise Pinned if a concurrent pin overrode the change that took the seat from `node`.
 
-    Role and lock are two registers, so both changes can be decided. The supervisor obeys the one that it
-    learns first: either it stops the work and frees the lock, or it keeps the work and takes the role back.
-    A later pin always loses (`units/supervisor/work_lock_manager.py`).
+    The role and its work lock are separate registers, so both changes can be committed. The supervisor obeys
+    the one that it sees first: it either stops the service and releases the lock, or keeps the service and
+    reacquires the role. A later pin always loses (`units/supervisor/work_lock_manager.py`).
+
     Raises OutcomeUnknown if the supervisor does neither in time.
     """
     lock = session.query(lock_of(seat), deadline=deadline).tenure

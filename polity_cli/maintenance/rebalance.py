@@ -31,7 +31,10 @@ from polity_cli.view.view import View
 _REASON = "moved by `polity rebalance`"
 _WAIT_OR_REPEAT = WAIT_LONGER + "; repeating the command is safe"
 _TERMS_OF_A_START = 2
-"""A run that is given a role starts a term of its own. A later term belongs to another start."""
+"""The number of terms that one start can span.
+
+A run that receives a role starts a term of its own. Any later term belongs to another start.
+"""
 
 
 class SeatMove(NamedTuple):
@@ -42,7 +45,7 @@ class SeatMove(NamedTuple):
 
 
 class _PendingMove(NamedTuple):
-    """A move that was asked for while its seat was in `term`."""
+    """A move that was requested while its seat was in `term`."""
 
     move: SeatMove
     term: int
@@ -50,7 +53,11 @@ class _PendingMove(NamedTuple):
 
 
 class Rebalance:
-    """`moves` are those that have succeeded, or that a preview has planned. `load` is their result."""
+    """Plans and performs a rebalance.
+
+    `moves` lists the completed moves, or the planned ones after `preview`. `load` is the resulting number of
+    seats on each node.
+    """
 
     def __init__(self) -> None:
         self.moves: list[SeatMove] = []
@@ -58,7 +65,7 @@ class Rebalance:
         self.notes: dict[str, str] = {}
         """See `Layout.notes`."""
         self.doubts: list[str] = []
-        """Warnings: the objections that did not stop a move, and what this command could not observe."""
+        """Warnings about objections that did not prevent a move, and results that could not be verified."""
         self._plan: list[Move] = []
         self._standbys: dict[Move, StandbyConfirmation] = {}
         self._transfer: _PendingMove | None = None
@@ -66,7 +73,7 @@ class Rebalance:
         """The term in which each seat was first seen to start."""
 
     def preview(self, session: Session) -> None:
-        """Plan the moves, and make none. Raises PolityError."""
+        """Plan the moves without performing them. Raises PolityError."""
         layout = self._look(session)
         for move in balance.plan(layout.options, layout.staying):
             self.moves.append(_seat_move(layout, move))
@@ -75,7 +82,7 @@ class Rebalance:
             self.load[move.target] += 1
 
     def run(self, retry_loop: RetryLoop) -> None:
-        """Return when no move is left. Raises PolityError, also if a service fails on its new node."""
+        """Perform all moves. Raises PolityError, for example if a service fails on its new node."""
         retry_loop.until(self._begin_next_move)
         while self._transfer is not None:
             move, term, view = self._transfer
@@ -100,11 +107,11 @@ class Rebalance:
         return layout
 
     def _begin_next_move(self, session: Session) -> Obstacle | None:
-        """Set `_transfer`, unless no move is left."""
+        """Start the next move, if there is one, and record it in `_transfer`."""
         if self._has_transfer_taken_effect(session):
             return None
         layout = self._look(session)
-        # Keeping to the plan makes the moves those that a dry run has shown.
+        # Keep the existing plan if possible, so that the moves match those shown by a dry run.
         if not (self._plan and layout.allows(self._plan[0])):
             self._plan = balance.plan(layout.options, layout.staying)
         if obstacle := self._start_under_way(layout):
@@ -117,7 +124,10 @@ class Rebalance:
         return None
 
     def _has_transfer_taken_effect(self, session: Session) -> bool:
-        """Return whether a transfer whose outcome was unknown has ended its term. Until then it still may."""
+        """Return whether the term of a transfer with an unknown outcome has ended.
+
+        Until then, the transfer may still take effect.
+        """
         if self._transfer is None:
             return False
         move, term, _ = self._transfer
@@ -127,7 +137,10 @@ class Rebalance:
         return True
 
     def _start_under_way(self, layout: Layout) -> Obstacle | None:
-        """Wait for a move of an interrupted command, or any other start, but not for a row of failures."""
+        """Return an obstacle while any service is starting, for example after an interrupted rebalance.
+
+        A service that keeps failing and restarting is not waited for.
+        """
         for seat in layout.starting:
             tenure = layout.view.tenure(seat)
             if tenure.term <= self._awaited_terms.setdefault(seat, tenure.term) + _TERMS_OF_A_START:
@@ -162,7 +175,7 @@ def _seat_move(layout: Layout, move: Move) -> SeatMove:
 
 
 def _wake_successors(session: Session, layout: Layout) -> None:
-    """Have the standbys order themselves for the new layout now (`run/spread.py`), and not in their time."""
+    """Ask the standbys to reorder themselves for the new layout immediately (`run/spread.py`)."""
     with suppress(NoQuorum, SerfError):
         for role in layout.roles:
             ask_to_renew(session, role)

@@ -19,13 +19,13 @@ from polity_cli.system.stop import Stop
 TIMEOUT_S = 3600.0
 """The default time limit. Most jobs end within it."""
 _AGENTS_PAUSES_S = 0.1, 1.0
-"""The first and the longest pause."""
+"""The initial and the maximum retry delay if the voters are agents."""
 _HOOKS_PAUSES_S = 0.5, 3.0
-"""With hooks, each query delays the runs that are taking a role over."""
+"""The delays if the voters run as hooks, where each query slows down the runs that are taking over."""
 
 
 class Obstacle(NamedTuple):
-    """Why a step has to be repeated, and what a user can do if that lasts."""
+    """The reason why a step has to be repeated, and what the user can do if it persists."""
 
     text: str
     hint: str = ""
@@ -39,9 +39,11 @@ def blocked(seat: str, node: str) -> Obstacle:
 
 
 class RetryLoop:
-    """Each try has a session of its own, so a long wait outlasts a restart of Serf or of the agent.
+    """Repeats a step until it succeeds or the deadline passes.
 
-    `report` hears of each new obstacle. Without `retry`, a missing quorum ends the work before it has begun.
+    Each attempt opens its own session, so a long wait survives a restart of Serf or of `polity agent`.
+    `report` is called with each new obstacle. Unless `retry` is set, a missing quorum on the very first
+    attempt is an error.
     """
 
     def __init__(
@@ -63,7 +65,7 @@ class RetryLoop:
         self._pauses_s = _AGENTS_PAUSES_S
 
     def until(self, step: Callable[[Session], Obstacle | None]) -> None:
-        """Repeat `step` until it finds no obstacle. Raises StillWorking, and other errors of polity."""
+        """Repeat `step` until it returns no obstacle. Raises StillWorking or another PolityError."""
         tries = 0
         while True:
             started_s = monotonic()
@@ -103,8 +105,8 @@ class RetryLoop:
         ) from failure
 
     def _pause(self, obstacle: Obstacle, tries: int, try_s: float) -> None:
-        """Wait about as long as a try has taken, or longer. Raises ElectionAborted if the user interrupts."""
-        # Two drains that have both stepped back must not come again at the same moment.
+        """Wait about as long as the attempt took, or longer. Raises ElectionAborted if interrupted."""
+        # The jitter keeps two drains that have both backed off from retrying at the same moment.
         pause_s = max(backoff_s(tries, *self._pauses_s), try_s) * random.uniform(0.5, 1.5)
         if self._stop.wait(min(pause_s, self._deadline.left_s())):
             raise ElectionAborted(
@@ -115,7 +117,7 @@ class RetryLoop:
 
 
 def first_obstacle(obstacles: Iterable[Obstacle | None]) -> Obstacle | None:
-    """Return the first obstacle. A generator is consumed only up to that."""
+    """Return the first obstacle, without consuming the rest of the iterable."""
     for obstacle in obstacles:
         if obstacle is not None:
             return obstacle
@@ -123,12 +125,15 @@ def first_obstacle(obstacles: Iterable[Obstacle | None]) -> Obstacle | None:
 
 
 def soon() -> Deadline:
-    """Return the deadline of one operation. The last may end after the time limit, rather than in doubt."""
+    """Return the deadline for a single operation.
+
+    It ignores the overall time limit, because finishing late is better than an unknown outcome.
+    """
     return Deadline(DEFAULT_TIMEOUT_S)
 
 
 def decided(session: Session, purpose: Purpose, role: str, outcome: Outcome) -> Tenure:
-    """Return the tenure that a quorum has named. Raises NoQuorum, OutcomeUnknown."""
+    """Return the tenure that a quorum reported in `outcome`. Raises NoQuorum, OutcomeUnknown."""
     error = error_of((purpose, role), outcome, session.electorate())
     if isinstance(error, NoQuorum | OutcomeUnknown):
         raise error

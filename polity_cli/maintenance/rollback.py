@@ -17,7 +17,7 @@ from polity_cli.system.clock import Deadline
 
 
 def roll_back(retry_loop: RetryLoop, node: str, mark_term: int, failure: Failure) -> NoReturn:
-    """Undrain the node if that is safe, and wait for the service. Raises StillWorking, which tells all."""
+    """Undrain the node if that is safe, wait for the service, and raise StillWorking with the result."""
     retry_loop.until(partial(_undrain_if_safe, node, mark_term, failure))
     back = MoveBack(failure.arrival, node)
     with suppress(StillWorking):
@@ -29,7 +29,10 @@ def roll_back(retry_loop: RetryLoop, node: str, mark_term: int, failure: Failure
 
 
 def _undrain_if_safe(node: str, mark_term: int, failure: Failure, session: Session) -> None:
-    """Remove the mark, or raise StillWorking. Only the latest drain of a living node undrains it."""
+    """Remove the drain mark, or raise StillWorking.
+
+    Only the most recent drain may remove the mark, and only if the node is alive.
+    """
     if not failure.was_settled and session.status_of([node]).get(node) == MemberStatus.ALIVE:
         remove_mark(session, node, f"{failure.arrival.seat} has not come up elsewhere", mark_term)
     if is_drained(session, node, soon()):
@@ -43,9 +46,10 @@ def _undrain_if_safe(node: str, mark_term: int, failure: Failure, session: Sessi
 def remove_mark(
     session: Session, node: str, reason: str, term: int | None = None, deadline: Deadline | None = None
 ) -> bool:
-    """Recall a node's mark, if given only in `term`. Returns whether that has undrained the node.
+    """Remove a node's drain mark, and return whether that undrained the node.
 
-    The recall is final, so that no drain whose outcome is unknown marks the node later.
+    If `term` is given, the mark is removed only in that term. The recall is final, so that a drain with an
+    unknown outcome cannot mark the node later.
     """
     mark = mark_of(node)
     outcome = session.recall(mark, term=term, final=True, reason=reason, deadline=deadline or soon())

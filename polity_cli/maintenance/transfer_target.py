@@ -23,9 +23,12 @@ from polity_cli.view.view import View
 STANDBY_WAIT_S = 3.0
 """How long a run that was started just before the transfer may take to enter the queue."""
 _POLL_S = 0.25
-"""Each poll may be a query to all voters."""
+"""The interval between polls, each of which may query all voters."""
 _ANSWER_S = 2.0
-"""Enough for a hook. Voters of earlier versions never answer, and the transfer waits meanwhile."""
+"""The query timeout, which is long enough for a hook.
+
+Voters of earlier versions never respond, and so delay the transfer by this much.
+"""
 
 
 def read_target(session: Session, seat: str, node: str, deadline: Deadline, *, wait_s: float) -> View:
@@ -48,12 +51,12 @@ def _await_place(session: Session, seat: str, node: str, deadline: Deadline) -> 
 
 
 def may_wait_unseen(session: Session, view: View, seat: str, node: str, deadline: Deadline) -> bool:
-    """Return whether a node that is not in the view's queue may stand by anyway. Raises SerfError."""
+    """Return whether a node that is not in the view's queue may still be a standby. Raises SerfError."""
     try:
         for name in view.names_of(seat):
             if is_queued(session, name, node, deadline.within(_ANSWER_S)) is not False:
                 return True
-        # A change of the voters that could not carry over all leases has dropped the places too.
+        # A voter change that could not carry over all leases has also dropped the queue entries.
         if any(lease.older_s for lease in session.leases(seat, deadline=deadline)):
             return True
         log = session.tenures(seat, current=view.tenure(seat), deadline=deadline)
@@ -63,7 +66,7 @@ def may_wait_unseen(session: Session, view: View, seat: str, node: str, deadline
 
 
 def _may_have_earlier_run(log: Sequence[HistoryEntry], node: str) -> bool:
-    """Whether a run of an earlier version may have held the role, and no run on `node` has held it since."""
+    """Return whether an earlier version may have held the role since a run on `node` last held it."""
     for entry, before in zip_longest(log, log[1:]):
         assert entry is not None
         if entry.claim.startswith(LEASED):
