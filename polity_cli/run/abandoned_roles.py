@@ -101,14 +101,14 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
 
 
 def _can_search_for_command(lock: RunLock, record: RunRecord) -> bool:
-    """Return whether a search for the variables of a run would find all processes of the earlier command.
+    """Return whether a search by environment variables would find all processes of the earlier command.
 
-    Only root can read the environment of all processes. And the command of another user may have called
-    sudo(8), which removes these variables. A run that borrows the file may be in a container, and a block
-    has no such variables.
+    Only root can read the environment of all processes, and another user's command may have called sudo(8),
+    which removes these variables. A run that borrows the run file may be in a container, and a block has no
+    such variables.
     """
-    are_both_roots = os.geteuid() == 0 and os.fstat(lock.fd).st_uid == 0
-    return are_both_roots and not (lock.is_lent or record.is_lent or record.is_block)
+    are_both_root = os.geteuid() == 0 and os.fstat(lock.fd).st_uid == 0
+    return are_both_root and not (lock.is_lent or record.is_lent or record.is_block)
 
 
 def _is_ended_block(session: Session, record: RunRecord, deadline: Deadline) -> bool:

@@ -9,7 +9,8 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, SlotTaken
 from polity_cli.hints import Hint
 
-# `elect_or_found` imports this late, and by then an upgrade may have replaced the files of a waiting run.
+# `elect_or_found` imports this lazily. Load it now, because an upgrade may replace the files while a run is
+# waiting.
 from polity_cli.membership import founding  # noqa: F401
 from polity_cli.membership.first_election import RETRY_S, elect_or_found
 from polity_cli.run.frontend import Frontend
@@ -228,7 +229,7 @@ def _may_leave_slot_free(job: Job, held: Tenure) -> bool:
 
 
 def _tenure_after_transfer(session: Session, job: Job, outcome: Outcome) -> Tenure | None:
-    """Return the tenure that a transfer has won, or None if it is over already. Raises PolityError."""
+    """Return the tenure that a transfer acquired, or None if it has already ended. Raises PolityError."""
     if _is_overtaken(outcome):
         return None
     if error := error_of((Purpose.TRANSFER, job.role), outcome, session.electorate()):
@@ -237,14 +238,14 @@ def _tenure_after_transfer(session: Session, job: Job, outcome: Outcome) -> Tenu
 
 
 def _is_overtaken(outcome: Outcome) -> bool:
-    """Whether the role has moved on, so that it no longer matters whether the operation took effect."""
+    """Return whether the role has changed again, which makes the operation's unknown outcome irrelevant."""
     return outcome.verdict is Verdict.UNKNOWN and outcome.tenure is not None
 
 
 def lost_to(
     session: Session, job: Job, outcome: Outcome, kind: type[LostElection] = LostElection
 ) -> LostElection:
-    """Return the error of a job whose role another node holds in the tenure of `outcome`."""
+    """Return the error for a job whose role is held by another node according to `outcome`."""
     lost = outcome._replace(verdict=Verdict.LOST)
     error = error_of((Purpose.ELECT, job.role), lost, session.electorate(), session.last_members)
     assert isinstance(error, LostElection)

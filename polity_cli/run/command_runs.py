@@ -61,7 +61,7 @@ class CommandRuns:
         """The last run that has started the command."""
         self.slot_runs: list[SlotRun] = []
         self.is_working = False
-        """Whether a command has started, and its end is unknown."""
+        """Whether a command has started and is not known to have exited."""
         self._client = client
         self._frontend = frontend
         self._new_work = new_work
@@ -75,7 +75,7 @@ class CommandRuns:
         return run is not None and bool(run.job.slot) and run.job.attempt == 1 and run.was_released
 
     def execute(self, job: Job) -> Ended:
-        """Make one run. Raises PolityError."""
+        """Create and execute one run. Raises PolityError."""
         run = Run(job, self._new_work(), self._client, self._frontend, self._load_settings)
         self.latest = run
         try:
@@ -90,7 +90,7 @@ class CommandRuns:
             if job.slot:
                 self.slot_runs.append(_slot_run(run, ended))
         if job.retries:
-            run.close()  # other runs on this node need the lock meanwhile, and so may its agent
+            run.close()  # Other runs on this node, and possibly the agent, need the lock between attempts.
         return ended
 
 

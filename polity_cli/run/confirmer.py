@@ -1,9 +1,9 @@
 """Renews the leases of all roles that this process holds, using one heartbeat thread.
 
-A confirmation sends the same heartbeat ("beat", see `voter/heartbeats.py`) twice, and a quorum must accept
-both. As in `handover.py`, the first records the lease, and the second proves that no later tenure had been
-chosen by then. A heartbeat cannot report that a role is lost. A role therefore also gets a `Renewer`, which
-uses full queries, while its heartbeats fail or after a later term has been seen.
+A confirmation sends the same heartbeat (see `voter/heartbeats.py`) twice, and a quorum must accept both. As
+in `handover.py`, the first records the lease, and the second proves that no later tenure had been chosen by
+then. A heartbeat cannot report that a role is lost. A role therefore also gets a `Renewer`, which uses full
+queries, while its heartbeats fail or after a later term has been seen.
 
 A renewer is expensive: each voter commits to disk, and every node may have to relay Serf queries. Whether a
 late heartbeat starts one depends on the cause:
@@ -77,7 +77,7 @@ class Confirmer:
         self.lease = RunningLease(held.job.role, held.node, held.tenure.term, 1000 * self.bounds.lease_s)
         self.is_started = False
         self.due_s = held.confirmed_s + self.bounds.check_s
-        """The time of the next beat."""
+        """The time of the next heartbeat."""
         self.late_s = self.due_s + self.bounds.wait_limit_s
         """When to start a renewer, unless a heartbeat is in flight over healthy connections."""
         self._on_answer = on_answer
@@ -91,7 +91,7 @@ class Confirmer:
         self._limiter: threading.Semaphore | None = None
 
     def start(self) -> None:
-        """Add the role to this process's thread for beats. Raises RuntimeError if that cannot be started."""
+        """Add the role to this process's heartbeat thread. Raises RuntimeError if that cannot be started."""
         with _lock:
             is_new = self._key not in _heartbeat_threads
             if is_new:
@@ -100,7 +100,9 @@ class Confirmer:
             self._limiter = thread.limiters[self.bounds]
             thread.roles = (*thread.roles, self)
             thread.changed.set()
-        if is_new:  # without the lock, because gevent switches here and may not know that lock
+        # Start the thread outside the lock: gevent switches greenlets here, and may not have patched the
+        # lock.
+        if is_new:
             try:
                 self.held.client.dialer.start_thread("polity confirmer", thread.run)
             except BaseException:
@@ -119,7 +121,7 @@ class Confirmer:
                 thread.changed.set()
 
     def hurry(self) -> None:
-        """Confirm the role without waiting for its next turn. Any thread may call this."""
+        """Confirm the role now instead of at its scheduled time. Any thread may call this."""
         self.due_s = boottime_s()
         if renewer := self._renewer:
             renewer.hurry()
@@ -188,7 +190,7 @@ class Confirmer:
         return inf
 
     def ask_now(self, why: str) -> None:
-        """Have a renewer ask a quorum at once."""
+        """Have a renewer query a quorum immediately, starting one if necessary."""
         if self._renewer is not None:
             self._renewer.hurry()
             return
@@ -203,7 +205,7 @@ class Confirmer:
             goes_on=self.goes_on,
         )
         self.late_s = boottime_s() + self.bounds.wait_limit_s
-        with suppress(RuntimeError):  # this user has reached the limit of threads
+        with suppress(RuntimeError):  # This user's thread limit has been reached.
             self.held.client.dialer.start_thread("polity renewer", renewer.run)
             self._renewer = renewer
             self.late_s = inf
@@ -305,7 +307,7 @@ class _HeartbeatThread:
         return self._help_late_roles(lambda role: role.late_s, why)
 
     def _confirm(self, due: Sequence[Confirmer], follower: Follower) -> None:
-        """Send the two beats of a confirmation, and tell each role how that went."""
+        """Send the two heartbeats of a confirmation, and report the result to each role."""
         self._has_seen_agent |= follower.has_agent
         electorate = self._client.newest(due[0].held.electorate)
         renewed = [role for role in due if self._can_send_heartbeats(role, electorate)]
@@ -352,12 +354,12 @@ class _HeartbeatThread:
 
 
 def _heartbeat_timeout_s(heartbeat: SentHeartbeat, roles: Sequence[Confirmer]) -> float:
-    """Return how long to wait for the answers to a beat. The role with the shortest grace decides."""
+    """Return how long to wait for the replies to a heartbeat, based on the shortest grace period."""
     bounds = min((role.bounds for role in roles), key=lambda bounds: bounds.grace_s)
     if heartbeat.has_quorum:
-        # A silent voter could still save some leases, but the other roles must not wait for it.
+        # A late reply could still confirm some leases, but the other roles must not wait for it.
         return bounds.wait_limit_s / 2
-    # After lost packets a new beat would only queue behind this one.
+    # After packet loss, a new heartbeat would only queue behind this one.
     return 2 * bounds.grace_s / 3
 
 

@@ -23,7 +23,7 @@ from polity_cli.consensus.operation import Outcome
 from polity_cli.consensus.tenure import PAUSED, PINNED, Tenure
 from polity_cli.system.clock import Deadline
 
-# The voters keep these prefixes of claims, so they must not change.
+# The voters store these claim prefixes, so they must not change.
 _AFTER_FAILURE = PINNED + b"f"
 _DURING_PAUSE = PINNED + b"p"
 _NO_START = PINNED + b"F"
@@ -80,7 +80,7 @@ def request(
     *,
     no_start: bool = False,
 ) -> Outcome:
-    """Propose a request after this tenure of the role. Raises PolityError."""
+    """Propose a disk pin request as the tenure that follows `role`. Raises PolityError."""
     mark = mark_after(role, no_start=no_start)
     if role.is_vacant:
         return session.elect(seat, as_node=node, mark=mark, reason=reason, deadline=deadline)

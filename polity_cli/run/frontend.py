@@ -43,7 +43,7 @@ class Frontend:
         """Inspect a tenure that was given to this node before the run replaces it. May raise PolityError."""
 
     def show_progress(self, text: str) -> None:
-        """Show what the run waits for at this moment."""
+        """Show what the run is currently waiting for."""
         self.log().debug("waiting: %s", reworded(text))
 
     def advise(self, text: str) -> None:

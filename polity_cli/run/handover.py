@@ -49,7 +49,7 @@ from polity_cli.transport.port import ANSWER_S
 
 
 class Wait(NamedTuple):
-    """The longest time to wait, and the node and the term of the run that causes it, if known."""
+    """The maximum time to wait, and the node and term of the run being waited for, if known."""
 
     left_s: int = 0
     node: str | None = None
@@ -59,7 +59,7 @@ class Wait(NamedTuple):
 def wait_for_runs(
     session: Session, role: str, tenure: Tenure, *, ended_up_to: int, deadline: Deadline
 ) -> Wait:
-    """Return how long this node, whose run has won this tenure, must wait before it starts its command.
+    """Return how long the run that won `tenure` must wait before it starts its command.
 
     The caller knows that all commands of this node up to the term `ended_up_to` have ended. Raises NoQuorum,
     SerfError.
@@ -84,7 +84,7 @@ def wait_for_runs(
 
 
 def is_run_here(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
-    """Whether another run on this node may have a command in this tenure, which the node holds already.
+    """Return whether another run may be running a command in `tenure`, which this node already holds.
 
     Raises NoQuorum, SerfError.
     """
@@ -94,7 +94,7 @@ def is_run_here(session: Session, role: str, tenure: Tenure, deadline: Deadline)
 
 
 def is_held_by_run(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
-    """Like `Tenure.is_of_a_run`, but False for an election with a slot. Raises NoQuorum, SerfError."""
+    """Return `tenure.is_of_a_run`, but False for an election with a slot. Raises NoQuorum, SerfError."""
     if tenure.is_leased or not tenure.is_of_a_run:
         return tenure.is_leased
     leases = session.leases(role, deadline=deadline)
@@ -102,7 +102,7 @@ def is_held_by_run(session: Session, role: str, tenure: Tenure, deadline: Deadli
 
 
 def is_outlived(session: Session, role: str, term: int, deadline: Deadline) -> bool:
-    """Whether the lease of this term is over, or a later term has one. Raises NoQuorum, SerfError."""
+    """Return whether this term's lease has expired or a later term has one. Raises NoQuorum, SerfError."""
     latest = _latest(session.leases(role, deadline=deadline))
     return latest.term > term or (latest.term == term and not latest.left_s)
 
@@ -112,7 +112,7 @@ def _latest(leases: list[Lease]) -> Lease:
 
 
 def _has_ended(session: Session, role: str, lease: Lease, limit_s: float) -> bool:
-    """Whether the voter on the lease's node reports that the command has ended."""
+    """Return whether the voter on the lease's node reports that the command has exited."""
     assert lease.node is not None
     ended = session.ended(role, lease.node, deadline=Deadline(limit_s))
     return ended is not None and ended >= lease.term

@@ -23,7 +23,7 @@ from polity_cli.wire.report import Phase
 
 
 class HeldRole(NamedTuple):
-    """The role of a job in the tenure that its run has won."""
+    """A role that a run has acquired for its job, together with the tenure in which it is held."""
 
     job: Job
     client: Client
@@ -38,8 +38,9 @@ class HeldRole(NamedTuple):
     """A non-blocking callback for when the work is starting, up or stopping."""
 
     def session(self, limit_s: float, stop: Stop) -> AbstractContextManager[Session]:
-        """Borrow a session with short timeouts, so that a hung Serf or a lost message cannot use up the grace
-        period.
+        """Borrow a session with short timeouts.
+
+        They keep a hung Serf agent or a lost message from using up the grace period.
         """
         grace_s = self.job.bounds.grace_s
         pace = RetryTiming(ask_again_s=min(RetryTiming().ask_again_s, grace_s / 5))
@@ -62,19 +63,20 @@ class HeldRole(NamedTuple):
         self._renew(session, deadline)
         outcome = session.who(self.job.role, deadline=deadline)
         if outcome.tenure is None:
-            raise NoQuorum(_silence_in(outcome))
+            raise NoQuorum(_no_answer_text(outcome))
         return outcome.tenure
 
     def use_slot(self, session: Session, deadline: Deadline) -> Tenure:
-        """Like `confirm`, but also use the slot of the job, if the role is still held.
+        """Confirm the role as `confirm` does and, if it is still held, mark the job's slot as used.
 
-        Raises PolityError. The slot may then count as used or not, and the command must not start.
+        Raises PolityError. The slot may or may not have been marked in that case, and the command must not
+        start.
         """
         self._renew(session, deadline)
         outcome = session.use_slot(self.job.role, self.tenure, self.job.slot, deadline=deadline)
         if outcome.verdict in (Verdict.USED, Verdict.GUARD) and outcome.tenure is not None:
             return outcome.tenure
-        why = _silence_in(outcome)
+        why = _no_answer_text(outcome)
         if outcome.verdict is Verdict.NO_QUORUM:
             raise NoQuorum(why)
         raise OutcomeUnknown(
@@ -98,7 +100,7 @@ class HeldRole(NamedTuple):
         return Holder(self.job, self.node, self.tenure.term, self.confirmed_s, stop_s)
 
     def is_held_in(self, tenure: Tenure) -> bool:
-        """Whether this node still holds the role for this run, given that `tenure` is the current tenure."""
+        """Return whether this run still holds the role, given that `tenure` is the current tenure."""
         return (tenure.holder, tenure.term) == (self.node, self.tenure.term)
 
     def note_end(self) -> None:
@@ -110,10 +112,10 @@ class HeldRole(NamedTuple):
         self.client.note_end(self.node, self.job.role, self.tenure.term, self.electorate.polity)
 
     def note_survivors(self) -> None:
-        """Record that processes of the command may still run.
+        """Record that processes of the command may still be running.
 
-        The run file then names no term. So a later run on this node does not conclude that this term's
-        command has ended.
+        This removes the term from the run file, so that a later run on this node does not conclude that the
+        command has exited.
         """
         with suppress(BadConfiguration):  # the file then still has the term
             self.lock.write(self.job.role, 0)
@@ -127,11 +129,11 @@ class HeldRole(NamedTuple):
         exit_code: int | None = None,
         stop: Stop | None = None,
     ) -> bool:
-        """Resign. Returns False if this node did not hold the role in this term any more.
+        """Release the role. Return False if this node no longer held it in this term.
 
-        `released` records that the command has ended, as `note_end` does. `spares_slot` records that no
-        command has started in this term or will start, so the slot stays free. Raises PolityError if the role
-        could not be given back. The run file then still names the role, and this node's voter retries.
+        `released` records that the command has exited, as `note_end` does. `spares_slot` records that no
+        command has started or will start in this term, so the slot stays free. Raises PolityError if the role
+        could not be released. The role then stays in the run file, and this node's voter retries.
         """
         role = self.job.role
         timeout_s = self.job.timeout_s
@@ -150,7 +152,7 @@ class HeldRole(NamedTuple):
                         exit_code=exit_code,
                         reason=reason,
                     )
-            finally:  # afterwards, so that the next holder does not wait for this disk
+            finally:  # This comes last, so that the next holder does not wait for the disk write.
                 if released:
                     session.note_end(role, self.tenure.term, self.electorate.polity)
             check_released(session, role, outcome)
@@ -162,7 +164,7 @@ class HeldRole(NamedTuple):
         session.renew(self.job.role, self.tenure.term, self.job.bounds.lease_s, deadline=deadline)
 
 
-def _silence_in(outcome: Outcome) -> str:
+def _no_answer_text(outcome: Outcome) -> str:
     voters = ", ".join(outcome.silent) or "a quorum"
     return f"no answer from {voters}"
 

@@ -24,7 +24,7 @@ from polity_cli.errors import PolityError
 from polity_cli.run.job import CLOCKS_DIFFER, Job
 
 TOO_OLD = "its last confirmation is too old"
-"""The reason of a loss before the work has started."""
+"""The reason that is recorded if the role is lost before the work has started."""
 UNCONFIRMED = "no quorum has confirmed it for "
 """The prefix of a reason that is stored in role logs (`reasons.py`), so it must never change."""
 
@@ -36,7 +36,7 @@ class HolderOrder(Enum):
 
 
 class Notice(NamedTuple):
-    """A line for the log. `occurrence` counts the lines of its kind."""
+    """A log message. `occurrence` is the number of such messages so far."""
 
     level: int
     text: str
@@ -83,11 +83,11 @@ class Holder:
         return HolderOrder.STOP if self.is_stopping else HolderOrder.GO_ON
 
     def renews(self, now_s: float) -> bool:
-        """Whether to renew the lease. This changes nothing, so any thread may ask."""
+        """Return whether to renew the lease. This has no side effects, so any thread may call it."""
         return not self.lost and now_s < self.expires_s
 
     def is_fresh(self, now_s: float) -> bool:
-        """Whether the deadline leaves ample time for the next confirmation."""
+        """Return whether the deadline leaves ample time for the next confirmation."""
         return self.deadline_s - now_s >= self._job.bounds.grace_s / 2
 
     @property
@@ -97,7 +97,7 @@ class Holder:
 
     @property
     def lease_ends_s(self) -> float:
-        """When the confirmed lease ends on the fastest clock of a voter."""
+        """When the confirmed lease expires on a voter whose clock runs as fast as Linux allows."""
         bounds = self._job.bounds
         return self.deadline_s - bounds.grace_s + bounds.lease_s / CLOCKS_DIFFER
 
@@ -133,7 +133,7 @@ class Holder:
         return notices
 
     def on_start(self, now_s: float) -> None:
-        """Note the start of the work, from which its time limit and the checks' start period count."""
+        """Record that the work has started. This starts its time limit and health check start period."""
         self._started_s = now_s
 
     def restart_checks(self, now_s: float, *, is_up: bool) -> None:

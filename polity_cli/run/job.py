@@ -62,7 +62,7 @@ class Bounds(NamedTuple):
 
     @property
     def longest_s(self) -> float:
-        """How long a command may run on after its role was lost."""
+        """How long a command may keep running after its role is lost."""
         return self.grace_s + self.kill_grace_s
 
     @property
@@ -103,7 +103,7 @@ class Bounds(NamedTuple):
 
 
 class HealthCheck(NamedTuple):
-    """A shell command that succeeds while the job's command works. The defaults are Docker's."""
+    """A shell command that succeeds while the job's command is healthy. The defaults are Docker's."""
 
     command: str
     interval_s: float = 30.0
@@ -113,7 +113,7 @@ class HealthCheck(NamedTuple):
 
 
 class Job(NamedTuple):
-    """A command to run while this node holds a role; with a `slot`, once in the cluster for that slot."""
+    """A command to run while this node holds a role. With a `slot`, it runs only once in the cluster."""
 
     role: str
     argv: tuple[str, ...]
@@ -123,9 +123,9 @@ class Job(NamedTuple):
     line: str = ""
     """The cron schedule that the slot was derived from, if any."""
     reason: str = ""
-    """The reason that the log of the role shows."""
+    """The reason to record in the role's log."""
     connection_options: tuple[str, ...] = ()
-    """The command line options that say where the agent and the ledger are."""
+    """The command line options that locate the Serf agent and the ledger."""
     timeout_s: float = DEFAULT_TIMEOUT_S
     """The time limit of each election."""
     wait: bool = False
@@ -133,26 +133,26 @@ class Job(NamedTuple):
     keep: bool = False
     """Whether the node keeps the role after the command has ended."""
     wait_for_s: float = inf
-    """How long to stand by at most."""
+    """The maximum time to wait for the role."""
     takes_over: bool = False
-    """Whether to take the role from a run whose lease is over."""
+    """Whether to take over the role from a run whose lease has expired."""
     stop_signal: int = signal.SIGTERM
     """The signal that asks the command to stop."""
     health: HealthCheck | None = None
     max_runtime_s: float = inf
     seats: int = 1
-    """How many runs of the role may work at once."""
+    """How many runs may hold the role at the same time."""
     seat: int = 1
     is_block: bool = False
     """Whether the work is a block of Python in this process, and so cannot outlive the process."""
     is_service: bool = False
     """Whether the block should always be running on some node. Its other options do not imply this."""
     retries: int = 0
-    """How many attempts may follow the slot's first."""
+    """The maximum number of retries after the slot's first attempt."""
     retry_delay_s: float = 60.0
-    """Long enough for a database to restart, but short compared with the interval of most jobs."""
+    """The delay before a retry: enough for a database to restart, but shorter than most job intervals."""
     is_rerun: bool = False
-    """Whether a user asks for one more attempt now."""
+    """Whether the user has requested one more attempt with --rerun."""
     start_within_s: float = inf
     """How long after the time of its slot the command may start."""
     unit: str = ""

@@ -29,7 +29,8 @@ class RunFileService:
             file = FileIO(os.open(file_of_role(*self._place, role, "run"), flags, 0o600), "r+")
             with suppress(OSError):
                 if not os.fstat(file.fileno()).st_size:
-                    os.utime(file.fileno())  # or it might be removed as unused before the borrower locks it
+                    # Touch the file, or it might be removed as unused before the borrower locks it.
+                    os.utime(file.fileno())
             return file
         except OSError as error:
             self._log("cannot open a run file for another user", error)

@@ -83,8 +83,8 @@ from polity_cli.wire.report import Phase
 _POLL_S = 0.02
 """The polling interval for an earlier run, which sends no notification and usually exits quickly."""
 _LONGEST_POLL_S = 1.0
-"""A voter that runs as a hook can handle about one query per second."""
-_SHORTAGES = (OSError, MemoryError)
+"""The maximum polling interval. A voter that runs as a hook can handle about one query per second."""
+_RESOURCE_ERRORS = (OSError, MemoryError)
 """Raised when open files or memory run out. Such an error must not hide the command's exit code."""
 
 
@@ -130,7 +130,7 @@ class Run:
         self._is_cleared = False
         """Whether a quorum has confirmed, since the win, that neither a drain nor a pause applies."""
         self._ended_up_to: Counter[str] = Counter()
-        """For each seat: no command of this node runs in this term or in an earlier term."""
+        """For each seat, the term up to which no command is running on this node."""
         self._earlier_until_s = 0.0
         """When all commands of earlier terms must have ended, by `boottime_s`; 0 while that is unknown."""
 
@@ -146,7 +146,7 @@ class Run:
 
     @property
     def why_waiting(self) -> PolityError | None:
-        """What has kept the run from winning so far, if it knows. Any thread may ask."""
+        """The reason why the run has not acquired the role yet, if known. Any thread may read this."""
         return self._waiter.why if self.held is None else None
 
     def execute(self) -> Ended:
@@ -264,12 +264,13 @@ class Run:
                     return None
                 self._release_if_barred(session, held)
                 if not self._is_earlier_running(session, held):
-                    # Confirm before leaving the gate: the losers wait until the slot is used.
+                    # Confirm before leaving the local gate (`client/gate.py`), because the runs that lost are
+                    # waiting for the slot to be marked as used.
                     return self._confirm(session, held)
             return self._complete_hand_over(session, settings, held)
 
     def _complete_hand_over(self, session: Session, settings: Settings, held: HeldRole) -> HeldRole | None:
-        """Take the steps after the win, without keeping the other commands of this node waiting."""
+        """Perform the steps that follow the election, without blocking other commands on this node."""
         if not self._is_cleared:
             with self._as_holder(session, held):
                 self._release_if_barred(session, held)
@@ -323,7 +324,7 @@ class Run:
         self._waiter.after_failure(error, tenure, has_role=self.held is not None)
 
     def _unlock(self) -> None:
-        """Leave the lock to other runs on this node, unless this run has the role."""
+        """Release the local lock for other runs on this node, unless this run holds the role."""
         self._work.dismiss()  # the watchdog shares the lock, and would use memory for the whole wait
         if self.held is None and self.lock is not None:
             self.local_lock.close()
@@ -336,7 +337,7 @@ class Run:
             with suppress(PolityError), self._client.session(limit_s=ANSWER_S) as session:
                 self._unfit.withdraw(session)
 
-    # Before step 1: the seat
+    # Before step 1: choosing the seat
 
     def _choose_seat(self, session: Session, settings: Settings) -> bool:
         """Select the seat to request now. Returns False if there is none."""
@@ -373,7 +374,7 @@ class Run:
 
     def _check_node(self, session: Session, policy: FailoverPolicy | None) -> None:
         """Raise NotFit if `only_if` fails, the node is drained, or the work cannot be done here."""
-        # First, so that a drained node still reports whether it is healthy.
+        # This check comes first, so that a drained node still reports whether it is healthy.
         check_eligible(policy, session.node, self._stop)
         deadline = Deadline(self._waiter.limited(self.job.query_timeout_s))
         self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
@@ -413,7 +414,7 @@ class Run:
         self.job = self.job._replace(role=role)
         return role
 
-    # Step 2: the win
+    # Step 2: winning the role
 
     def _win(self, session: Session, lock: RunLock) -> HeldRole | None:
         """Win the role, and set `held`. Returns None if the run should try again. Raises PolityError."""
@@ -499,7 +500,7 @@ class Run:
             self._reporter.on_failed_start(why)
             raise error
 
-    # Step 3: the end of earlier commands
+    # Step 3: waiting for earlier commands
 
     def _wait_for_earlier_commands(self, session: Session, held: HeldRole) -> bool:
         """Wait until no earlier command can be running. Returns False if there was nothing to wait for."""
@@ -521,7 +522,7 @@ class Run:
         raise not_started()
 
     def _is_earlier_running(self, session: Session, held: HeldRole) -> bool:
-        """Ask whether an earlier command may still run, and report it if so."""
+        """Return whether an earlier command may still be running, and report it if so."""
         if self._stop.is_set():
             raise not_started()
         role = held.job.role
@@ -549,7 +550,10 @@ class Run:
         return True
 
     def _release_if_unfit(self, session: Session, settings: Settings, held: HeldRole) -> None:
-        """Run `only_if` once more, because a hand-over may take a minute. Raises NotFit."""
+        """Repeat the eligibility checks, because a handover may take a minute.
+
+        If they fail, release the role and raise NotFit.
+        """
         try:
             check_eligible(settings.failover_of(self._role), self.node, self._stop)
             self._work.check_eligible(session, self.job)
@@ -621,9 +625,9 @@ class Run:
                     reason=reason,
                     stop=stop,
                 )
-        except (PolityError, *_SHORTAGES) as error:
+        except (PolityError, *_RESOURCE_ERRORS) as error:
             if released:
-                with suppress(*_SHORTAGES):
+                with suppress(*_RESOURCE_ERRORS):
                     held.note_end()
             self._frontend.report(
                 f"could not release {held.job.role} (term {held.tenure.term}): {error}",

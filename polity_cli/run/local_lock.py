@@ -22,7 +22,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.forks import no_fork
 
 _POLL_S = 0.02
-"""There is no notification when another process unlocks, and most do so almost immediately."""
+"""The polling interval for the lock. Unlocking sends no notification, and usually happens quickly."""
 
 
 class LocalLock:

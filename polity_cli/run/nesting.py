@@ -15,7 +15,7 @@ from polity_cli.system.clock import Deadline
 
 
 def enclosing_run() -> tuple[str, int] | None:
-    """Return the role and the term of the run that has started this process, by the environment."""
+    """Return the role and term of the run that started this process, as found in the environment."""
     if "POLITY_HOLDER" in os.environ:  # a command of `polity watch` has the other variables too
         return None
     term = os.environ.get("POLITY_TERM", "")

@@ -26,7 +26,7 @@ def check_failed(text: str, why: str, hint: str) -> CheckFailed:
 
 
 def check_eligible(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
-    """Run the table's `only_if`, if there is one. Raises NotFit unless the command succeeds."""
+    """Run the role's `only_if` command, if there is one. Raises NotFit unless it succeeds."""
     if policy is None or not policy.only_if:
         return
     why = _why_unfit(policy, node, stop)
@@ -63,7 +63,7 @@ def _poll_with_proof(policy: FailoverPolicy, node: str, stop: Stop) -> str | Non
 
 
 def _poll(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
-    """Run the check, and return why it has failed, "" after a success, or None after `stop`."""
+    """Run the check. Return the reason for a failure, an empty string on success, or None if stopped."""
     check = FitnessCheck(policy, node)
     try:
         while (why := check.poll()) is None and not stop.is_set():

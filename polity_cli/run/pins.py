@@ -30,7 +30,7 @@ from polity_cli.errors import Pinned
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import NodeReport, Origin
 
-# The log of a work lock keeps these reasons, so they must not change.
+# These reasons are stored in the log of a work lock, so they must not change.
 PIN = "pinned"
 """A colon and the user's reason may follow."""
 UNPIN = "unpinned"
@@ -49,13 +49,13 @@ class Pin(NamedTuple):
 
 
 def pin_of(session: Session, seat: str, deadline: Deadline) -> Pin | None:
-    """Return the pin of a seat, by the name that the voters know. Raises PolityError."""
+    """Return the pin of `seat`, which must use the voters' spelling, or None. Raises PolityError."""
     lock = session.tenure_of(lock_of(seat), deadline=deadline)
     return pin_in(session, seat, lock, deadline)
 
 
 def pin_in(session: Session, seat: str, lock: Tenure, deadline: Deadline) -> Pin | None:
-    """Like `pin_of`, for a caller that has read the lock. Only a pin costs a query."""
+    """Return the pin in a work lock that the caller has read. This sends a query only if it is pinned."""
     if lock.holder is None or not lock.is_pinned:
         return None
     for entry in session.tenures(lock_of(seat), current=lock, limit=1, deadline=deadline):
@@ -90,7 +90,7 @@ def pin(
 
 
 def logged(reason: str) -> str:
-    """Return the entry in the log for a pin with the user's reason."""
+    """Return the text to log for a pin, including the user's reason."""
     return f"{PIN}: {reason}" if reason else PIN
 
 
@@ -133,14 +133,14 @@ def _propose_next_term(
 
 
 def contenders(session: Session, seat: str, deadline: Deadline, *, confirm: bool = False) -> set[str]:
-    """Return the living nodes that hold a seat or may stand by for it. Raises PolityError.
+    """Return the live nodes that hold a seat or may be standbys for it. Raises PolityError.
 
     `confirm` leaves out standbys that have just left, at the cost of one query for each standby.
     """
     role, _ = split_seat(seat)
     alive = set(alive_nodes(session))
     places = merged_places(session, role, deadline, is_urgent=True)
-    if places is None:  # voters of early versions know no queues
+    if places is None:  # Voters of early versions do not support queues.
         return alive
     holder = session.tenure_of(seat, deadline=deadline).holder
     if confirm:

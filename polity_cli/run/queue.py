@@ -32,7 +32,7 @@ SILENT_VOTERS_S = 60.0
 
 
 class Position(NamedTuple):
-    """How many living waiters are ahead of a run, and how many of them are on its node."""
+    """The number of live waiters ahead of a run, and how many of them are on the same node."""
 
     ahead: int = 0
     here: int = 0
@@ -51,7 +51,7 @@ class QueueView:
         """This run's entry. Until it has one, a placeholder that sorts last."""
         self._ahead: list[Place] = []
         self._skipped = 0
-        """How many further places are ahead, which the excerpt does not list."""
+        """The number of additional entries ahead that the excerpt omits."""
         self._heard_s = -inf
         self._excerpts_from_s = inf
         """When to start requesting excerpts instead of the whole queue. Infinite until the queue is long."""
@@ -132,7 +132,7 @@ class OwnPlace:
             self._answered = queue.question
 
     def step_back(self, queue: RoleQueue) -> None:
-        """Go behind all waiters of the same priority. The voters learn of that at the next `renew`."""
+        """Move behind all waiters with the same priority. The next `renew` sends this to the voters."""
         self.place = self.place._replace(ticket=queue.next_ticket(time()))
         self._renewed_s = -inf
 
@@ -146,11 +146,11 @@ class OwnPlace:
             session.renew_place(self._role, earlier, 0, deadline=Deadline(ANSWER_S))
 
     def is_asked(self, queue: RoleQueue | None) -> bool:
-        """Whether a drain waits for a renewal as a sign of life (`maintenance/confirmation.py`)."""
+        """Return whether a drain is waiting for this entry to be renewed (`maintenance/confirmation.py`)."""
         return queue is not None and queue.question not in (0, self._answered)
 
     def renew_at_s(self, every_s: float, queue: RoleQueue | None) -> float:
-        """Return when to renew: sooner if `queue` lacks this place, and at once if a drain asks."""
+        """Return when to renew: sooner if `queue` lacks this entry, and immediately if a drain asks."""
         if self.is_asked(queue):
             return -inf
         is_missing = queue is not None and self.place not in queue.places
@@ -178,5 +178,5 @@ class OwnPlace:
 
 
 def own_address(session: Session) -> str:
-    """Return this node's address in Serf, which tells nodes of the same name on one machine apart."""
+    """Return this node's Serf address, which distinguishes nodes with the same name on one machine."""
     return next((node.address for node in session.members() if node.name == session.node), "")

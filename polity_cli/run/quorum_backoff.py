@@ -17,7 +17,7 @@ from polity_cli.system.log import logger
 _LONGEST_PAUSE_S = 60.0
 """The maximum delay between attempts without a quorum. It is long because queries pile up at hooks."""
 _AGENTS_PAUSE_S = 15.0
-"""The same on a node with an agent, where no questions pile up."""
+"""The maximum delay on a node that runs `polity agent`, where queries do not pile up."""
 _NODES_PER_PAUSE = 10
 """If the queue is unknown, every node may have a competing run.
 
@@ -33,7 +33,7 @@ class QuorumBackoff:
         self._failed_s = -inf
         """During a back-off: the time of the last failure to reach a quorum."""
         self.failures = 0
-        """How often in a row no quorum has answered."""
+        """The number of consecutive attempts that reached no quorum."""
         self._reachable: tuple[frozenset[str], bool] | None = None
         """While backing off: the voters that Serf shows alive, and whether this node has an agent."""
 
@@ -74,7 +74,7 @@ class QuorumBackoff:
         return min(until_s, monotonic() + min(POLL_S * crowd, LONGEST_SLEEP_S))
 
     def _backoff_s(self, job: Job, seats: Seats, crowd: float, *, has_agent: bool) -> float:
-        """Return the pause after the failures so far. `crowd` grows with the number of rivals."""
+        """Return the current retry delay. `crowd` grows with the number of competing runs."""
         bounds = job.bounds
         longest_s = _LONGEST_PAUSE_S
         if has_agent:

@@ -18,7 +18,7 @@ TIMED_OUT_CODE = 124
 NOT_STARTED = "nothing was started"
 KILLED = "polity run was killed"
 LEFT_HELD = "left held by an earlier run"
-"""The role was found in a run file without a run."""
+"""The role was found in a run file whose process no longer exists."""
 WHY_LEFT_HELD = (
     "the holder could not reach a quorum of voters, polity was killed there, or the machine went down"
 )
@@ -33,7 +33,7 @@ STILL_HERE = "still here: "
 CLOSED = "its program has stopped it"
 """A Python block with `service=True` has exited without an error."""
 DETACHED = "the command ended with 0, but left processes behind, which polity has stopped"
-"""Only for a service, whose server has put itself into the background."""
+"""The command of a service daemonized itself. This reason is used only for services."""
 WATCHDOG_KILLED = "the watchdog of its command was killed"
 LOCK_LOST = "its work lock is lost: "
 
@@ -59,7 +59,7 @@ def timed_out(limit_s: float) -> str:
 
 
 def stopped(number: int, code: int) -> str:
-    """Return the reason of a run that the signal `number` has stopped. Its command has ended with `code`."""
+    """Return the reason for a run that was stopped by signal `number`, and exited with status `code`."""
     return f"stopped by {signal.Signals(number).name} (exit code {code})"
 
 
@@ -91,7 +91,7 @@ def lease_over(holder: str | None) -> str:
 
 
 class Cause(Enum):
-    """Why a run has ended. `ending_of` finds the cause in a reason, and `_MEANINGS` says what follows."""
+    """Why a run ended. `ending_of` parses it from a reason, and `_MEANINGS` lists its consequences."""
 
     ENDED = "ended"
     """The command ended by itself."""
@@ -109,7 +109,7 @@ class Cause(Enum):
     """The holder has stopped its work, because it reached no quorum."""
     LOCK_LOST = "lock_lost"
     HOLDER_GONE = "holder_gone"
-    """A node with a table [roles.NAME] has acted, because Serf showed the holder as gone."""
+    """A node configured with [roles.NAME] ended the term, because Serf showed the holder as gone."""
     WATCHDOG_KILLED = "watchdog_killed"
     DRAINED = "drained"
     OTHER = "other"
@@ -117,7 +117,7 @@ class Cause(Enum):
 
 
 class _CauseEffects(Flag):
-    """What follows from a cause. The properties of `Ending` explain each flag."""
+    """The consequences of a cause. The properties of `Ending` explain each flag."""
 
     FAILURE = auto()
     UNPLANNED = auto()

@@ -31,7 +31,7 @@ class RetryDelayed(Busy):
 
 
 def pause_before(session: Session, job: Job, role: str, vacancy: Tenure) -> tuple[float, Busy] | None:
-    """Return how long this node leaves a vacant seat alone, and why, or else None. Raises NoQuorum."""
+    """Return how long to delay requesting a vacant seat and why, or None for no delay. Raises NoQuorum."""
     log = session.tenures(role, current=vacancy, limit=_ENTRIES, deadline=Deadline(job.query_timeout_s))
     left_s = pause_s(log, session.node, time())
     if not left_s:
@@ -55,6 +55,6 @@ def pause_s(log: Sequence[HistoryEntry], node: str, now: float) -> float:
     has_tried = any(run.holder == node for run in runs)
     if not has_tried and len(streak) < _EVERYWHERE:
         return 0.0
-    whole_s = backoff_s(len(streak) - 1, _FIRST_S, _LONGEST_S)
-    left_s = max(0.0, runs[0].at + whole_s - now)
-    return min(left_s, whole_s)  # the voters' clocks may be ahead
+    delay_s = backoff_s(len(streak) - 1, _FIRST_S, _LONGEST_S)
+    left_s = max(0.0, runs[0].at + delay_s - now)
+    return min(left_s, delay_s)  # the voters' clocks may be ahead

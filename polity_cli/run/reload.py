@@ -13,7 +13,7 @@ from polity_cli.errors import PolityError
 from polity_cli.run.frontend import Frontend
 
 _SERF_LIMIT_S = 1.0
-"""A wrong address of Serf delays each attempt by this long at most. Serf answers within milliseconds."""
+"""The most that a wrong Serf address can delay an attempt. Serf normally responds within milliseconds."""
 
 
 class LastGoodSettings:
@@ -26,10 +26,10 @@ class LastGoodSettings:
         self._reported = ""
 
     def reload(self, *, has_worked: bool) -> None:
-        """Read the settings again. Reports each mistake once.
+        """Reload the settings, reporting each error only once.
 
-        Unless the run `has_worked` with its settings, it may have started before its node was set up. It then
-        follows any valid change.
+        If `has_worked` is False, the run may have started before its node was set up, so any valid change is
+        accepted.
         """
         try:
             new = self._load()

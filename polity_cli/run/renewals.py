@@ -37,7 +37,7 @@ class Renewals:
         self.holder = holder
         self.other_tenure: Tenure | None = None
         self.confirmed_s = held.confirmed_s
-        """The time of the latest query whose answer has named this tenure."""
+        """The start time of the latest query that confirmed this tenure."""
         self._wake = wake
         self._tolerates = tolerates
         self._answers: deque[tuple[float, Tenure | PolityError]] = deque()
@@ -67,7 +67,7 @@ class Renewals:
         return order
 
     def continued_in(self, tenure: Tenure) -> "Renewals":
-        """Stop, and return the running renewals of a later tenure of this node, for the same holder."""
+        """Stop these renewals, and start and return new ones for a later tenure of the same holder."""
         self.confirmer.stop()
         self.holder.on_new_term(tenure.term, boottime_s())
         held = self.held._replace(tenure=tenure).due_now()

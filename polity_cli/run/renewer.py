@@ -21,7 +21,10 @@ from polity_cli.transport.port import GOSSIP_TICK_S
 _SHORTEST_PAUSE_S = 0.02
 """The minimum delay between queries, even after `hurry`, which limits the load from a contended role."""
 _SHORTEST_LIMIT_S = 0.8
-"""By Serf, each of a confirmation's two round trips takes a gossip tick, or two if a message is lost."""
+"""The minimum timeout for a confirmation.
+
+Over Serf, each of its two round trips takes one gossip interval, or two if a message is lost.
+"""
 _LAPSED_QUERY_EVERY_S = 20.0
 """The interval between Serf attempts after the grace period has expired.
 
@@ -96,17 +99,17 @@ class Renewer:
                 pause_s = self._pause_after_error_s()
                 if not self._stopped.is_set():
                     self._on_answer(self._asked_s, error)
-            # Count from the last query, not from its answer: if that was slow, little of the grace is left.
+            # Count from when the query was sent, because a slow reply leaves little of the grace period.
             next_s = self._asked_s + pause_s
             self._stopped.wait(min(_SHORTEST_PAUSE_S, next_s - boottime_s()))
             self._hurried.wait(next_s - boottime_s())
 
     def _ask(self) -> Tenure:
-        """Renew the lease, and return the tenure that a quorum then names. Raises PolityError."""
+        """Renew the lease, and return the tenure that a quorum then reports. Raises PolityError."""
         held = self._held
         bounds = held.job.bounds
         limit_s = min(QUERY_TIMEOUT_S, max(_SHORTEST_LIMIT_S, bounds.grace_s / 2))
-        # Other holders of this node go first, for as long as the grace leaves room for two confirmations.
+        # Let other holders on this node go first, while the grace period has room for two confirmations.
         wait_until_s = self._confirmed_s + min(bounds.slack_s, bounds.grace_s - 2 * self._took_s)
         with (
             held.session(limit_s, self._stopped) as session,
@@ -150,14 +153,14 @@ class Renewer:
             raise NoQuorum(f"cannot reach a quorum of voters; Serf shows {len(alive)} voters alive")
 
     def _pause_after_answer_s(self) -> float:
-        """Return the time until the next query: longer after a slow one, because Serf carries few queries."""
+        """Return the delay until the next query. It grows after a slow reply, to limit the load on Serf."""
         bounds = self._held.job.bounds
         if self._took_s < GOSSIP_TICK_S:
             return bounds.check_s
         return max(bounds.check_s, bounds.given_lease_s / 4)
 
     def _pause_after_error_s(self) -> float:
-        """Return the time until the next query, so that several fit into what is left of the grace."""
+        """Return the delay until the next query, so that several fit into the remaining grace period."""
         if self._has_lapsed():
             return QUERY_TIMEOUT_S
         bounds = self._held.job.bounds

@@ -28,7 +28,7 @@ from polity_cli.wire.report import STEADY_S, TELL, LostQuorum, Origin, Phase, Sh
 _RECONNECT_S = 3.0
 """The initial reconnect delay. It is short, so that a restarted agent quickly learns what is running."""
 _WITHOUT_AGENT_S = 60.0
-"""The longest pause between two searches for an agent. On a node with a hook, each one costs Serf a call."""
+"""The maximum reconnect delay. On a node that votes through a hook, each attempt costs a call to Serf."""
 
 
 class Reporter:
@@ -70,7 +70,7 @@ class Reporter:
             return self._is_unfit
 
     def connect(self, session: Session, role: str) -> None:
-        """Connect to the agent, if need be. Call this in each attempt, with the voters' name of the role."""
+        """Connect to the agent if necessary. Call this on each attempt, with the role's stored name."""
         if not self._work.kind:
             return
         with self._lock:
@@ -83,7 +83,7 @@ class Reporter:
             return
         if new_link is not None:
             with suppress(OSError, ValueError):  # the thread has closed the link
-                new_link.wait(QUERY_AFTER_S)  # for `is_unfit`
+                new_link.wait(QUERY_AFTER_S)  # The reply sets `is_unfit`.
         if not self._has_thread and self._client.dialer.has_reports:
             with suppress(RuntimeError):  # too many threads; the next attempt tries again
                 self._client.dialer.start_thread("polity reporter", self._stay_connected)
@@ -209,7 +209,10 @@ class Reporter:
                 self._poll_link()
 
     def _reconnect(self) -> AgentLink | None:
-        """Connect unless the link is open, and return a new link. A call to Serf must not hold the lock."""
+        """Connect and return the new link, or None if the link is already open or cannot be opened.
+
+        The lock must not be held while calling Serf.
+        """
         with self._lock:
             if self._poll_link():
                 return None
@@ -226,7 +229,7 @@ class Reporter:
         return link
 
     def _poll_link(self) -> bool:
-        """Take the agent's replies. Returns whether the link is open."""
+        """Process the agent's replies, and return whether the link is open."""
         link = self._link
         if link is None:
             self._is_unfit = False  # there has never been an agent, whose reply could clear it
@@ -262,11 +265,11 @@ class Reporter:
             self.on_shutdown()
 
     def _send(self) -> None:
-        """Send the whole report, if the link is open. The caller has the lock."""
+        """Send the complete report, if the link is open. The caller must hold the lock."""
         if self._link is not None and self._poll_link():
             work = self._work._replace(phase_s=monotonic() - self._since_s)
             self._link.ask(question(TELL, work.data()), [self._node])
-            # The agent keeps these, until somebody clears them.
+            # The agent retains these fields until they are cleared, so they are sent only once.
             self._work = self._work._replace(failure="", mounted_beside="")
 
 
@@ -279,7 +282,7 @@ def _origin_of(job: Job) -> Origin:
 
 
 def _definition(job: Job) -> WorkReport:
-    """Return the first report of a job, which is empty for a lock."""
+    """Return the initial report for a job. It is empty for a plain lock."""
     use = use_of(job)
     if use is None or use.kind is Kind.LOCK:
         return WorkReport()

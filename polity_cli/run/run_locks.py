@@ -33,19 +33,19 @@ with suppress(ImportError):  # `polity_cli.testing` runs on any system
 _RETRY_S = 30.0
 """The interval between attempts to release an abandoned role."""
 _LOCK_TIMEOUT_S = 0.3
-"""Other processes lock the file for an instant when they read it."""
+"""How long to wait for the lock, which other processes take briefly when they read the file."""
 _UNUSED_S = 5.0
 """An empty file is removed after this time. Earlier versions may lock a file that they have opened before its
 removal, but only within `_LOCK_TIMEOUT_S`."""
 _SPARE = "\n"
-"""Ends the name of a spare lock. No role has this character."""
+"""The suffix of a spare lock's name. No role name can contain this character."""
 _CONTENT_BYTES = 400
 _ROLE_HASH_LENGTH = 16
-"""The number of hex digits that stand for the role in the name of its file."""
+"""The length of the role's hash in a file name, in hex digits."""
 
 
 class AgentFiles(Protocol):
-    """See `transport.lending.RunFiles`."""
+    """The interface for borrowing run files from the agent (see `transport.lending.RunFiles`)."""
 
     @property
     def has_agent(self) -> bool: ...
@@ -70,7 +70,7 @@ class RunRecord(NamedTuple):
 
 
 class RunLock:
-    """The lock of one role's runs on this node, and the file that records the term that they hold.
+    """The node-local lock on a role, and the run file that records the term in which it is held.
 
     The file excludes only processes with the same state directory. So a run also binds two sockets, whose
     names are unique on the machine: `node_socket` excludes runs with other state directories, and
@@ -121,7 +121,7 @@ class RunLock:
         return None if record is None else (record.role, record.term)
 
     def record(self) -> RunRecord | None:
-        """Return all that an earlier run has left behind, or None."""
+        """Return the full record that an earlier run left in the file, or None."""
         with suppress(ValueError, KeyError, TypeError, OverflowError):  # the file is empty or damaged
             fields = json.loads(os.pread(self.fd, 4096, 0))
             term = int(fields["term"])
@@ -163,7 +163,7 @@ class RunLock:
         self._write(content.encode(), is_durable=is_durable)
 
     def _write(self, data: bytes, *, is_durable: bool = True) -> None:
-        # The content has a fixed length below that of a disk sector, so a crash cannot leave half of it.
+        # The content has a fixed length that fits in one disk sector, so a crash cannot tear the write.
         try:
             if data:
                 os.pwrite(self.fd, data.ljust(_CONTENT_BYTES), 0)
@@ -189,8 +189,8 @@ def lock_run(
     """Return the lock for running `role` on this node, or None if another process has it.
 
     `agent` is the Serf agent's address in the cluster, which distinguishes nodes of the same name. `lender`
-    is the node's `polity agent`. With `passes_frozen`, one of the role's two locks may be taken. Raises
-    BadConfiguration.
+    is the node's `polity agent`. With `passes_frozen`, this succeeds even if a frozen block holds one of the
+    role's two locks. Raises BadConfiguration.
     """
     takes_spare = passes_frozen and _is_bound(_runner_socket(namespace, node, role, agent))
     name = role + _SPARE if takes_spare else role
@@ -243,7 +243,7 @@ def _has_agents_files(state_dir: str, namespace: str, node: str) -> bool:
 def lock_number(namespace: str, node: str, role: str, *, agent: str) -> tuple[int, int | None]:
     """Return the lowest number that no other waiter for the role has on this node, and its socket.
 
-    Voters store a place for each number, so the numbers must stay few.
+    Voters store a queue entry for each number, so numbers are reused to keep the total small.
     """
     for number in count():
         with suppress(BlockingIOError):
@@ -284,7 +284,7 @@ def has_command(namespace: str, node: str, role: str, term: int, *, agent: str) 
 
 
 def has_waiter(namespace: str, node: str, role: str, number: int, *, agent: str) -> bool:
-    """Return whether a process has this `lock_number`."""
+    """Return whether a process holds this number from `lock_number`."""
     return _is_bound(_waiter_socket(namespace, node, role, agent, number))
 
 
@@ -362,7 +362,7 @@ def orphans(state_dir: str, namespace: str, node: str) -> Iterator[tuple[str, in
 
 
 def remove_unused(state_dir: str, namespace: str, node: str) -> None:
-    """Remove the files of roles that are no longer used, and leave the orphans to others."""
+    """Remove the run files of roles that are no longer used, without releasing abandoned roles."""
     for _ in orphans(state_dir, namespace, node):
         pass
 
@@ -442,7 +442,7 @@ def _nameless_file() -> int:
 
 
 def _lock(path: str, *, create: bool) -> RunLock | None:
-    """Lock a file; None if another process has it, or if it does not exist and `create` is false."""
+    """Lock a file. Return None if it is already locked, or if it is missing and `create` is False."""
     try:
         if create:
             make_private_folder(os.path.dirname(path))

@@ -42,9 +42,9 @@ _START_FAILURES = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
 _INSPECT_EVERY_S = 0.5
 """How often to reap unrelated orphans, and to retry starting the confirmer."""
 _ANSWERED = b"\0"
-"""Signal numbers arrive through the same pipe, and no signal has the number 0."""
+"""The wake-up byte for other threads. Signal numbers use the same pipe, but no signal has the number 0."""
 _WATCHDOG_LATE_S = 0.25
-"""How late the command may end before the runner kills it in place of the watchdog."""
+"""How late the watchdog may be in stopping the command before the runner kills the command itself."""
 _WATCHDOG_LATE_SHARE = 0.05
 """The same limit as a fraction of the lease. With clock drift, the shortest leases have only 10% to spare."""
 _WATCHDOG_READS_S = 1.0
@@ -62,7 +62,7 @@ class SupervisedCommand(RunWork):
     """The `RunWork` of `polity run`: the job's command under a watchdog.
 
     `cancelled_by` returns the number of a signal that has asked the run to stop, or 0. If this process is
-    killed before `close`, the watchdog gives the role back.
+    killed before `close`, the watchdog releases the role.
     """
 
     def __init__(self, cancelled_by: Callable[[], int]) -> None:
@@ -102,11 +102,11 @@ class Runner:
         self._holder = held.new_holder(self._bounds.kill_grace_s + _WATCHDOG_READS_S)
         self._renewals = Renewals(held, self._holder, self._wake_up)
         self._orders: dict[str, str] = {}
-        """The latest order of each kind that the watchdog has got, by its first word."""
+        """The latest order of each kind that was sent to the watchdog, keyed by its first word."""
         self._wake = -1
         """A pipe that receives the number of each signal, and a byte for each answer of the confirmer."""
         self._waker = -1
-        """The end of that pipe to write to."""
+        """The write end of the `_wake` pipe."""
         self._previous_wakeup_fd = -1
         self._ignored: list[int] = []
         """The signals that this runner has begun to ignore."""
@@ -121,7 +121,7 @@ class Runner:
         self._ready = select.poll()
         self._checker: Checker | None = None
         self._is_ending = False
-        """The watchdog has answered `end`."""
+        """Whether the watchdog has replied to `end`, meaning that the command was still running."""
         self._stopped_by = 0
         """The first signal that has asked the run to stop, or 0."""
         self._unclear_signal = 0
@@ -174,7 +174,7 @@ class Runner:
         return with_stop_cause(self._ended)
 
     def fail(self, why: str) -> None:
-        """Have the command stop as unhealthy. Any thread may call this."""
+        """Stop the command as unhealthy. Any thread may call this."""
         self._failure = why
         self._wake_up()
 
@@ -196,7 +196,7 @@ class Runner:
             orphans.note_unrelated()
 
     def _sleep_s(self, orphans: Orphans, *, has_confirmer: bool) -> float:
-        """Return how long the runner has nothing to do, unless an event comes."""
+        """Return how long the runner can sleep if no event occurs."""
         wake_s = self._latest_end_s() if self._holder.is_stopping else self._holder.wake_s
         left_s = wake_s - boottime_s()
         if left_s <= 0:
@@ -236,11 +236,11 @@ class Runner:
 
     def _order(self, line: str) -> bool:
         """Send an order to the watchdog. Returns False if the watchdog has that order already."""
-        event = line.partition(" ")[0]
-        if self._orders.get(event) == line:
+        order_kind = line.partition(" ")[0]
+        if self._orders.get(order_kind) == line:
             return False
         self._watchdog.order(line)
-        self._orders[event] = line
+        self._orders[order_kind] = line
         return True
 
     def _start_checks(self) -> None:
@@ -267,7 +267,7 @@ class Runner:
         logger.error("%s %s. The command is being stopped", job.role, why)
 
     def _start_confirmer(self) -> bool:
-        """Start the confirmer unless it runs. Returns False if this user has too many threads."""
+        """Start the confirmer if necessary. Return False if this user's thread limit has been reached."""
         with suppress(RuntimeError):
             if not self._renewals.confirmer.is_started:
                 self._renewals.confirmer.start()
@@ -371,7 +371,7 @@ class Runner:
         return ended
 
     def _unstarted(self, number: int) -> Ended:
-        """Report a command that could not be started for this errno; the exit code is that of env(1)."""
+        """Report that the command failed to start with errno `number`. The exit code follows env(1)."""
         why = f"{self._held.job.argv[0]} cannot be started: {os.strerror(number)}"
         logger.error("%s", why)
         return Ended(_START_FAILURES.get(number, 126), unstarted=why)
@@ -393,7 +393,7 @@ class Runner:
         )
 
     def _latest_end_s(self) -> float:
-        """Return when a working watchdog has killed the command at the latest."""
+        """Return the time by which a working watchdog must have killed the command."""
         late_s = min(_WATCHDOG_LATE_S, _WATCHDOG_LATE_SHARE * self._bounds.lease_s)
         return self._holder.kill_at_s + late_s
 
@@ -417,7 +417,7 @@ class Runner:
 
         The kernel has killed the command with its watchdog, but nothing confirms that all of it has ended.
         """
-        self._watchdog.wait()  # only then this process adopts the watchdog's children
+        self._watchdog.wait()  # This process adopts the watchdog's children only after it has exited.
         self._lose(WATCHDOG_KILLED)
         left = orphans.kill()
         if left:
@@ -432,7 +432,7 @@ def _pass_signals_to(pipe: int) -> int:
     signal.setitimer(signal.ITIMER_REAL, 0)
     previous = signal.set_wakeup_fd(pipe, warn_on_full_buffer=False)
     for number in _SIGNALS:
-        # A signal that is ignored stays so, as nohup(1) needs it.
+        # Ignored signals stay ignored, which nohup(1) relies on.
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, lambda *_: None)
     return previous

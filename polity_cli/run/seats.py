@@ -48,7 +48,7 @@ It is shorter just after a change, because another change may follow.
 
 
 class SeatState:
-    """What a run knows of one seat. All times are by `monotonic`."""
+    """A run's current knowledge of one seat. All times come from `monotonic`."""
 
     def __init__(self, number: int, role: str) -> None:
         self.number = number
@@ -59,7 +59,7 @@ class SeatState:
         self.hint: RoleQueue | None = None
         self.changed_s = 0.0
         self.lease_until_s = 0.0
-        """When the lease in the hint ends; 0 if none runs."""
+        """When the lease in the hint expires, or 0 if there is no active lease."""
         self.not_before_s = 0.0
         """The earliest time at which to request the seat while it is in this tenure."""
         self.renewed_s = -inf
@@ -68,7 +68,7 @@ class SeatState:
         self.is_end_news = False
         """Whether the agent will wake this run when the lease ends."""
         self.heard_term = 0
-        """The newest term in the news since the last hint."""
+        """The highest term seen in a notification since the last hint."""
         self.heard_s = 0.0
         self.open_since_s = inf
         self.paused_until_s: float | None = None
@@ -93,7 +93,7 @@ class SeatState:
             self.last_held = tenure
 
     def note_hint(self, hint: RoleQueue | None) -> None:
-        """Take a voter's hint, or None if no voter has answered."""
+        """Record a voter's hint. `hint` is None if no voter responded."""
         before = self.hint
         self.hint = hint
         self.lease_until_s = monotonic() + hint.lease_ms / 1000 if hint and hint.lease_ms else 0.0
@@ -118,7 +118,7 @@ class SeatState:
 
     @property
     def hand_overs_heard(self) -> int:
-        """How many hand-overs the news have shown since the last hint. Each takes two terms."""
+        """The number of handovers announced since the last hint. Each one takes two terms."""
         return max(0, self.heard_term - (self.tenure.term if self.tenure else 0) + 1) // 2
 
     @property
@@ -139,7 +139,7 @@ class Seats:
         self.all = [SeatState(number, name) for number, name in enumerate(self.names, 1)]
         self.election_s = QUERY_TIMEOUT_S  # assume slow hooks until a reply has been timed
         self.is_local = False
-        """Whether this node's own voter gives the hints, which costs the cluster nothing."""
+        """Whether the hints come from this node's own voter, which requires no network traffic."""
         self.is_served = False
         """Whether the local agent sends notifications for the seats."""
         self.is_outdated = True
@@ -149,7 +149,7 @@ class Seats:
         self._node = session.node
         self._read_s = -inf
         self._silences = 0
-        """How often in a row no voter has given a hint."""
+        """The number of consecutive reads for which no voter returned a hint."""
         self._answer_s = 0.0
         self._quorum_s = 0.0
 
@@ -190,7 +190,7 @@ class Seats:
             self.is_outdated = False
 
     def locate(self, session: Session) -> None:
-        """Update `position` by what Serf shows of the waiters ahead. Raises SerfError."""
+        """Update `position` from the Serf status of the waiters ahead. Raises SerfError."""
         if self._job.wait:
             self.position = self._view.position(session)
 
@@ -233,7 +233,10 @@ class Seats:
         return self._first_turn(ready or opened, asked_s)
 
     def _first_turn(self, opened: Sequence[SeatState], asked_s: float) -> tuple[float, int]:
-        """Return this run's earliest turn. The waiters on a node share the seats that it holds already."""
+        """Return the earliest time at which this run may request a seat, and that seat's number.
+
+        Seats that this node already holds are shared among its own waiters.
+        """
         own = [seat for seat in opened if seat.is_held_by(self._node)]
         free = [seat for seat in opened if seat not in own]
         free.sort(key=lambda seat: (not seat.is_held_by(None), seat.doubted_s))
@@ -254,17 +257,17 @@ class Seats:
         return max(seat.open_since_s + rounds_ahead * self.election_s, seat.not_before_s), seat.number
 
     def poll_at_s(self) -> float:
-        """Return when `next_opening` may have another result, although no news has come."""
+        """Return when the result of `next_opening` may change even without a notification."""
         now_s = monotonic()
         times_s = [self._read_at_s(), now_s + LONGEST_SLEEP_S]
         for seat in self.all:
             is_held_here = seat.is_held_by(self._node)
             if is_held_here and not self.position.here:
-                # The holder on this node may die, and a run with --keep even ends without any news.
+                # The holder on this node may die, and a run with --keep exits without a notification.
                 times_s.append(now_s + (POLL_S if seat.last_held.is_leased else POLL_S / 2))
             if seat.is_in_doubt:  # the holder may renew
                 times_s.append(now_s + POLL_S)
-            if seat.is_open:  # a waiter ahead may fail in Serf
+            if seat.is_open:  # Serf may report that a waiter ahead has failed.
                 times_s.append(now_s + POLL_S * self.slowness)
             elif not is_held_here:
                 times_s.append(self._opens_at_s(seat))
@@ -309,19 +312,19 @@ class Seats:
         return self._take_over_at_s(seat, tenure)
 
     def _doubt_ends_at_s(self, seat: SeatState) -> float:
-        """Return when to ask again about a holder. Each question delays the holder's own steps."""
+        """Return when to query a holder's lease again. Each query slows down the holder's own operations."""
         pause_s = max(DOUBT_S, min(_ANSWERS_PER_START * self._answer_s, FIRST_LEASE_S))
         lease_until_s = 0.0 if seat.renewed_s > seat.doubted_s else seat.lease_until_s
         return max(seat.doubted_s + pause_s, min(lease_until_s, seat.doubted_s + QUERY_TIMEOUT_S))
 
     def _take_over_at_s(self, seat: SeatState, tenure: Tenure) -> float:
-        """Return when the lease of a run on another node seems to be over."""
+        """Return when the lease of a run on another node can be presumed to have expired."""
         hint = seat.hint
         if hint is None or not self._job.wait:
             return -inf if self.is_near else inf
         if hint.lease_term >= tenure.term:
             return inf if hint.lease_ms else -inf
-        # The holder is starting, or waits for that lease; or this voter has missed the holder's lease.
+        # The holder is starting or waiting for an earlier lease, or this voter has missed its lease.
         return seat.changed_s + (self._job.bounds.lease_s if hint.lease_ms else self.election_s)
 
     def _time_answers(self, answer_s: float) -> None:
@@ -329,7 +332,7 @@ class Seats:
         self.election_s = min(max(DOUBT_S, _ANSWERS_PER_ELECTION * answer_s), FIRST_LEASE_S)
 
     def _read_at_s(self) -> float:
-        """Return when the hints are due: after their pause, or when a vacancy or a lease needs a poll."""
+        """Return when to refresh the hints: periodically, or sooner to check on a vacancy or a lease."""
         watched = self.all if self._job.takes_over and self.is_near else ()
         lease_ends_s = [seat.lease_until_s for seat in watched if seat.lease_until_s and not seat.is_end_news]
         return min(self._read_s + self._read_every_s(), self.unfilled_at_s(), *lease_ends_s)
@@ -338,7 +341,7 @@ class Seats:
         every_s = self.election_s * max(0.5, self.position.ahead)
         if self.is_local:  # only the first local waiter is notified, so the others poll in case it hangs
             return every_s if self.position.here else inf
-        # The slower the voters answer, the less they are asked.
+        # Query the voters less often when they respond slowly.
         every_s = min(every_s, LONGEST_SLEEP_S * self.election_s / DOUBT_S, SILENT_VOTERS_S)
         if self.is_served and not self.position.here and not any(seat.is_open for seat in self.all):
             unchanged_s = self._read_s - max(seat.changed_s for seat in self.all)
@@ -372,7 +375,7 @@ class Seats:
             self._note_heartbeats(session, seat, deadline)
 
     def _list_additional_seats(self, session: Session, deadline: Deadline) -> None:
-        """Ask the voters for one list, and about a single seat only if its lease may be over."""
+        """Read the other seats in one listing, and query a single seat only if its lease may be over."""
         first, *others = self.all
         if not others:
             return

@@ -1,12 +1,12 @@
 """Orders standbys in advance, so that the services of a failed node are spread over several nodes.
 
-The first standby of a service (its *heir*) computes the load that each standby would have if the holder
+The first standby of a service (its *successor*) computes the load that each standby would have if the holder
 failed: its own services, plus those of the holder for which it is first in line. If a standby with the same
-priority would have at least two fewer, the heir moves to the end of the queue.
+priority would have at least two fewer, the successor moves to the end of the queue.
 
-A failover to the heir does not change these counts. When a node fails or is drained, the queues are therefore
-already in the right order, and nothing has to be decided. Like the queue itself, this has no effect on
-safety.
+A failover to the successor does not change these counts. When a node fails or is drained, the queues are
+therefore already in the right order, and nothing has to be decided. Like the queue itself, this has no effect
+on safety.
 """
 
 from collections import Counter
@@ -35,16 +35,13 @@ from polity_cli.system.log import logger
 _BY_LEDGER_S = 30.0
 """How often to recompute the load, because a standby is not notified when other services move."""
 _BY_QUORUM_S = 120.0
-"""The same on a node that must ask the voters."""
+"""The interval on a node that has to query the voters."""
 _BETWEEN_STEPS_S = 5.0
-"""Two heirs whose ledgers disagree must not pass a service back and forth at full speed."""
+"""The minimum time between moves, so that standbys whose ledgers disagree do not swap places rapidly."""
 
 
 def priority_of(node: str, configured: int, preferred_node: str, *, is_unfit: bool = False) -> int:
-    """Return a node's queue priority.
-
-    The preferred node (`preferred_node`) is first, and `unfit` nodes are last.
-    """
+    """Return a node's queue priority. The preferred node is first, and `unfit` nodes are last."""
     if is_preferred_node(node, preferred_node) and not is_unfit:
         return 0
     priority = configured + 1 if preferred_node else configured
@@ -111,7 +108,7 @@ class StandbyBalancer:
         self._holders: dict[str, str | None] = {}
 
     def should_step_back(self, session: Session, seats: Seats) -> bool:
-        """Return whether another standby should be the heir. Raises SerfError, LedgerError."""
+        """Return whether another standby should be first in the queue. Raises SerfError, LedgerError."""
         queue = seats.queue
         if queue is None or seats.position.ahead or not _is_standing_by(seats, queue, session.node):
             self._seen = None
@@ -130,7 +127,7 @@ class StandbyBalancer:
         return True
 
     def _note_change(self, queue: RoleQueue, *, is_local: bool) -> None:
-        """Plan a count after each change. A node that must ask the voters first lets the change settle."""
+        """Schedule a load computation after a change, with a delay if it requires querying the voters."""
         seen = queue.tenure.term, queue.last_ticket, queue.places
         if seen == self._seen:
             return
@@ -141,8 +138,8 @@ class StandbyBalancer:
         self.wake_at_s = self._count_at_s
 
     def _count(self, session: Session) -> str:
-        """Return the node that should be the heir, and plan the next count."""
-        deadline = Deadline(DOUBT_S)  # the holder may die meanwhile
+        """Return the node that should be first in the queue, and schedule the next load computation."""
+        deadline = Deadline(DOUBT_S)  # Keep this short, because the holder may die in the meantime.
         tenures = tenures_in_ledger(session, deadline)
         self._counts += 1
         pause_s = _BY_QUORUM_S if tenures is None else backoff_s(self._counts, DOUBT_S, _BY_LEDGER_S)
@@ -156,7 +153,10 @@ class StandbyBalancer:
         return session.node
 
     def _best_successor_by_quorum(self, session: Session, deadline: Deadline) -> str:
-        """Return the best heir as a quorum sees it. Each queue costs a query, so only a change reads them."""
+        """Return the best successor according to a quorum.
+
+        Reading each queue costs a query, so the queues are read only after a change.
+        """
         tenures = session.holders(deadline=deadline)
         before = self._holders
         self._holders = {seat: tenure.holder for seat, tenure in services_in(tenures).items()}
@@ -174,7 +174,7 @@ class StandbyBalancer:
             for seat, tenure in services.items()
             if tenure.holder == holder and not tenures.get(lock_of(seat), VACANT).is_pinned
         ]
-        successions = _successions(session, holder, seats, uses_in(tenures), deadline)
+        successions = _candidate_queues(session, holder, seats, uses_in(tenures), deadline)
         own_services = Counter(tenure.holder for tenure in services.values() if tenure.holder)
         return balanced_successors(successions, own_services).get(self._role, session.node)
 
@@ -184,10 +184,10 @@ def _is_standing_by(seats: Seats, queue: RoleQueue, node: str) -> bool:
     return queue.tenure.is_leased and queue.tenure.holder != node and not seats.all[0].is_open
 
 
-def _successions(
+def _candidate_queues(
     session: Session, holder: str | None, seats: list[str], uses: Mapping[str, RoleUse], deadline: Deadline
 ) -> list[CandidateQueue]:
-    """Return who would take these seats of `holder` over, as far as anybody would."""
+    """Return the candidates for each of these seats of `holder`, omitting seats that have none."""
     queues = {}
     for seat in seats:
         role = role_of_seat(seat, uses)
@@ -200,9 +200,9 @@ def _successions(
         if seat not in uses or uses[seat].seats > 1:
             places = places[:1]  # the queue serves several holders, so it keeps its order
         if places:
-            successions.append(CandidateQueue(seat, _first_equals(places), queue.last_ticket))
+            successions.append(CandidateQueue(seat, _top_priority_nodes(places), queue.last_ticket))
     return successions
 
 
-def _first_equals(places: Sequence[Place]) -> list[str]:
+def _top_priority_nodes(places: Sequence[Place]) -> list[str]:
     return [place.node for place in places if place.priority == places[0].priority]

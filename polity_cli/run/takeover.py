@@ -36,7 +36,10 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, boottime_s
 
 FIRST_LEASE_S = 15.0
-"""The longest `first_lease_s`: enough for a winner to wait at the gate twice, and then for busy hooks."""
+"""The upper limit for `first_lease_s`.
+
+It allows a winner to wait twice at the local gate (`client/gate.py`), and then for busy hooks.
+"""
 _UNMARKED_FIRST_LEASE_S = 5.0
 """The same wait for a holder without the mark. It is never replaced, but may be an older version's run."""
 
@@ -58,7 +61,7 @@ def first_lease_s(bounds: Bounds) -> float:
 
 
 def lease_is_over(tenure: Tenure, leases: Collection[Lease]) -> bool:
-    """Whether a run held the role in this tenure, and its lease is over by these answers of a quorum."""
+    """Return whether a run held this tenure and its lease has expired, given a quorum's `leases`."""
     had_lease = any((lease.node, lease.term) == (tenure.holder, tenure.term) for lease in leases)
     return tenure.is_of_a_run and had_lease and not _may_run(tenure, leases)
 
@@ -95,7 +98,10 @@ class HolderWatch:
         self._idle_since_s: float | None = None
 
     def evaluate(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> LeaseVerdict:
-        """Ask a quorum for the leases. A quorum must just have named `tenure`. Raises NoQuorum, SerfError."""
+        """Read the leases from a quorum, and return the verdict on the holder.
+
+        `tenure` must have just been reported by a quorum. Raises NoQuorum, SerfError.
+        """
         asked_s = boottime_s()
         leases = session.leases(role, deadline=deadline)
         holders_leases = [lease for lease in leases if lease.term == tenure.term]
@@ -110,7 +116,7 @@ class HolderWatch:
     def _evaluate_renewals(
         self, holders_leases: Collection[Lease], asked_s: float, *, is_alive: bool
     ) -> LeaseVerdict:
-        """Count the holder's renewals while any lease may still run. The holder may have none yet."""
+        """Count the holder's renewals while any lease may be active. The holder may not have one yet."""
         self.has_seen_lease = True
         self._idle_since_s = None
         for lease in holders_leases:
@@ -130,13 +136,14 @@ class HolderWatch:
         return LeaseVerdict.LAPSED if tenure.is_leased else LeaseVerdict.STAYS
 
     def _is_renewed(self, lease: Lease, asked_s: float) -> bool:
-        """Return whether a voter shows more time than can be left of its earlier reading."""
+        """Return whether a voter reports more lease time than could remain from its earlier reading."""
         if is_joint_epoch(lease.epoch):
             return False
         key = lease.voter, lease.epoch
         reading = _LeaseReading(lease.left_s, boottime_s())
         earlier = self._readings.setdefault(key, reading)
-        passed_s = int(max(0.0, asked_s - earlier.at_s) / CLOCKS_DIFFER)  # by the voter's clock, at least
+        # At least this much time has passed on the voter's clock.
+        passed_s = int(max(0.0, asked_s - earlier.at_s) / CLOCKS_DIFFER)
         if lease.left_s <= max(0, earlier.left_s - passed_s):
             return False
         self._readings[key] = reading
@@ -155,6 +162,6 @@ class DeadRunDetector:
         self._watches: dict[tuple[str, int], HolderWatch] = {}
 
     def has_lapsed(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
-        """Return whether a run holds the role whose lease is over. Raises NoQuorum, SerfError."""
+        """Return whether the role is held by a run whose lease has expired. Raises NoQuorum, SerfError."""
         watch = self._watches.setdefault((role, tenure.term), HolderWatch(tenure.term, Bounds()))
         return watch.evaluate(session, role, tenure, deadline) is LeaseVerdict.LAPSED

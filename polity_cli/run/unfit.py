@@ -41,7 +41,7 @@ class UnfitStandby:
         self._frontend = frontend
         self._role = ""
         self._note: UnfitNote | None = None
-        """What the voters may still show for `_role`."""
+        """The note that the voters may still have for `_role`."""
         self._ticket = 0
         self._poll_at_s = -inf
         self._renew_at_s = -inf
@@ -129,9 +129,9 @@ class UnfitStandby:
 
 
 def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_run: bool) -> Tenure | None:
-    """Return the tenure in which this node got the role of a run by a transfer, unless a run has started.
+    """Return the seat's tenure if it was transferred to this node and no run has started in it.
 
-    Without `needs_run`, only a role that was taken from a run counts.
+    Unless `needs_run` is set, this applies only if the previous holder was a run.
     """
     if has_local_queues(session, deadline):
         hint = queue_of(session, seat, deadline=deadline)

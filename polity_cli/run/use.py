@@ -14,9 +14,10 @@ from polity_cli.system.log import logger
 
 
 def use_of(job: Job) -> RoleUse | None:
-    """Return what the job's role is for. None is a lock with one seat, as is any role without a record.
+    """Return how the job uses its role, or None for a single-seat lock, which needs no record.
 
-    A block that waits is a lock too, unless it says otherwise: most blocks guard a short piece of work.
+    A waiting block also counts as a lock unless it is declared as a service, because most blocks protect a
+    short piece of work.
     """
     if job.slot:
         line = " ".join(job.line.split())
@@ -45,7 +46,7 @@ def record_if_locked_out(session: Session, job: Job, tenure: Tenure) -> bool:
 
 
 def record_use(session: Session, role: str, job: Job, won: Tenure, limit_s: float) -> bool:
-    """Record what the role is for. Returns False after a failure, which is left to the next run."""
+    """Record how the role is used. Return False on failure, in which case the next run tries again."""
     use = use_of(job)
     if use is None:
         return True

@@ -46,6 +46,7 @@ def _hint_for(job: Job, why: PolityError) -> str:
         return why.hint
     if isinstance(why, SerfAuthError | SerfUntrusted | SerfProtocolError):
         return why.hint or "see `polity doctor`"
-    if job.is_block and not isinstance(why, LostElection | Busy | NotFit):  # programs show only warnings
+    # Applications usually show only warnings.
+    if job.is_block and not isinstance(why, LostElection | Busy | NotFit):
         return why.hint or "see `polity doctor`"
     return ""

@@ -53,7 +53,7 @@ _RARELY_S = 55.0
 It is below a minute, because a ledger rewrites entries that are a minute old.
 """
 _RARELY_JITTER_S = 20.0
-"""Half of this at most is taken off, so that the waiters of a role do not renew together."""
+"""Up to half of this is subtracted from `_RARELY_S`, so that waiters do not all renew at the same time."""
 _FIRST_RETRY_S = 0.05
 """The first retry delay.
 
@@ -63,9 +63,9 @@ releases its lock quickly.
 _LAST_TRY_S = 3.0
 """The minimum time for a final operation after the wait has timed out. It is enough even with hooks."""
 _REFUSALS = LostElection | Busy
-"""A seat is taken."""
-_SILENCES = NoQuorum | OutcomeUnknown
-"""Too few voters have answered."""
+"""The errors that mean that a seat is taken."""
+_NO_QUORUM_ERRORS = NoQuorum | OutcomeUnknown
+"""The errors that mean that too few voters responded."""
 
 
 class Waiter:
@@ -80,7 +80,7 @@ class Waiter:
         self._slot = WaitingSlot(client)
         self._limit_s = monotonic() + job.wait_for_s
         self._jitter = random.uniform(0.5, 1.0)
-        """Keeps runs that were started together from asking together."""
+        """A random factor that keeps runs that started together from sending queries at the same time."""
         self._rarely_s = _RARELY_S - _RARELY_JITTER_S * (1 - self._jitter)
         self._node = ""
         self._seats: Seats | None = None
@@ -93,7 +93,7 @@ class Waiter:
         self._why: PolityError | None = None
         """Why this run does not have the role; None before its first attempt."""
         self._asked_s = -inf
-        """When a quorum last said who holds the seats."""
+        """When a quorum last reported the holders of the seats."""
         self._eligible_s = -inf
         """When the node last passed its eligibility check."""
         self._pause_until_s = -inf
@@ -110,7 +110,7 @@ class Waiter:
 
     @property
     def is_asked(self) -> bool:
-        """Whether a drain asks this run for a sign of life."""
+        """Whether a drain has asked this run to confirm that it can take over."""
         if self._place is None or self._seats is None:
             return False
         return self._place.is_asked(self._seats.queue)
@@ -122,7 +122,7 @@ class Waiter:
 
     @property
     def has_time(self) -> bool:
-        """False once the job has waited as long as it may."""
+        """Whether the job's time limit for waiting has not been reached yet."""
         return monotonic() < self._limit_s
 
     @property
@@ -135,7 +135,7 @@ class Waiter:
         return self._job.seats > 1 and self._seat > 0 and isinstance(why, _REFUSALS)
 
     def limited(self, timeout_s: float) -> float:
-        """Shorten a time limit, so that it ends soon after the job's wait."""
+        """Return `timeout_s`, shortened so that it expires soon after the job's time limit for waiting."""
         return min(timeout_s, max(self._limit_s - monotonic(), _LAST_TRY_S))
 
     def admitted(self, session: Session, caller: Caller) -> AbstractContextManager[None]:
@@ -194,13 +194,13 @@ class Waiter:
             self._plan_pause(why, has_role=has_role)
         elif isinstance(why, _REFUSALS):
             self._note_refusal(self._seats, why, tenure)
-        elif isinstance(why, _SILENCES):
+        elif isinstance(why, _NO_QUORUM_ERRORS):
             self._note_silence(self._seats)
         else:
             self._plan_pause(why, has_role=False)
 
     def sleep(self, *, has_role: bool = False) -> None:
-        """Sleep until there is a reason to look again. Raises SlotTaken if another run waits in its place."""
+        """Sleep until there is a reason to check again. Raises SlotTaken if another run has replaced it."""
         poll_at_s = min(self._poll_at_s, self._limit_s)
         self._poll_at_s = -inf
         if max(poll_at_s, self._pause_until_s) <= monotonic():
@@ -212,7 +212,7 @@ class Waiter:
         self._slot.check(self._job, self._why, has_role=has_role)
 
     def leave_queue(self, session: Session) -> None:
-        """Give up this run's place, because the run has won the role or may not take it."""
+        """Leave the queue, because the run has won the role or is not allowed to take it."""
         if self._place is not None:
             self._place.leave(session)
         seats = self._seats
@@ -221,7 +221,7 @@ class Waiter:
             self._seats = seats  # remember the refused seats, in case the run loses its seat before it starts
 
     def give_up(self) -> None:
-        """Give up this run's place at the end of the run, so that the next waiter loses no time."""
+        """Leave the queue at the end of the run, so that the next waiter is not delayed."""
         if self._place is not None and not self._backoff.failures:
             with suppress(PolityError), self._client.session(limit_s=DOUBT_S) as session:
                 self.leave_queue(session)
@@ -271,7 +271,7 @@ class Waiter:
             seat.is_refused = not seat.is_in_doubt
 
     def _pause_after_refusal_s(self, seats: Seats, open_s: float) -> float:
-        """Return how long to leave a seat alone that has seemed open for `open_s`."""
+        """Return the delay before requesting a seat again that has appeared open for `open_s`."""
         usual_s = max(self._job.bounds.check_s, DOUBT_S)
         if seats.queue is None and self._job.seats == 1:  # there are no hints to time the retry
             return self._jitter * usual_s * seats.slowness
@@ -282,7 +282,7 @@ class Waiter:
     # Sleeping
 
     def _await_news(self, seats: Seats, timeout_s: float) -> None:
-        """Sleep until there is news that concerns this run, but for `timeout_s` at most."""
+        """Sleep until a notification concerns this run, or for at most `timeout_s`."""
         follower = self._follow(seats)
         if self._may_miss_news(seats, follower):
             timeout_s = min(timeout_s, POLL_S)
@@ -300,7 +300,7 @@ class Waiter:
             wake_s = min(until_s, seats.unfilled_at_s())
 
     def _follow(self, seats: Seats) -> Follower:
-        """Return the source of news about the seats, which is opened at the first call."""
+        """Return the subscription to changes of the seats, opening it on the first call."""
         if self._follower is None:
             self._follower = self._client.follow(
                 self._node, seats.names, self._frontend.stop, with_queue=True, place=self._own_place
@@ -313,7 +313,7 @@ class Waiter:
             self._follower = None
 
     def _may_miss_news(self, seats: Seats, follower: Follower) -> bool:
-        """Return whether the news of this node's voter may fail to reach this run."""
+        """Return whether notifications from this node's voter may fail to reach this run."""
         if not seats.is_local:
             return False
         if self._place and seats.queue and self._place.has_lapsed_neighbour(seats.queue):
@@ -382,7 +382,7 @@ class Waiter:
         return self._job.wait or any(seat.is_in_doubt for seat in seats.all)
 
     def _update(self, session: Session, seats: Seats, *, is_first_poll: bool) -> bool:
-        """Bring the hints and this run's position up to date. Returns False if only an election can tell."""
+        """Refresh the hints and the queue position. Return False to go straight to an election instead."""
         try:
             if self._has_hope(seats):
                 seats.update(session, self._own_place)
@@ -398,7 +398,10 @@ class Waiter:
         return True
 
     def _pauses_for_health(self, session: Session, seat: SeatState) -> bool:
-        """Close a vacant seat for a while if its runs keep failing their health checks. Raises NoQuorum."""
+        """Delay the request for a vacant seat if its runs keep failing their health checks.
+
+        Return whether a delay was started. Raises NoQuorum.
+        """
         job = self._job
         is_checked_service = bool(job.health or job.unit) and job.wait and not job.slot
         if not is_checked_service or seat.paused_until_s is not None:
@@ -424,7 +427,7 @@ class Waiter:
         return None if self._place is None else self._place.place
 
     def _follow_priority(self, session: Session, seats: Seats, priority: int) -> None:
-        """Take a new place if this run's priority has changed, once the voters answer."""
+        """Rejoin the queue if this run's priority has changed, unless the voters are unreachable."""
         if self._place is None or self._place.place.priority == priority or self._backoff.failures:
             return
         self._place.leave(session)
@@ -432,7 +435,7 @@ class Waiter:
         self._join_queue(session, seats, priority)
 
     def _join_queue(self, session: Session, seats: Seats, priority: int) -> None:
-        self._close_follower()  # the agent knows the old place
+        self._close_follower()  # The subscription refers to the old queue entry.
         self._eligible_s = monotonic()
         self._place = OwnPlace(session, self._job.role, priority, seats.queue or RoleQueue())
         self._balancer = (
@@ -456,7 +459,7 @@ class Waiter:
             return False
         if not self._balancer.should_step_back(session, seats):
             return False
-        self._close_follower()  # the agent knows the old place
+        self._close_follower()  # The subscription refers to the old queue entry.
         self._place.step_back(seats.queue)
         self._renew(session, self._place, seats)
         self._place.wake_others(session)
@@ -490,7 +493,7 @@ class Waiter:
         first_waiters_s = max(check_s, _ASK_QUORUM_S if seats.queue else DOUBT_S)
         every_s = first_waiters_s * (1 + seats.position.ahead)
         regular_s = self._asked_s + self._jitter * every_s
-        # As long as this run sees the holders renew, a question would tell nothing new.
+        # While this run sees the holders renew their leases, a query would return nothing new.
         unrenewed_s = seats.renewed_s(self._asked_s) + LONGEST_SLEEP_S + check_s
         return min(max(regular_s, unrenewed_s), latest_s)
 
@@ -516,7 +519,7 @@ class Waiter:
             )
 
     def _ask_who(self, session: Session, seats: Seats) -> PolityError | None:
-        """Ask about the only seat. Returns the error for its holder, or None if it is vacant."""
+        """Query a single-seat role. Return the error that reports its holder, or None if it is vacant."""
         role = self._job.role
         outcome = session.query(role, deadline=Deadline(self.limited(self._job.query_timeout_s)))
         tenure = answered(role, outcome, session.electorate())
@@ -544,7 +547,7 @@ class Waiter:
         return None
 
     def _check_limit(self) -> None:
-        """Raise the reason of the wait if the job has waited as long as it may."""
+        """Raise the error that caused the wait, if the job's time limit for waiting has been reached."""
         if not self.has_time and self._why is not None:
             raise self._why
 

@@ -9,18 +9,18 @@ from polity_cli.run.job import Job
 from polity_cli.run.run_locks import RunLock
 
 _SIGNALLED = 128
-"""Exit codes from here on say that a signal has ended the run."""
+"""Exit codes of this value or higher mean that a signal stopped the run."""
 
 
 class Ended(NamedTuple):
     """How the work ended. `code` is the command's exit code, or the code that env(1) would give instead.
 
-    `lost` is the reason if the role was lost, and `unstarted` the reason if the command was not started. If
-    `may_run_on`, some processes of the command may still run. If `has_detached`, the command of a service
-    ended while its other processes ran on.
+    `lost` is the reason if the role was lost, and `unstarted` is the reason if the command was not started.
+    `may_run_on` means that some of the command's processes may still be running. `has_detached` means that
+    the command of a service exited but left background processes.
 
-    The next three fields say why a command did not end by itself: the signal that asked the run to stop, the
-    failure of the health check, or the time limit that the command reached.
+    If the command did not exit by itself, `stopped_by` is the signal that stopped the run, `unhealthy` is the
+    health check failure, or `timed_out_s` is the time limit that was reached.
     """
 
     code: int
@@ -34,9 +34,9 @@ class Ended(NamedTuple):
     is_endless: bool = False
     """True for a Python block that is a service, which can be stopped but never counts as finished."""
     stop_cause: str = ""
-    """A reason that says more than `stopped_by`."""
+    """A more specific reason for the stop than `stopped_by`."""
     has_cut_children: bool = False
-    """The command of a job has left processes behind, and polity had to end them."""
+    """Whether polity had to stop background processes that a job's command left behind."""
 
     @property
     def reason(self) -> str:
@@ -70,7 +70,7 @@ class Ended(NamedTuple):
 
     @property
     def own_failure(self) -> str:
-        """Why the work has failed by itself, in full; "" if it has not, or was only stopped."""
+        """The full reason why the work itself failed. It is empty if the work succeeded or was stopped."""
         if self.unhealthy:
             return self.unhealthy
         if self.lost or self.stopped_by or self.timed_out_s:
@@ -100,7 +100,7 @@ class RunWork:
         """Raise NotFit if the work cannot be done on this node now. Raises PolityError."""
 
     def check_may_request(self, session: Session, job: Job) -> None:
-        """Raise Busy if the run should leave the job's seat alone for now. Raises PolityError."""
+        """Raise Busy if the run should not request the job's seat yet. Raises PolityError."""
 
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
         """Get ready during the election, so that the work can start right after it."""
@@ -109,7 +109,7 @@ class RunWork:
         """Undo `prepare`, because the work will not start for now."""
 
     def run(self, held: HeldRole) -> Ended:
-        """Work for as long as a quorum confirms the role."""
+        """Run the work for as long as a quorum confirms the role."""
         raise NotImplementedError
 
     def close(self) -> None:

@@ -43,7 +43,7 @@ class _LockAttempt(NamedTuple):
     own: Tenure | None = None
     """The tenure that it has won."""
     awaited: str | None = None
-    """The node on which earlier work may still be, if that is known."""
+    """The node on which the service may still be running, if known."""
 
 
 class WorkLock:
@@ -144,7 +144,7 @@ class WorkLock:
                 session.note_end(name, term, held.electorate.polity)
             check_released(session, name, outcome)
             if outcome.tenure is not None and outcome.tenure.holder == held.node:
-                free(session, name, reason)  # a pin has come too late
+                free(session, name, reason)  # The service was pinned too late to keep it running.
 
     def clear(self, reason: str = WORK_GONE) -> str | None:
         """Release each lock that this node holds or may still win. Raises PolityError.
@@ -196,7 +196,7 @@ class WorkLock:
         return _LockAttempt()
 
     def _has_lapsed(self, session: Session, name: str, tenure: Tenure) -> bool:
-        """Return whether another node's lock needs a lease, and that lease is over."""
+        """Return whether another node's lock depends on a lease that has expired."""
         if self._watch.term != tenure.term:
             self._watch = HolderWatch(tenure.term, self._job.bounds)
         if not tenure.is_leased:
@@ -248,7 +248,7 @@ def is_in_use(session: Session, name: str, lock: Tenure, deadline: Deadline) -> 
 
 
 def node_with_work(session: Session, name: str, lock: Tenure, deadline: Deadline) -> str | None:
-    """Return the node whose work keeps others from starting in this tenure of a lock. Raises NoQuorum."""
+    """Return the node on which the service may still be running, given this work lock. Raises NoQuorum."""
     if lock.holder is not None and not lock.is_leased:
         return lock.holder
     vacancy = lock if lock.is_vacant else lock.emptied(b"")

@@ -39,7 +39,7 @@ _LONG_FLAGS = {"--full": "f", "--exact": "x"}
 
 
 class Checker:
-    """The runner's end of a checker. `results` is a descriptor to wait for. Raises OSError.
+    """Starts a checker process. The descriptor `results` is readable when it has results. Raises OSError.
 
     With `probes`, the check also runs between its regular times, until it has passed once.
     """
@@ -55,7 +55,10 @@ class Checker:
             os.close(theirs)
 
     def read(self) -> list[str] | None:
-        """Return why each of the latest checks has failed, or "" for a success. None: the checker is dead."""
+        """Return one string per new result: the reason for a failure, or an empty string for a pass.
+
+        Return None if the checker has died.
+        """
         return os.read(self.results, PIPE_BYTES).decode().splitlines() or None
 
     def close(self) -> None:
@@ -64,7 +67,10 @@ class Checker:
 
 
 def check_once(check: HealthCheck, environment: Mapping[str, str]) -> str:
-    """Run the check in / with only these variables. Returns why it has failed, or "". Raises OSError."""
+    """Run the check once in the root directory, with only the variables in `environment`.
+
+    Return the reason for a failure, or an empty string. Raises OSError.
+    """
     results, theirs = os.pipe()
     with open(results, "rb") as answers:
         try:
@@ -80,7 +86,7 @@ def check_once(check: HealthCheck, environment: Mapping[str, str]) -> str:
 def _serve(
     check: HealthCheck, environment: Mapping[str, str], results: int, probes: bool, mask: Mask
 ) -> NoReturn:
-    """Run the check at its interval until the runner is gone. This is the checker's process."""
+    """Run the check periodically until the runner is gone. This runs in the checker process."""
     _prepare(environment, mask)
     runner = select.poll()
     runner.register(results, 0)  # a pipe without a reader reports an error
@@ -129,7 +135,7 @@ def _run_and_report(check: HealthCheck, results: int, prefix: str = "") -> bool:
 
 
 def _run(check: HealthCheck, results: int) -> str:
-    """Run the check once, and leave none of its processes. Returns why it has failed, or ""."""
+    """Run the check once, and kill any remaining processes. Return why it failed, or an empty string."""
     with ExitStack() as undo:
         output, theirs = os.pipe()
         undo.callback(os.close, output)
@@ -153,7 +159,7 @@ def _run(check: HealthCheck, results: int) -> str:
 
 
 def _watch(command: RunningCommand, output: int, results: int, until_s: float) -> bytes:
-    """Wait until the check ends, its time is up, or the runner is gone. Returns the end of its output."""
+    """Wait until the check exits, times out, or the runner is gone. Return the tail of its output."""
     text = b""
     ready = select.poll()
     ready.register(results, 0)
@@ -203,7 +209,7 @@ def finds_itself(command: str) -> bool:
 
 
 def _simple_commands(line: str) -> list[list[str]]:
-    """Split a line of the shell at its operators, and each part into words. Raises ValueError."""
+    """Split a shell command line at its operators, and each part into words. Raises ValueError."""
     tokens = shlex.shlex(line, posix=True, punctuation_chars=True)
     tokens.whitespace_split = True
     parts = groupby(tokens, lambda token: not token.strip("();<>|&"))

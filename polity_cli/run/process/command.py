@@ -12,11 +12,14 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.signals import STOP_SIGNALS
 
 KILL_TAKES_S = 1.0
-"""A process that still runs this long after KILL belongs to another user, or hangs in a disk operation."""
+"""How long to wait after SIGKILL.
+
+A process that survives longer belongs to another user, or is blocked in disk I/O.
+"""
 
 
 class RunningCommand:
-    """A command that runs: a child of this process that leads a process group of its own.
+    """A running command, which is a child of this process and leads its own process group.
 
     This process must be a subreaper (`processes.adopt_orphans`). Descendants of the command that lose their
     parent, as daemons do, then become its children, which is how they are found. So this process must start
@@ -59,7 +62,7 @@ class RunningCommand:
                 return running
 
     def signal(self, number: int) -> bool:
-        """Send a signal to the process group. False if the whole group runs as other users."""
+        """Send a signal to the process group. Return False if all its processes belong to other users."""
         if number == signal.SIGTERM:
             number = self._stop_signal
         if number == self._stop_signal:
@@ -79,7 +82,7 @@ class RunningCommand:
         running = self.running()
         outside = set(running) - set(processes.members(self.pid))
         if boottime_s() >= self._stop_sent_s + grace_s:
-            # In one call: a shell whose child ended first would exit without running its trap.
+            # Signal the group in one call: a shell whose child exited first would not run its trap.
             processes.signal_group(self.pid, self._stop_signal)
         processes.signal_all(sorted(outside), self._stop_signal)  # parents mostly have the lower IDs
         processes.signal_all(running, signal.SIGCONT)

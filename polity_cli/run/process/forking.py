@@ -17,8 +17,8 @@ warnings.filterwarnings("ignore", "This process .* is multi-threaded", Deprecati
 def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int) -> int:
     """Call `serve` in a child with its own process group, and return the child's ID. Raises OSError.
 
-    Starting a new interpreter would take ten times as long. `serve` must take no lock of another thread,
-    such as that of the log: in the child nobody would release it.
+    Starting a new interpreter would take ten times as long. `serve` must not acquire a lock that another
+    thread may hold, such as the logging lock, because nothing in the child would release it.
 
     The child must not run the handlers of this process, so all its signals are blocked. `serve` sets its own
     handlers, and then the mask that it is given. Of the descriptors that exec(2) would close, the child has

@@ -22,8 +22,8 @@ def launch(
     The command ignores the signals that were `ignored` when polity started, except a `stop_signal` other than
     TERM.
 
-    Raises OSError if it cannot be started. `subprocess` would not do: it neither runs a script without a #!
-    line, nor leaves the child unreaped (`RunningCommand.has_ended`).
+    Raises OSError if it cannot be started. `subprocess` is not suitable: it neither runs a script without a
+    #! line, nor leaves the child unreaped (`RunningCommand.has_ended`).
     """
     if stop_signal != signal.SIGTERM:
         # A shell starts background jobs with INT and QUIT ignored, and a script cannot trap such a signal.
@@ -52,7 +52,7 @@ def _exec(
     ignored: Collection[int],
     failure: int,
 ) -> NoReturn:
-    """Become the command, or write the errno to the descriptor `failure`. This is the forked child."""
+    """Execute the command in the forked child. On error, write the errno to the descriptor `failure`."""
     libc = ctypes.CDLL(None, use_errno=True)
     try:
         # prctl covers the time until `arm` is called. It is the only protection in a service that may not use

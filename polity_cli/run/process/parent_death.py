@@ -15,8 +15,9 @@ class ParentDeathSignal:
     owns one end and is signalled when the other end closes. F_SETSIG, see fcntl(2), chooses KILL as that
     signal.
 
-    The parent keeps the end whose closing counts. The group's end exists only inside a message that waits to
-    be read at the parent's end. So programs that close all inherited descriptors cannot close it.
+    The parent holds the end whose closing triggers the signal. The group's end exists only inside an unread
+    message that is queued at the parent's end, so programs that close all inherited descriptors cannot close
+    it.
     """
 
     def __init__(self) -> None:

@@ -7,7 +7,7 @@ from polity_cli.system import processes
 
 
 def continue_if_stopped(command_pid: int, polity_group: int) -> None:
-    """Continue a command that was stopped from the terminal. It would keep its role, and do no work.
+    """Resume a command that was suspended from the terminal, since it would hold its role while idle.
 
     If the command was stopped because it reads from the terminal, it gets the terminal first, provided that
     polity has it. Until then polity keeps the terminal, as other programs of a pipeline may need it.
@@ -28,7 +28,7 @@ def continue_if_stopped(command_pid: int, polity_group: int) -> None:
 
 
 def hand_terminal(owner: int, group: int) -> bool:
-    """Make `group` the terminal's foreground group if `owner` is, as a shell does. True if `group` is now."""
+    """Pass the terminal from process group `owner` to `group`. Return whether `group` now has it."""
     try:
         terminal = os.open("/dev/tty", os.O_RDWR | os.O_CLOEXEC)
     except OSError:

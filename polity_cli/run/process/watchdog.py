@@ -20,8 +20,8 @@
                      ◄────      ended STATUS       all is over; the status is that of waitpid(2)
     done             ────►                         the watchdog may exit
 
-Wherever the command would get TERM, it gets the job's stop signal. The processes that the command of a job
-leaves behind may work on for `linger_s`, under the same deadline and the same orders.
+Wherever the command would get TERM, it gets the job's stop signal. Background processes of a job's command
+may keep running for `linger_s` after it exits, under the same deadline and the same orders.
 
 The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
 was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command at once, and
@@ -53,7 +53,7 @@ POLL_S = 0.05
 _CHECK_STOPPED_S = 0.5
 """The maximum sleep, because a stopped command or a resume from suspend does not wake the watchdog."""
 _MOST_NAMED = 5
-"""How many processes a message names at most."""
+"""The maximum number of processes to list in a message."""
 _FINAL_MESSAGE_S = 0.3
 """How long processes that outlive the command, such as a `tee`, may take to end by themselves.
 
@@ -98,7 +98,7 @@ class Assignment(NamedTuple):
     locks: Sequence[int]
     """The descriptors of the run's lock, which the watchdog keeps while it lives."""
     resign: Sequence[str]
-    """The first words of the command line of `release_command`."""
+    """The leading arguments of the command line that `release_command` returns."""
     stop_signal: int = signal.SIGTERM
     lock_name: str = ""
     linger_s: float = 0.0
@@ -162,7 +162,7 @@ class _CommandWatchdog:
         self.term = ""
         """The term in which the runner holds the role; empty until `go`."""
         self.is_orphan = False
-        """The runner is dead."""
+        """Whether the runner has died."""
         self.survivors: list[int] = []
         """Processes of the command that could not be killed."""
 
@@ -191,7 +191,7 @@ class _CommandWatchdog:
         return command.reap()
 
     def _may_start(self) -> bool:
-        """Wait for `go`. False if a signal has cancelled the start, or `go` comes too late or never."""
+        """Wait for `go`. Return False if a signal cancels the start, or `go` is late or never arrives."""
         cancelled_by = ""
         while not self.term:
             # Also read the orders that follow `go` in the pipe.
@@ -221,7 +221,7 @@ class _CommandWatchdog:
         return command
 
     def _let_run(self, command: RunningCommand) -> None:
-        """Return when the command has ended, or must be stopped now."""
+        """Wait until the command exits or has to be stopped."""
         while not (command.has_ended() or self._must_stop or self._is_done):
             left_s = self._deadline_s - boottime_s()
             if left_s <= 0:
@@ -233,7 +233,7 @@ class _CommandWatchdog:
             self._follow_orders(command, min(left_s, pause_s), command.end_fd)
 
     def _let_children_finish(self, command: RunningCommand) -> None:
-        """Return when the processes that the command has left behind have ended, or must be stopped now."""
+        """Wait until the command's background processes exit or have to be stopped."""
         started_s = boottime_s()
         until_s = started_s + self._assignment.linger_s
         while running := command.running():
@@ -283,7 +283,7 @@ class _CommandWatchdog:
         hand_terminal(command.pid, self._runner_group)
 
     def _kill(self, command: RunningCommand, running: list[int], search_s: float) -> None:
-        """Kill until no process of the command is left, and report those that outlast KILL."""
+        """Send SIGKILL until none of the command's processes are left, and report any that survive."""
         give_up_at_s = boottime_s() + KILL_TAKES_S
         while running:
             command.kill(running)
@@ -297,7 +297,7 @@ class _CommandWatchdog:
                 return
 
     def _wait_for_end(self, command: RunningCommand, limit_s: float) -> None:
-        """Follow orders for a while. The end of the command's first process cuts the wait short."""
+        """Process orders for up to `limit_s`, returning early if the command's first process exits."""
         end_fd = None if command.has_ended() else command.end_fd
         self._follow_orders(command, limit_s, end_fd)
 
@@ -318,7 +318,10 @@ class _CommandWatchdog:
                     self._report(WatchdogEvent.REFUSED, rest[0])
 
     def _next_orders(self, limit_s: float | None = None, end_fd: int | None = None) -> Iterator[list[str]]:
-        """Wait for orders, and yield the words of each. This also notes `until`, `done` and a dead runner."""
+        """Wait for orders, and yield each as a list of words.
+
+        This method also handles `until`, `done` and the death of the runner.
+        """
         wake = [] if self.is_orphan else [self._orders]
         if end_fd is not None:
             wake.append(end_fd)
@@ -376,7 +379,7 @@ def _wait_for(fds: Iterable[int], limit_s: float | None) -> list[int]:
 
 
 def _warn(text: str) -> None:
-    """Write a line to stderr, unless that has to wait for a reader."""
+    """Write a line to stderr, unless that would block."""
     poll = select.poll()
     poll.register(2, select.POLLOUT)
     with suppress(OSError):

@@ -18,7 +18,10 @@ from polity_cli.run.run_locks import RunLock
 
 
 class WatchdogLink:
-    """A run's watchdog: `pid` is 0 while there is none, and `orders` and `events` are descriptors."""
+    """The runner's connection to its watchdog.
+
+    `pid` is 0 while there is no watchdog. `orders` and `events` are the descriptors of the two pipes.
+    """
 
     def __init__(self) -> None:
         self.pid = 0
@@ -85,7 +88,7 @@ class WatchdogLink:
 
 
 def environment_of(job: Job, node: str) -> dict[str, str]:
-    """Return the variables of a command and of its health check, except POLITY_TERM."""
+    """Return the environment variables for a command and its health check, except POLITY_TERM."""
     return {
         "POLITY_ROLE": job.role,
         "POLITY_NODE": node,

@@ -30,7 +30,7 @@ def check_id_for_attempts(slot_id: str, option: str) -> None:
     """Raise BadInput unless the ID can have the several attempts that `option` asks for."""
     room = MAX_SLOT_BYTES - len(attempt_slot("", 1 + MOST_RETRIES))
     _, attempt = split_attempt(slot_id)
-    # After a letter, the attempts could sort behind the next ID.
+    # If the ID ended in a letter, its retries could sort after the next ID.
     if not slot_id[-1].isdigit() or len(slot_id) > room or attempt > 1:
         raise BadInput(
             f"the ID {slot_id} does not work with {option}",

@@ -27,8 +27,8 @@ def future_slot(session: Session, job: Job, used: str, deadline: Deadline) -> Un
     agreeing, behind = _ask_clocks(session, voters, earliest_at, deadline)
     if not behind or len(behind) < agreeing:
         return None
-    is_managed_service = len(behind) == agreeing or len(behind) < min(2, len(voters))
-    if is_managed_service and _follows(job, used):
+    is_undecided = len(behind) == agreeing or len(behind) < min(2, len(voters))
+    if is_undecided and _follows(job, used):
         return None
     return Unfit(
         f"nothing was started for the slot {job.plain_slot} of {job.role}: this node's clock appears to be "
@@ -59,6 +59,6 @@ def _ask_clocks(
 
 
 def _follows(job: Job, used: str) -> bool:
-    """Return whether the job's line has no time between the `used` slot and the job's slot."""
+    """Return whether the job's schedule has no other slot between `used` and the job's slot."""
     before = time_of(job.plain_slot) - timedelta(minutes=1)
     return not is_after(slot_of(job.line, before.astimezone(cron_zone())), used)

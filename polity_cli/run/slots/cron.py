@@ -39,10 +39,10 @@ _HINT = "copy the five fields from the crontab and quote them: --slot '0 3 * * *
 
 
 def slot_of(line: str, now: datetime | None = None) -> str:
-    """Return the latest time of `line` up to `now`, such as `2026-11-24T03:00Z`. Raises BadInput.
+    """Return the latest slot of `line` up to `now`, such as `2026-11-24T03:00Z`. Raises BadInput.
 
-    `line` has the five fields of crontab(5), or is a nickname such as `@daily`. `now` has a time zone; by
-    default it is the present time in the zone of cron.
+    `line` has the five fields of crontab(5), or is an alias such as `@daily`. `now` must have a time zone,
+    and defaults to the current time in cron's time zone.
     """
     return _nearest_slot(line, now or datetime.now(cron_zone()), is_past=True)
 
@@ -57,14 +57,15 @@ def latest_slots(line: str, count: int, now: datetime | None = None) -> list[str
 
 
 def next_slot(line: str, now: datetime) -> str:
-    """Return the first time of `line` after `now`, which has the line's time zone. Raises BadInput."""
+    """Return the first slot of `line` after `now`, in whose time zone `line` is read. Raises BadInput."""
     return _nearest_slot(line, now, is_past=False)
 
 
 def _nearest_slot(line: str, now: datetime, *, is_past: bool) -> str:
     """Return the line's latest slot up to `now`, or its first slot after `now`. Raises BadInput.
 
-    CronSim gets no time zone, because its search never ends at some clock changes within an hour.
+    CronSim is given naive times, because with a time zone it loops forever at some clock changes that fall
+    within an hour.
     """
     fields = schedule_of(line)
     zone = now.tzinfo
@@ -87,7 +88,10 @@ def _nearest_slot(line: str, now: datetime, *, is_past: bool) -> str:
 
 
 def has_fixed_time(fields: str) -> bool:
-    """Say whether neither minute nor hour begins with *. Cron makes up for such a time if it is skipped."""
+    """Return whether neither the minute nor the hour field begins with `*`.
+
+    Cron still runs such a job if a clock change skips its time.
+    """
     minute, hour, *_ = fields.split()
     return not minute.startswith("*") and not hour.startswith("*")
 
@@ -105,7 +109,7 @@ def firing_times(local: datetime, *, is_fixed: bool) -> list[datetime]:
 
 
 def times_of(line: str) -> str:
-    """Return the times of `line` as a text that does not depend on their spelling. Raises BadInput."""
+    """Return a canonical form of a schedule, which is the same for all its spellings. Raises BadInput."""
     try:
         parsed = CronSim(schedule_of(line), datetime.now(UTC))
     except CronSimError:
@@ -150,14 +154,14 @@ def time_of(slot: str) -> datetime:
 
 
 def slot_at(time_s: int) -> str:
-    """Return the slot of a time, in seconds since 1970."""
+    """Return the slot for a Unix time."""
     return datetime.fromtimestamp(time_s, UTC).strftime(_SLOT)
 
 
 def cron_zone() -> tzinfo:
     """Return the zone of CRON_TZ, else of /etc/localtime, else UTC. Raises BadInput for a wrong CRON_TZ.
 
-    TZ does not count: in a crontab it only sets the zone of the job.
+    TZ is ignored, because in a crontab it affects only the job and not its schedule.
     """
     name = os.environ.get("CRON_TZ", "").removeprefix(":")
     if not name:

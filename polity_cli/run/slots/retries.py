@@ -63,12 +63,12 @@ from polity_cli.run.work import Ended
 from polity_cli.system.clock import Deadline, backoff_s
 
 _OTHERS_START_S = 60.0
-"""How long an unfit node waits for another node to use the slot. A timer may start a minute late.
+"""How long an ineligible node waits for another node to use the slot. A timer may start a minute late.
 
-A drained node waits for MAY_TAKE_S, because its drain may have caused a hand-over.
+A drained node waits for MAY_TAKE_S, because its drain may have caused a handover.
 """
 _ASK_S = 60.0
-"""How often to ask a quorum although nothing seems to change, in case this node's voter has missed news."""
+"""How often to query a quorum while nothing seems to change, in case the local voter missed a change."""
 _POLL_S = 1.0
 """The minimum polling interval. A voter that runs as a hook can handle about one query per second."""
 _VOTE_S = 0.2
@@ -82,7 +82,7 @@ _HOOKS_PENALTY_S = 15.0
 
 It is three times a slow election.
 """
-_PASSING = NoQuorum, OutcomeUnknown, SerfError, NotFounded
+_TRANSIENT_ERRORS = NoQuorum, OutcomeUnknown, SerfError, NotFounded
 
 
 def has_failed(run: SlotRun) -> bool:
@@ -98,7 +98,7 @@ def described(role: str, run: SlotRun) -> str:
 
 
 class SlotProgress(NamedTuple):
-    """What a quorum knows of a slot: the role's tenure, and the slot's attempts, newest first."""
+    """The state of a slot according to a quorum: the role's tenure, and the attempts, newest first."""
 
     tenure: Tenure = VACANT
     runs: Sequence[SlotRun] = ()
@@ -164,9 +164,9 @@ class Attempts:
         return self.own.get(max(attempts, default=0))
 
     def make(self, execute: Callable[[Job], Ended]) -> Ended:
-        """Have `execute` run attempts until this process has nothing more to do.
+        """Call `execute` for each attempt until this process has nothing more to do.
 
-        Returns the end of the attempt that settled the slot. Raises PolityError if no attempt here did.
+        Return the result of the final attempt. Raises PolityError if this process did not make it.
         """
         job = self._for_rerun() if self._job.is_rerun else self._job
         while True:
@@ -207,7 +207,8 @@ class Attempts:
             self._frontend.report(f"{why}; waiting {wait_limit_s:.0f} s for another node to start")
         with self._closing_follower():
             while True:
-                with suppress(*_PASSING), self._session() as session:  # in doubt, report
+                # If the query keeps failing, the slot is reported as not started.
+                with suppress(*_TRANSIENT_ERRORS), self._session() as session:
                     if used := refusal(session, job._replace(role=self._role)):
                         return used
                 if monotonic() >= until_s:
@@ -247,7 +248,7 @@ class Attempts:
                             self._look(session)
                         pause_s = self._pause_s(session)
                         failures = 0
-                except _PASSING:
+                except _TRANSIENT_ERRORS:
                     if self._left_s() <= 0:
                         raise
                     failures += 1
@@ -284,7 +285,7 @@ class Attempts:
         return max(_POLL_S, job.bounds.lease_s / 4)
 
     def _pause_after(self, latest: SlotRun, left_s: float, *, has_agent: bool) -> float:
-        """Like `_pause_s`, after an attempt that has ended without a success."""
+        """Return the result of `_pause_s` for the case that the latest attempt ended without success."""
         job = self._job
         is_new = latest.attempt not in self._ended_s
         if is_new:
@@ -319,7 +320,7 @@ class Attempts:
         return SlotTaken(text, is_news=not is_reported_elsewhere, hint=self._hint())
 
     def _look(self, session: Session) -> None:
-        """Ask a quorum, and end the tenure of an attempt whose lease is over. Raises PolityError."""
+        """Refresh `progress`, and recall the role if the attempt's lease has expired. Raises PolityError."""
         deadline = Deadline(self._job.timeout_s)
         tenure = session.tenure_of(self._role, deadline=deadline)
         if not tenure.has_had(self._job.slot):
@@ -353,7 +354,7 @@ class Attempts:
         return progress_of(slot, tenure, log)
 
     def _recall(self, session: Session, tenure: Tenure, attempt: int) -> None:
-        """Take the role from an attempt whose lease is over. Raises PolityError."""
+        """Recall the role from an attempt whose lease has expired. Raises PolityError."""
         before = self._recalled
         self._recalled = attempt  # first, because a recall that raises may have taken effect
         outcome = session.recall(
@@ -413,7 +414,7 @@ class Attempts:
         return has_news
 
     def _left_s(self) -> float:
-        """Return how long from now an attempt may still start: until the next slot, and by --start-within."""
+        """Return the time left to start an attempt, as limited by the next slot and by --start-within."""
         job = self._job
         if not job.line:
             return inf

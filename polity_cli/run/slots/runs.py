@@ -36,18 +36,18 @@ SHARED_ROLE_HINT = Hint(
     for_library="a role uses each slot once: give this work a role of its own",
 )
 _TENURES_PER_SLOT = 4
-"""Tenures to read at first for each slot: a slot adds two to the log, and other holders add more."""
+"""How many log entries to read initially per slot. A slot adds two, and other holders add more."""
 _SHORT_LOG = 64
 _LONG_H = 2
-"""A start this many hours after its slot is probably at a time that --slot does not name."""
+"""If a job starts this many hours after its slot, --slot probably does not match the real schedule."""
 _STARTS_S = 60
-"""cron starts a line within its minute, so a pause that begins later has not skipped the slot."""
+"""Cron starts a job within its scheduled minute, so a pause that begins later did not skip the slot."""
 MAY_TAKE_S = 300
 """How late a command may start: the election takes time, and an earlier command may still run."""
 
 
 class SlotPaused(SlotTaken):
-    """The role is paused, so the slot gets no command, and no further attempt."""
+    """The role is paused, so the slot is skipped and is not retried."""
 
 
 def slot_paused(job: Job) -> SlotPaused:
@@ -72,7 +72,7 @@ class SlotOutcome(Enum):
 
 
 class SlotRun(NamedTuple):
-    """One attempt for a slot. The times are in seconds since 1970; None if they are not known."""
+    """One attempt to run a slot. The times are Unix times, or None if unknown."""
 
     slot: str
     fate: SlotOutcome
@@ -88,12 +88,12 @@ class SlotRun(NamedTuple):
 
     @property
     def recorded(self) -> str:
-        """The slot as the voters record it, which names the attempt too."""
+        """The slot as the voters record it, including the suffix of a retry."""
         return attempt_slot(self.slot, self.attempt)
 
     @property
     def how_it_ended(self) -> str:
-        """The outcome as a predicate, for example "is running"."""
+        """The outcome as a verb phrase, for example "is running"."""
         why = f": {self.reason}" if self.reason else ""
         match self.fate:
             case SlotOutcome.RUNNING:
@@ -124,7 +124,7 @@ class SlotRun(NamedTuple):
         return self.fate is SlotOutcome.UNKNOWN or (self.fate is SlotOutcome.CUT_OFF and not self.reason)
 
     def settled_by(self, current: Tenure) -> "SlotRun":
-        """Return this run with the register's exit code for it, if the log leaves its end in doubt."""
+        """Return this run with the exit code from `current`, if the log does not show how it ended."""
         if self.is_in_doubt and self.recorded == current.slot and current.exit_code is not None:
             return self._replace(fate=SlotOutcome.ENDED, exit_code=current.exit_code)
         return self
@@ -136,18 +136,18 @@ class SlotRun(NamedTuple):
         )
 
     def ended(self, reason: str, at: int) -> "SlotRun":
-        """Return this run as it is after its tenure has ended for this reason."""
+        """Return a copy of this run, updated for a tenure that ended at `at` with `reason`."""
         ending = ending_of(reason)
         if ending.is_complete:
             return self._replace(fate=SlotOutcome.ENDED, exit_code=ending.code, ended_at=at)
         return self._replace(fate=SlotOutcome.CUT_OFF, ended_at=at, reason=split_note(reason)[0])
 
     def is_of_another(self, line: str) -> bool:
-        """Return whether the slot is known to have been used for a cron line with other times."""
+        """Return whether the slot is known to have been used by a job with a different schedule."""
         return self.user is not None and bool(self.user.line) and not self.user.has_times_of(line)
 
     def data(self) -> dict[str, object]:
-        """Return the run for JSON."""
+        """Return the run as a dictionary for JSON output."""
         return {
             "slot": self.slot,
             "attempt": self.attempt,
@@ -169,9 +169,9 @@ def read_runs(
     deadline: Deadline,
     counts: Callable[[SlotRun], bool] = lambda run: True,
 ) -> list[SlotRun]:
-    """Ask a quorum what became of the slots of a role, newest first. Raises the errors of a query.
+    """Read the results of a role's slots from a quorum, newest first. Raises PolityError.
 
-    The list reaches back to the latest `count` runs for which `counts` is true, if the voters know so many.
+    The list includes the latest `count` runs for which `counts` is true, if the voters have that many.
     """
     name, outcome = session.who_is_meant(role, deadline=deadline)
     current = answered(name, outcome, session.electorate())
@@ -208,7 +208,7 @@ def with_lease_expiry(
     if not runs or runs[0].fate is not SlotOutcome.RUNNING or runs[0].term != current.term:
         return list(runs)
     if own_voter.running_lease(session, role):
-        return list(runs)  # this spares the other voters a query for each healthy command
+        return list(runs)  # This avoids querying the other voters about every healthy command.
     leases = session.leases(role, deadline=deadline)
     # A run records its lease before it uses its slot, so a lease that no voter has must have expired.
     # `lease_is_over` alone would miss a lease that a voter change did not copy individually.
@@ -216,15 +216,15 @@ def with_lease_expiry(
     if not has_no_running_lease and not lease_is_over(current, leases):
         return list(runs)
     if session.tenure_of(role, deadline=deadline) != current:
-        return list(runs)  # the command may have ended well since the log was read
-    cut_off = runs[0]._replace(fate=SlotOutcome.CUT_OFF, reason=f"the lease of {current.holder} is over")
-    return [cut_off, *runs[1:]]
+        return list(runs)  # The command may have succeeded since the log was read.
+    interrupted = runs[0]._replace(fate=SlotOutcome.CUT_OFF, reason=f"the lease of {current.holder} is over")
+    return [interrupted, *runs[1:]]
 
 
 def slot_runs(entries: Sequence[HistoryEntry], current: Tenure | None = None) -> list[SlotRun]:
-    """Return the commands that these tenures started for slots. Both are listed newest first.
+    """Return the slot runs that are recorded in these log entries. Both lists are ordered newest first.
 
-    The `current` tenure knows the latest slot even if the log does not reach back to it.
+    The `current` tenure supplies the latest slot if the log does not reach back that far.
     """
     runs = []
     for index, entry in enumerate(entries):
@@ -264,14 +264,14 @@ def _unlogged(current: Tenure) -> SlotRun:
 
 
 def slot_time(slot: str) -> int | None:
-    """Return the time of a cron line's slot, in seconds since 1970; None for other slots."""
+    """Return the Unix time of a cron slot, or None for any other kind of slot."""
     with suppress(ValueError):
         return int(time_of(slot).timestamp())
     return None
 
 
 def age_s(slot: str) -> float:
-    """Return how long ago the time of a cron line's slot was, by this node's clock."""
+    """Return the seconds since a cron slot was due, according to this node's clock."""
     return time() - time_of(slot).timestamp()
 
 
@@ -307,8 +307,8 @@ def _latest_for(runs: Sequence[SlotRun], slot: str) -> SlotRun | None:
 def known_as_done(session: Session, job: Job) -> SlotTaken | None:
     """Return the error for a slot whose command has ended, if this node's own ledger proves that.
 
-    Every later tenure keeps the slot of a chosen vacancy, so no quorum is needed. A tenure with a holder may
-    still free its slot.
+    Once a vacancy has been committed, its slot stays used in every later tenure, so no quorum is needed. A
+    tenure that has a holder may still free its slot.
     """
     if not job.slot or job.attempt > 1:
         return None
@@ -332,10 +332,10 @@ def refusal(session: Session, job: Job) -> SlotTaken | None:
 def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTaken | None:
     """Return the error for a used slot in which the job's command did not run, or may not have.
 
-    `current` is the role's tenure, if a quorum has just named it.
+    `current` is the role's tenure, if a quorum has just reported it.
     """
     if job.attempt > 1:
-        return None  # `retries.py` finds out
+        return None  # `retries.py` handles later attempts.
     deadline = Deadline(QUERY_TIMEOUT_S)
 
     def counts(run: SlotRun) -> bool:
@@ -356,7 +356,7 @@ def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTa
 
 
 def _known_runs(session: Session, job: Job, current: Tenure) -> list[SlotRun]:
-    """Return the run of the job's slot, if this node's ledger knows all about it up to `current`."""
+    """Return the run of the job's slot, if this node's ledger has its full history up to `current`."""
     try:
         if not has_voting_ledger(session, Deadline(QUERY_TIMEOUT_S)):
             return []
@@ -444,8 +444,9 @@ def _long_past(job: Job) -> SlotTaken | None:
 def _is_another_job(run: SlotRun, job: Job, node: str) -> bool:
     """Return whether another job has used the slot.
 
-    The same line may give each node another command, as with `$(hostname)`. So where the times are the same,
-    only the node that ran the command can tell. With the same crontab on all nodes, that node has both lines.
+    One cron line may expand to a different command on each node, for example with `$(hostname)`. If the
+    schedules are the same, only the node that ran the command can therefore detect a second job. That node
+    has both jobs, provided that all nodes share a crontab.
     """
     if run.user is None or run.user.command == user_of(job).command:
         return False
@@ -464,23 +465,24 @@ def due_slots(line: str, count: int, now_s: float | None = None) -> list[str]:
 def with_missed(runs: Sequence[SlotRun], due: Sequence[str], line: str | None = None) -> list[SlotRun]:
     """Return these runs, plus a missed run for each `due` slot that has no run, newest first.
 
-    Slots before the oldest run are left out, because the voters may have forgotten their commands. With
-    the cron `line` of the due slots, so are the runs of other lines, whose success must not hide a failure.
+    Slots before the oldest run are omitted, because the voters may no longer have their history. If the
+    schedule `line` is given, runs of other schedules are omitted too, so that their success cannot hide a
+    failure.
     """
     by_slot = {run.slot: run for run in runs}
     oldest = runs[-1].slot if runs else NO_SLOT
-    slot_runs = [run for run in runs if line is None or not run.is_of_another(line)]
+    result = [run for run in runs if line is None or not run.is_of_another(line)]
     for slot in due:
         run = by_slot.get(slot)
         if run is None and is_after(slot, oldest):
-            slot_runs.append(SlotRun(slot, SlotOutcome.MISSED))
-        elif run is not None and run not in slot_runs:
-            slot_runs.append(SlotRun(slot, SlotOutcome.MISSED, reason=f"{run.user} used the slot"))
-    return sorted(slot_runs, key=lambda run: order_of(run.recorded), reverse=True)
+            result.append(SlotRun(slot, SlotOutcome.MISSED))
+        elif run is not None and run not in result:
+            result.append(SlotRun(slot, SlotOutcome.MISSED, reason=f"{run.user} used the slot"))
+    return sorted(result, key=lambda run: order_of(run.recorded), reverse=True)
 
 
 def pause_of(slot: str, log: Sequence[HistoryEntry]) -> HistoryEntry | None:
-    """Return the pause in a log, newest first, that kept the command of a cron line's slot from starting."""
+    """Return the pause that caused a cron slot to be skipped, or None. `log` is ordered newest first."""
     slot_at = time_of(slot).timestamp()
     ended_at = inf
     for entry in log:
@@ -491,10 +493,10 @@ def pause_of(slot: str, log: Sequence[HistoryEntry]) -> HistoryEntry | None:
 
 
 def with_pauses(runs: Sequence[SlotRun], log: Sequence[HistoryEntry]) -> list[SlotRun]:
-    """Return these runs, in which a slot that was missed during a pause counts as paused."""
-    slot_runs = []
+    """Return `runs`, with each slot that was missed during a pause marked as paused."""
+    result = []
     for run in runs:
         is_unexplained = run.fate is SlotOutcome.MISSED and not run.reason
         pause = pause_of(run.slot, log) if is_unexplained else None
-        slot_runs.append(run if pause is None else run._replace(fate=SlotOutcome.PAUSED, reason=pause.reason))
-    return slot_runs
+        result.append(run if pause is None else run._replace(fate=SlotOutcome.PAUSED, reason=pause.reason))
+    return result

@@ -18,7 +18,7 @@ from polity_cli.system.files import make_private_folder
 
 
 class SlotLock:
-    """The wait of one run, for `slot`. All runs of a role on this node have the same `path`."""
+    """The lock of one run that is waiting for `slot`. All local runs of a role use the same `path`."""
 
     def __init__(self, path: str, slot: str) -> None:
         self._minute = int(time_of(slot).timestamp()) // 60
@@ -27,12 +27,12 @@ class SlotLock:
         self._fd = self._open()
 
     def other(self) -> str:
-        """Return the slot of another run that waits for the same or a later time; "" if this run may wait.
+        """Return the slot of another run that is waiting for the same or a later time.
 
-        Raises OSError.
+        If there is none, take the lock and return an empty string. Raises OSError.
         """
         if not os.fstat(self._fd).st_nlink:
-            removed = self._fd  # by the last run that has waited
+            removed = self._fd  # The last waiting run has removed the file.
             self._fd = self._open()
             os.close(removed)
         if (minute := locked_byte(self._fd, self._minute)) is not None:

@@ -16,17 +16,17 @@ from polity_cli.run.slots.cron import times_of
 
 _NOTE = re.compile(r" ?\[(?:cron ([^;\[]+); )?command ([0-9a-f]{4})\]$")
 _LONGEST_LINE = 28
-"""A longer line is noted as `#` and a digest of its times, which leaves room for the reason."""
+"""A longer schedule is recorded as `#` and a digest, which leaves room for the reason."""
 
 
 class SlotUser(NamedTuple):
-    """A job as the log knows it. `line` is empty for --slot-id."""
+    """The identity of a job as recorded in the log. `line` is empty for --slot-id."""
 
     line: str
     command: str
 
     def has_times_of(self, line: str) -> bool:
-        """Return whether the two lines name the same times, however they are spelt."""
+        """Return whether `line` is the same schedule as this job's, regardless of spelling."""
         return _digest_of(self.line) == _digest_of(line)
 
     def __str__(self) -> str:
@@ -35,14 +35,14 @@ class SlotUser(NamedTuple):
 
 
 def user_of(job: Job) -> SlotUser:
-    """Return the job as its note names it."""
+    """Return the identity under which this job is recorded in the log."""
     line = " ".join(job.line.split())
     command = hashlib.sha256(b"\0".join(map(os.fsencode, job.argv))).hexdigest()[:4]
     return SlotUser(line if len(line) <= _LONGEST_LINE else _digest_of(line), command)
 
 
 def noted(job: Job, reason: str) -> str:
-    """Return the reason for a tenure of this job: with a slot, `reason` and the note."""
+    """Return `reason`, followed by a note that identifies the job if it has a slot."""
     if not job.slot:
         return reason
     user = user_of(job)
@@ -56,7 +56,7 @@ def noted(job: Job, reason: str) -> str:
 
 
 def split_note(reason: str) -> tuple[str, SlotUser | None]:
-    """Return a reason of the log without its note, and the job that the note names."""
+    """Split a logged reason into its text and the job that its note identifies."""
     note = _NOTE.search(reason)
     if note is None:
         return reason, None
@@ -66,5 +66,5 @@ def split_note(reason: str) -> tuple[str, SlotUser | None]:
 def _digest_of(line: str) -> str:
     try:
         return "#" + hashlib.sha256(times_of(line).encode()).hexdigest()[:8]
-    except BadInput:  # a digest already, or no line
+    except BadInput:  # `line` is empty, or is already a digest.
         return line

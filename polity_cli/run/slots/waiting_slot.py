@@ -18,7 +18,7 @@ class WaitingSlot:
         self._slot_lock: SlotLock | None = None
 
     def check(self, job: Job, why: PolityError | None, *, has_role: bool) -> None:
-        """Raise SlotTaken if another run waits for the cron line in place of this run."""
+        """Raise SlotTaken if another run on this node is waiting for the same or a later slot."""
         role = job.role
         slot = job.plain_slot
         if has_role or not job.is_cron_slot or not job.wait:
