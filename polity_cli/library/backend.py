@@ -25,7 +25,7 @@ from polity_cli.system.stop import Stop
 
 
 class GivenSettings(NamedTuple):
-    """The settings that a program has given."""
+    """The settings that the application passed to `Polity`."""
 
     rpc_addr: str | None = None
     rpc_auth_file: str | None = None
@@ -34,7 +34,7 @@ class GivenSettings(NamedTuple):
 
 
 class Backend:
-    """The operations on roles need only `client`. All else is a method."""
+    """Provides access to a real cluster. Role operations use `client`, and all others have a method."""
 
     standby_wait_s = STANDBY_WAIT_S
 
@@ -44,7 +44,10 @@ class Backend:
 
     @staticmethod
     def open(place: GivenSettings, serf: SerfClient | None) -> "Backend":
-        """Read the settings, and connect to nothing yet. With `serf`, the configuration names no cluster."""
+        """Load the settings, without connecting yet.
+
+        If `serf` is given, it selects the cluster instead of the configuration file.
+        """
         if serf is None:
             return Backend(Client(settings.load(**place._asdict()), is_service=True))
         namespace = environment.DEFAULT_NAMESPACE if place.namespace is None else place.namespace
@@ -60,7 +63,7 @@ class Backend:
 
     @property
     def has_callers_serf(self) -> bool:
-        """Whether the program's own connection to Serf is open, on which a closed `Polity` still works."""
+        """Whether the application's own Serf connection is open, so that a closed `Polity` still works."""
         return self._is_callers_serf and not self.client.serf().closed
 
     def hold(self, job: Job, closed: Stop, *, kill: bool, log: Callable[[], logging.Logger]) -> Hold:

@@ -52,15 +52,18 @@ from polity_cli.wire.report import Phase
 T = TypeVar("T")
 
 OVERTIME_S = 1.0
-"""How long after the limit of its wait a hold may take to finish an attempt, and to leave the queue."""
+"""The extra time after its wait times out in which a hold may finish an attempt and leave the queue."""
 HOOKS_OVERTIME_S = 10.0
-"""Hooks need seconds to grant even a free role, so an attempt that nothing has refused gets this too."""
+"""Additional time for an attempt that has not been refused. Hooks need seconds to grant even a free role."""
 RELEASE_S = 30.0
-"""How long `release` waits: longer than voters may take. A signal handler may block the end by a lock that
-the interrupted code has, and must return then."""
+"""How long `release` waits, which is longer than the voters may take.
+
+The wait must be limited: in a signal handler, the release can block on a lock that the interrupted code
+holds.
+"""
 
 _open_holds: "set[Hold]" = set()
-"""The holds of this process that wait for their role or have it."""
+"""The holds in this process that are waiting for their role or holding it."""
 
 
 @checks_types
@@ -103,23 +106,23 @@ class Hold:
         self._error: BaseException | None = None
         self._decided, self._ended = Stop(), Stop()
         self._winning, self._ending = threading.Lock(), threading.Lock()
-        """Each is taken for good by the first thread that comes to do this."""
+        """These make acquiring and ending happen only once: the first thread to take each lock keeps it."""
         self._verdict: dict[str, bool] = {}
         self._callers: Callers | None = None
         self._has_exit = False
-        """Whether the hold was entered as a context manager, whose exit gives the role back."""
+        """Whether the hold was entered as a context manager, which releases the role on exit."""
         self._exit: object = None
         self._thread: threading.Thread | None = None
         self._task: asyncio.Task[object] | None = None
         self._is_in_block = False
         self._is_leaving = False
-        """Whether the hold is to end. Its thread or task may then wait for the role again."""
+        """Whether the hold has been asked to end. Its thread or task may then wait for the role again."""
         self._has_cancelled = False
         self._earlier_cancellations = 0
 
     @property
     def role(self) -> str:
-        """The name of the role; with `max`, that of the seat once it is held."""
+        """The name of the role. With `max`, this becomes the name of the seat once one is held."""
         return self._job.role if self._held is None else self._held.job.role
 
     @property
@@ -140,7 +143,8 @@ class Hold:
     @property
     def lost(self) -> threading.Event:
         """Set when the role is lost. A loss is final."""
-        self._validity.check_clock()  # gevent runs no thread of polity while the program computes
+        # Under gevent, polity's threads do not run while the program is computing.
+        self._validity.check_clock()
         return self._validity.lost
 
     def wait(self, seconds: float | None = None) -> bool:
@@ -226,7 +230,7 @@ class Hold:
                         await wait_for_stop(self._decided)
             if not (late := self._give_up_if_undecided()):
                 self._outcome()
-        except GeneratorExit:  # the coroutine may not wait any more
+        except GeneratorExit:  # A coroutine that is being closed must not await anything.
             self._leave(None)
             raise
         except BaseException:
@@ -252,7 +256,7 @@ class Hold:
             raise self._loss() from error
 
     def _check_new(self, task: "asyncio.Task[object] | None") -> None:
-        """Raises BadInput for a used hold, and Busy if the caller would wait for itself."""
+        """Raise BadInput if this hold was already used, or Busy if the caller would deadlock on itself."""
         if self._thread is not None:
             raise BadInput(
                 f"this hold of {self.role} has already been used", hint="call `hold` for each block"
@@ -271,28 +275,28 @@ class Hold:
         self._run.is_nested = lambda: any(validity.may_work for validity in outer)
 
     def _is_around(self, task: "asyncio.Task[object] | None") -> bool:
-        """Whether this hold cannot end while the calling thread, or this task of it, waits."""
+        """Return whether this hold encloses the calling thread or `task`, and cannot end while it waits."""
         if self._thread is not threading.current_thread() or self._is_leaving:
             return False
         if self._task is not None:
             return task in (None, self._task)
         if self._thread is threading.main_thread():
             return True
-        # A thread of a pool may have entered this hold for other work, which any thread will finish.
+        # A pool thread may have entered this hold for an earlier work item, which any thread can finish.
         return (callers := self._callers) is not None and callers.have_moved_on()
 
     def _is_own_call(self) -> bool:
-        """Whether the caller is the thread or the task that has entered this hold."""
+        """Return whether the caller is the thread or task that entered this hold."""
         if self._thread is not threading.current_thread():
             return False
         return self._task is None or self._task is asyncio.current_task(self._task.get_loop())
 
     def _settle(self, *, starts: bool) -> bool:
-        """Whether the work starts. The first caller decides, in one step that needs no lock."""
+        """Return whether the block starts. The first caller decides, atomically and without a lock."""
         return self._verdict.setdefault("starts", starts)
 
     def _waits_s(self) -> Iterator[float]:
-        """How long the caller waits for the thread that wins the role."""
+        """Yield the successive timeouts for which the caller waits on the thread that acquires the role."""
         limit_s = self._job.wait_for_s + OVERTIME_S
         yield limit_s if limit_s < threading.TIMEOUT_MAX else inf
         if self._run.uses_hooks and self._run.why_waiting is None:
@@ -313,7 +317,7 @@ class Hold:
         raise late
 
     def _give_up_if_undecided(self) -> PolityError | None:
-        """Return the error of a wait that is over. Polity's thread cleans up without the caller."""
+        """Abandon the wait if it has no result yet, and return the error. Another thread cleans up."""
         if self._decided.is_set():
             return None
         why = self._run.why_waiting or NoQuorum(
@@ -383,7 +387,7 @@ class Hold:
         grace_s = self._job.bounds.grace_s
         limit_s = boottime_s() + (self._job.wait_for_s if self._job.wait else 0)
         held = self._run.acquire()
-        # The lease may be over already, and a successor at work.
+        # The lease may already have expired, and another holder may be running.
         while held.new_holder().step(boottime_s()) is not HolderOrder.GO_ON:
             took_s = boottime_s() - held.confirmed_s
             late = NoQuorum(
@@ -398,7 +402,7 @@ class Hold:
         return held
 
     def _release(self, code: int | None, limit_s: float = inf) -> None:
-        if sys.is_finalizing():  # no other thread runs any more; this node's voter gives the role back
+        if sys.is_finalizing():  # No other thread can run now, so this node's voter releases the role.
             return
         try:
             self._leave(code)
@@ -408,7 +412,7 @@ class Hold:
         self._ended.wait(limit_s)
 
     def _leave(self, code: int | None) -> None:
-        """Have the hold end. `code` is the exit code of the block, or None if the block has not started."""
+        """Start ending the hold. `code` is the block's exit code, or None if the block has not started."""
         if not self._settle(starts=False):
             code = None
         self._is_leaving = True
@@ -416,7 +420,7 @@ class Hold:
         if not (self._ending.locked() or self._ended.is_set() or sys.is_finalizing()):
             try:
                 start_thread_atomically(f"polity release {self.role}", self._end, code)
-            except RuntimeError:  # threads have run out, or the interpreter exits
+            except RuntimeError:  # No more threads can be started, or the interpreter is exiting.
                 self._end(code)
 
     def _end(self, code: int | None) -> None:
@@ -451,7 +455,8 @@ class Hold:
         try:
             self._run.close()
         finally:
-            _open_holds.discard(self)  # last, so that a child forked before closes its copy of the lock
+            # This comes last, so that a child that is forked earlier still closes its copy of the lock.
+            _open_holds.discard(self)
 
     def _cancel_soon(self, task: "asyncio.Task[object]") -> None:
         def cancel() -> None:
@@ -466,7 +471,7 @@ class Hold:
         return RoleLost(f"{self.role} (term {self.term}) was lost: {why}", why=why)
 
     def _disown(self) -> None:
-        """After a fork: otherwise the child would keep the role locked after its parent's death."""
+        """Drop the hold in a forked child, which would otherwise keep the lock after its parent dies."""
         self._settle(starts=False)
         self._is_leaving, self._decided, self._ended = True, Stop(), Stop()
         self._decided.set()
@@ -475,7 +480,8 @@ class Hold:
         self._frontend.stop.set()  # under gevent, a thread may take one more step before it ends
         if self._confirmer is not None:
             self._confirmer.stop()
-        with suppress(OSError):  # another thread was closing a socket; the other holds must follow
+        # Another thread may have been closing a socket. The other holds must still be dropped.
+        with suppress(OSError):
             self._run.close_inherited()
 
 
@@ -483,7 +489,7 @@ _CLOSED = "its Polity was closed"
 
 
 def lose_all(closed: Stop) -> None:
-    """Signal a loss to the blocks of the `Polity` that has set `closed`. They keep their roles."""
+    """Report a loss to all holds of the `Polity` that set `closed`, without releasing their roles."""
     for hold in list(_open_holds):
         if hold._closed is closed:
             hold._validity.lose(_CLOSED)

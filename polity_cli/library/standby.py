@@ -29,11 +29,14 @@ from polity_cli.system.threads import shared_future, start_thread, start_thread_
 T = TypeVar("T")
 
 _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 1.0, 30.0
-"""After a failure. The first lets another waiter win, and a repaired service is back after the longest."""
+"""The initial and the maximum delay after a failure.
+
+The initial delay lets another waiter win, and the maximum limits how long a repaired service stays down.
+"""
 _STEADY_S = 60.0
 """Work that has lasted this long has recovered from its earlier failures, as in `polity status`."""
 _WAIT_LIMIT_S = 10.0
-"""How long work may take to stop before that is worth a message: the default of `kill_grace_s`."""
+"""How long the work may take to stop before a warning is logged. This is the default of `kill_grace_s`."""
 
 _open_standbys: "set[Standby]" = set()
 _working_for: "contextvars.ContextVar[Held | None]" = contextvars.ContextVar("polity standby", default=None)
@@ -48,7 +51,7 @@ class Held:
 
     def __init__(self, hold: Hold, log: Callable[[], logging.Logger]) -> None:
         self.role = hold.role
-        """The name of the role; with `max`, that of the seat."""
+        """The name of the role or, with `max`, of the seat."""
         self.term = hold.term
         """The fencing token, which is unique to this holder."""
         self.seat = hold.seat
@@ -103,7 +106,7 @@ class Held:
 
 
 class _NotStopped(Exception):
-    """`stop` has raised the cause of this error, so the work may still run."""
+    """The `stop` function raised the exception in `__cause__`, so the service may still be running."""
 
 
 class _NotAwaited(BadInput):
@@ -265,7 +268,7 @@ class Standby:
             keep_role()
             raise
         except RoleLost:
-            if held.valid:  # so the work has lost another role
+            if held.valid:  # The exception is about a different role that the work held.
                 raise
         finally:
             held.lost.set()
@@ -306,7 +309,7 @@ class Standby:
                     await self._supervise(hold, held)
 
     async def _supervise(self, hold: Hold, held: Held) -> None:
-        """The work has a task of its own, so that it is cancelled once, and its clean-up is not."""
+        """Run the work in its own task, so that it is cancelled only once and its cleanup can finish."""
         loop, stopping = asyncio.get_running_loop(), asyncio.Event()
         task = loop.create_task(self._work_in_task(held, stopping), name=f"polity work {held.role}")
 
@@ -359,7 +362,7 @@ class Standby:
             )
 
     def _pause_after(self, failure: BaseException | None) -> float:
-        """Log how an attempt has ended, and return the pause before the next one. Raises what cannot heal."""
+        """Log the result of an attempt, and return the delay before the next one. Raise permanent errors."""
         held, self._held = self._held, None
         if isinstance(failure, _NotStopped | _NotAwaited):
             raise failure
@@ -419,7 +422,7 @@ class Standby:
             self._task.cancel()
 
     def _can_wait(self) -> bool:
-        """Whether the standby can end while this thread waits."""
+        """Return whether the calling thread can wait for the standby without blocking it."""
         if os.getpid() != self._pid:
             return False
         if self._task is None:
@@ -440,7 +443,7 @@ class Standby:
 
 
 def close_all(standbys: Iterable[Standby]) -> None:
-    """Close these standbys side by side. Work that does not stop in time keeps its role."""
+    """Close these standbys concurrently. A service that does not stop in time keeps its role."""
     standbys = list(standbys)
     for standby in standbys:
         standby._ask_to_stop()
@@ -450,7 +453,7 @@ def close_all(standbys: Iterable[Standby]) -> None:
 
 
 def _in_background(function: Callable[[], object]) -> None:
-    """For what may take long, and so must not block `close`."""
+    """Call `function` in a new thread, because it may be slow and must not block `close`."""
     try:
         start_thread_atomically("polity standby", function)
     except RuntimeError:  # Python 3.12 starts no thread while it exits
@@ -488,7 +491,10 @@ def _accepts(function: Callable[..., object], count: int) -> bool:
 
 
 def _arguments(start: Callable[..., object], held: Held) -> tuple[Held, ...]:
-    """An optional parameter gets nothing, because it means something else: `scheduler.start(paused)`."""
+    """Return the arguments for `start`, which include `held` only if it requires an argument.
+
+    An optional parameter usually means something else, as in `scheduler.start(paused)`.
+    """
     return () if _accepts(start, 0) else (held,)
 
 

@@ -21,7 +21,7 @@ from polity_cli.system.threads import start_thread, start_thread_atomically
 from polity_cli.system.timers import Alarm, KillTimer
 
 _LINGER_S = 0.25
-"""How long the thread of the deadlines outlives the last hold, so that short blocks in a row share it."""
+"""How long the deadline thread outlives the last hold, so that consecutive short blocks can reuse it."""
 
 
 class Validity:
@@ -42,7 +42,7 @@ class Validity:
         self._callbacks: list[Callable[[], object]] = []
 
     def check_clock(self) -> None:
-        # Without the lock while all is well, because a signal handler may ask.
+        # Avoid the lock while the hold is valid, because a signal handler may call this.
         if not self.over.is_set() and self._holder is not None and not self.renews(boottime_s()):
             self._drive(lambda holder: None)
 
@@ -56,11 +56,11 @@ class Validity:
 
     @property
     def may_work(self) -> bool:
-        """Whether the block has not ended, and its lease still covers it: after a loss too."""
+        """Whether the block is still running and covered by its lease, even if the role has been lost."""
         return (holder := self._holder) is not None and boottime_s() < holder.covered_until_s
 
     def start(self, held: HeldRole, timer: KillTimer | None) -> None:
-        """Start with the confirmation that `held` has. With a `timer`, a loss kills the process."""
+        """Start tracking from the last confirmation of `held`. With a `timer`, a loss kills the process."""
         holder = held.new_holder()
         holder.on_start(boottime_s())
         with self._lock:
@@ -69,7 +69,7 @@ class Validity:
         _deadlines.add(self, holder.wake_s)
 
     def start_without_deadline(self, held: HeldRole) -> None:
-        """For `polity_cli.testing`, in which only `lose` ends a hold."""
+        """Start tracking a hold that never expires. `polity_cli.testing` calls `lose` instead."""
         self._holder, self._held = Holder(held.job, held.node, held.tenure.term, inf), held
 
     def on_answer(self, asked_s: float, answer: Tenure | PolityError) -> None:
@@ -92,7 +92,8 @@ class Validity:
                 self.why = holder.lost
                 self.lost.set()
                 self.over.set()
-        # Threads of their own: a slow callback or log must delay no renewal, and no deadline of another hold.
+        # Use separate threads, so that a slow callback or logger cannot delay a renewal or another hold's
+        # deadline.
         for notice in notices if self._log().isEnabledFor(logging.DEBUG) else ():
             with suppress(RuntimeError):
                 start_thread_atomically("polity notice", self._log().debug, "%s", notice.text)
@@ -100,7 +101,7 @@ class Validity:
             callbacks, self._callbacks = self._callbacks, []
             try:
                 start_thread_atomically("polity loss", self._report_loss, held, callbacks)
-            except RuntimeError:  # an error would end the caller, a thread that serves the other holds too
+            except RuntimeError:  # Raising would kill the calling thread, which also serves other holds.
                 self._report_loss(held, callbacks)
 
     def on_loss(self, callback: Callable[[], object]) -> None:
@@ -111,7 +112,7 @@ class Validity:
         callback()
 
     def finish(self) -> None:
-        """Record that the block was left. Its time may have run out just before."""
+        """Record that the block has exited, after a final check of its deadline."""
         if not self.is_valid and self._held is None:
             self.over.set()
             return
@@ -123,7 +124,10 @@ class Validity:
         _deadlines.discard(self)
 
     def lose_in_child(self) -> None:
-        """After a fork, in the child. The old locks may belong to threads that do not exist here."""
+        """Mark the hold as lost in a forked child.
+
+        The locks are replaced, because they may be held by threads that do not exist in the child.
+        """
         self._lock, self.lost, self.over = threading.Lock(), threading.Event(), Stop()
         self._held = self._holder = self._timer = None
         self.why = "this process is a fork of the process that holds it"
@@ -131,7 +135,7 @@ class Validity:
         self.over.set()
 
     def check_deadlines(self) -> float | None:
-        """Act on the time. Returns when to call this again, by `boottime_s`, or None if never."""
+        """Enforce the deadlines. Return when to call this again, by `boottime_s`, or None if never."""
         held, holder = self._held, self._holder
         if held is None or holder is None:
             return None
@@ -163,7 +167,7 @@ def _report_overrun(log: logging.Logger, held: HeldRole) -> None:
 
 
 class _Deadlines:
-    """One thread for the deadlines of all holds. It never asks the voters, because a query may hang."""
+    """Checks the deadlines of all holds in one thread. It sends no queries, because they may hang."""
 
     def __init__(self) -> None:
         self.reset()
@@ -172,11 +176,11 @@ class _Deadlines:
         self._lock = threading.Lock()
         self._watched: set[Validity] = set()
         self._alarm: Alarm | None = None
-        """Exists while the thread runs."""
+        """The timer that wakes the thread, or None while the thread is not running."""
         self._ring_at_s = inf
 
     def add(self, validity: Validity, due_s: float) -> None:
-        """Raises OSError, RuntimeError."""
+        """Check `validity` at `due_s`, starting the thread if necessary. Raises OSError, RuntimeError."""
         new = None
         with self._lock:
             if self._alarm is None:
@@ -184,7 +188,9 @@ class _Deadlines:
                 self._ring_at_s = inf
             self._watched.add(validity)
             self._ring_by(due_s)
-        if new is not None:  # without the lock, because gevent switches here and may not know that lock
+        # Start the thread outside the lock: gevent switches greenlets here, and may not have patched the
+        # lock.
+        if new is not None:
             try:
                 start_thread("polity deadlines", self._run, new)
             except RuntimeError:
@@ -206,7 +212,7 @@ class _Deadlines:
 
     def _run(self, alarm: Alarm) -> None:
         while True:
-            alarm.wait()  # it rings until it is set again, which each path below does
+            alarm.wait()  # The alarm stays triggered until it is set again, which each path below does.
             with self._lock:
                 watched, self._ring_at_s = list(self._watched), inf
                 if not watched:

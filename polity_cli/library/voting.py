@@ -28,9 +28,9 @@ from polity_cli.voter.events import Voter
 from polity_cli.voter.ledger import Ledger, ledger_path
 
 _TICK_S = 0.25
-"""How soon the voter notices `close` while the caller's stream is silent, which only the caller may end."""
+"""How often the voter checks for `close` while the caller's stream is idle. Only the caller may stop it."""
 _TIDY_S = 10.0
-"""How often the voter removes the files of unused roles, which only take room."""
+"""How often the voter removes the run files of unused roles, which only waste space."""
 
 
 def start_voting(
@@ -82,14 +82,14 @@ class _Voting:
                     self._log().error("%s has stopped voting: %s. %s", node, error, reworded(error.hint))
 
     def _tidy(self, node: str) -> None:
-        """No agent and no hook does this on a node for which a program votes."""
+        """Remove unused run files periodically, since this node has no agent or hook that would do so."""
         if monotonic() >= self._tidy_at_s:
             self._tidy_at_s = monotonic() + _TIDY_S
             with suppress(OSError), no_fork():
                 remove_unused(self._client.settings.state_dir, self._client.settings.namespace, node)
 
     def _until_closed(self, events: Iterable[Event]) -> Iterator[Event | None]:
-        """Yield the caller's events until `closed` is set. A silent stream yields None now and then."""
+        """Yield the caller's events until `closed` is set, and None periodically while a stream is idle."""
         if not isinstance(events, Stream):
             yield from takewhile(lambda _: not self._closed.is_set(), events)
             return
@@ -111,7 +111,7 @@ class _Voting:
 
 
 class _Rewording(logging.LoggerAdapter[logging.Logger]):
-    """For the voter, which logs the hints of its ledger's errors."""
+    """Rewords the error hints that the voter logs, so that they suit library users."""
 
     def log(self, level: int, msg: object, *args: object, **options: Any) -> None:
         self.logger.log(
