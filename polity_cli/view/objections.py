@@ -47,15 +47,15 @@ class Objection(NamedTuple):
 
 def objections(view: View, seat: str, target: str | None = None) -> list[Objection]:
     """Return the reasons not to stop the service on a seat, and not to start it on `target` if given."""
-    objections = [
+    result = [
         *pin_objections(view, seat, target),
         *_blocks(view, seat),
         *_running_jobs(view, seat),
         *_mirror(view, seat, target),
     ]
     if target is not None:
-        objections += target_objections(view, seat, target)
-    return objections
+        result += target_objections(view, seat, target)
+    return result
 
 
 def target_objections(view: View, seat: str, target: str) -> list[Objection]:
@@ -71,7 +71,7 @@ def pin_objections(view: View, seat: str, target: str | None = None) -> Iterator
 
 
 def _blocks(view: View, seat: str) -> Iterator[Objection]:
-    nodes = [node for node, found in standbys(view, seat).items() if found.state is Eligibility.STRAY]
+    nodes = [node for node, candidate in standbys(view, seat).items() if candidate.state is Eligibility.STRAY]
     previous = view.left_on(seat)
     if previous is not None and previous not in view.alive:
         nodes.append(previous)

@@ -62,7 +62,7 @@ class Ruling(NamedTuple):
 def ruling(
     operation: Operation, objections: Iterable[Objection], *, force: bool = False, wait_for_jobs: bool = False
 ) -> Ruling:
-    """Apply the table to the objections that were `objections`.
+    """Sort `objections` by how the table says that `operation` handles them.
 
     With `force`, a command warns instead of refusing or waiting, except that it still refuses a pinned
     service. With `wait_for_jobs`, it waits for a running job.

@@ -25,7 +25,7 @@ from polity_cli.wire.codec import RESPONSE_BYTES
 from polity_cli.wire.report import Phase
 
 _FEW_ROLES = 10
-"""Up to this many held roles, one query per role is fast enough, and more releases answer it."""
+"""With up to this many held roles, use one query per role, which is fast enough and more widely supported."""
 _LIST_S = 1.0
 """The time limit for listing all leases. Agents need milliseconds, but early releases never answer."""
 
@@ -37,7 +37,7 @@ def read_queue_view(session: Session, seat: str, deadline: Deadline) -> View:
 
 
 def read_members(session: Session) -> dict[str, str]:
-    """Return the Serf status of each node. Only the places of live nodes count."""
+    """Return the Serf status of each node, which is needed to ignore the queue entries of dead nodes."""
     return {member.name: member.status for member in session.members()}
 
 
@@ -126,7 +126,7 @@ def _places_by_key(leases: Iterable[RunningLease]) -> dict[str, Sequence[Place]]
     for lease in leases:
         if is_place(lease.role):
             by_key[lease.role[:KEY_LENGTH]].append((lease.role, lease.node, lease.term))
-    return {key: in_serving_order(found) for key, found in by_key.items()}
+    return {key: in_serving_order(entries) for key, entries in by_key.items()}
 
 
 def _parse_notes(texts: Mapping[str, Mapping[str, str]]) -> dict[str, dict[str, StandbyNote]]:

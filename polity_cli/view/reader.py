@@ -141,7 +141,7 @@ def _roles_to_report(view: View, seats: Collection[str] | None, depth: Depth) ->
 
 
 def _with_jobs(session: Session, view: View, seats: Collection[str]) -> View:
-    """Add the tenures of the `--with` jobs. They get their own time limit, which no silent node uses up."""
+    """Add the tenures of the `--with` jobs, under a new timeout in case a silent node used up the first."""
     registers = dict(view.registers)
     for seat in seats:
         for job in view.jobs_with(seat):

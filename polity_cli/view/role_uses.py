@@ -6,7 +6,7 @@ from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.wire.report import Origin, Phase, WorkReport
 
 HAND_OVER_S = 10
-"""A vacancy with a standby is a hand-over for this long. Hooks need some seconds for one."""
+"""How long a vacant role with a standby counts as being in a handover. With hooks, one takes seconds."""
 
 
 def effective_use(recorded: RoleUse | None, reported: Iterable[WorkReport]) -> RoleUse | None:

@@ -63,7 +63,7 @@ def standby(view: View, seat: str, node: str) -> StandbyNode:
 
 def waiting(view: View, seat: str) -> list[str]:
     """Return the nodes that are expected to take the seat over, the next holder first."""
-    return [node for node, found in standbys(view, seat).items() if found.is_waiting]
+    return [node for node, candidate in standbys(view, seat).items() if candidate.is_waiting]
 
 
 def why_unfit(report: NodeReport, work: WorkReport) -> str:
@@ -124,7 +124,11 @@ def _eligibility(
 
 
 def _reported_problem(report: NodeReport, runs: Sequence[WorkReport]) -> str:
-    """Return the problem in a node's report. A run of an early release is not listed, but needs the disk."""
+    """Return the problem in a node's report, or an empty string.
+
+    A fault counts even if no run is listed, because runs of early versions are not reported but also need the
+    disk.
+    """
     return max((why_unfit(report, work) for work in runs), default=report.fault)
 
 

@@ -35,7 +35,7 @@ class _ViewFields(NamedTuple):
     queues: Mapping[str, Sequence[Place]] = {}
     """The places in each role's queue, in serving order. A role is missing if its queue is unknown."""
     notes: Mapping[str, Mapping[str, StandbyNote]] = {}
-    """By role and node."""
+    """The notes of standbys that have left a queue, keyed by role and then by node."""
     silent: Collection[str] = ()
     """The live nodes that were asked for a report and sent none. A node that votes by a hook never does."""
     expired_locks: Collection[str] = ()
