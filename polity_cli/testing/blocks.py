@@ -28,7 +28,10 @@ from polity_cli.testing.memory import FakeSession, FakeVoters
 
 
 class Blocks:
-    """The blocks of all nodes, under the voters' lock. `working` have won a seat, and have not left yet."""
+    """Tracks the blocks of all nodes, guarded by the voters' lock.
+
+    `working` lists those that have won a seat and have not exited yet.
+    """
 
     def __init__(self, voters: FakeVoters) -> None:
         self.voters = voters
@@ -50,7 +53,7 @@ class Blocks:
 
 
 class FakeRun:
-    """In place of `lifecycle.Run`. A role that is free goes to the block that has waited longest."""
+    """Replaces `lifecycle.Run` in the fake. A vacant role goes to the block that has waited longest."""
 
     why_waiting = None
     uses_hooks = False
@@ -117,7 +120,7 @@ class FakeRun:
         return "" if self.held.is_held_in(now) else f"{holder} (term {now.term})"
 
     def release(self, held: HeldRole, ended: Ended) -> None:
-        """Without a quorum, this leaves the role to `FakeCluster.restore_quorum`, as to an agent."""
+        """Release the role. Without a quorum, defer that until the quorum is restored, as an agent would."""
 
         def release() -> None:
             if self._voters.has_quorum and release in self._voters.listeners:
@@ -194,7 +197,7 @@ class FakeRun:
         return outcome.tenure
 
     def _start(self, *, is_lease_over: bool) -> HeldRole | None:
-        """Returns None while an earlier block of the seat still runs."""
+        """Return the held role, or None if it was lost or an earlier block is still running on its seat."""
         held = self.held
         assert held is not None
         if not held.is_held_in(self._session.tenure_of(held.job.role)):
@@ -211,7 +214,7 @@ class FakeRun:
 
 
 class FakeHold(Hold):
-    """It has no deadline: it is lost as soon as the voters say so, or lose their quorum."""
+    """A hold without a deadline. It is lost as soon as the role changes or the voters lose their quorum."""
 
     def connect(self, blocks: Blocks, node: str) -> Self:
         self._voters = blocks.voters

@@ -19,8 +19,9 @@ T = TypeVar("T")
 
 
 class Cluster(ABC):
-    """The base class of test clusters, whose voters are the `nodes` n1, n2 and so on. It is a context
-    manager.
+    """The base class of test clusters, whose voters are the `nodes` n1, n2 and so on.
+
+    Use a cluster as a context manager.
     """
 
     def __init__(self, size: int = 3) -> None:

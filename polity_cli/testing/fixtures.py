@@ -13,13 +13,13 @@ from polity_cli.testing.fake import FakeCluster
 
 @pytest.fixture
 def fake_cluster() -> Iterator[FakeCluster]:
-    """Three nodes in memory. `Polity()` and `Polity.connect()` are on n1."""
+    """Provide an in-memory cluster of three nodes. `Polity()` and `Polity.connect()` are on n1."""
     with FakeCluster() as cluster:
         yield cluster
 
 
 @pytest.fixture
 def agent_cluster() -> Iterator[AgentCluster]:
-    """A newly bootstrapped cluster of three real agents. `Polity()` is on n1."""
+    """Provide a newly bootstrapped cluster of three real agents. `Polity()` is on n1."""
     with AgentCluster() as cluster:
         yield cluster

@@ -30,7 +30,10 @@ from polity_cli.transport.port import Node
 
 
 class FakeVoters:
-    """`lock` guards everything. `listeners` are called under it after each change."""
+    """Holds the voters' state in memory.
+
+    `lock` guards all of it, and is held while the `listeners` are called after each change.
+    """
 
     def __init__(self, nodes: Collection[str]) -> None:
         self.lock = threading.RLock()
@@ -84,12 +87,12 @@ class FakeVoters:
 
 
 class FakeSession(Session):
-    """The real session makes the orders. This one decides them in memory."""
+    """A session that builds operations like the real one, but decides them in memory."""
 
     def __init__(self, voters: FakeVoters, node: str, stop: Stop) -> None:
         self.node, self.stop, self._memory = node, stop, voters
         self.voters = cast(Any, SimpleNamespace(rng=SystemRandomness()))
-        # This ledger belongs to no enrolled voter, so questions about queues go to `self.voters`.
+        # This ledger belongs to no listed voter, so queries about queues go to `self.voters`.
         identity = SimpleNamespace(voter=b"")
         self.ledger = cast(Any, SimpleNamespace(register=self._register, me=lambda: identity))
 
