@@ -21,7 +21,7 @@ from polity_cli.wire.report import QUORUM_ENDS, REPORT, NodeReport, ShutdownStag
 
 _POLL_S = 0.5
 _POLL_PER_NODE_S = 0.03
-"""Every waiting voter asks every node, so a large cluster polls less often."""
+"""The polling interval per live node. Every waiting voter queries every node, so large clusters poll less."""
 _SYSTEMD_LIMIT_S = 5.0
 _EXTEND_TIMEOUT_S = 90
 """systemd still kills an agent that hangs for this long during the wait."""
@@ -116,7 +116,7 @@ class ShutdownCoordinator:
         return hold.awaited_nodes(alive, reports, monotonic())
 
     def _count_voters(self, session: Session, electorate: Electorate, alive: set[str]) -> VoterCensus:
-        """Ask the other voters, but only until those that stay are a quorum."""
+        """Ask the other voters whether they are shutting down, until those that stay up form a quorum."""
         others = {voter.node for voter in electorate.voters} - {session.node}
         census = VoterCensus(electorate, staying=set(), leaving={session.node}, silent=others & alive)
         if not census.is_quorum(alive) and not self._leaving:

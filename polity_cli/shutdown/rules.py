@@ -17,7 +17,7 @@ STRAGGLER_S = 15.0
 
 
 class VoterCensus(NamedTuple):
-    """The voters' nodes by their state. A `silent` voter is alive according to Serf, but has not answered."""
+    """The voter nodes, grouped by state. A `silent` voter is alive in Serf, but has not responded."""
 
     electorate: Electorate
     staying: set[str]
@@ -33,7 +33,7 @@ class VoterCensus(NamedTuple):
 
 
 class QuorumHold:
-    """The state of one voter's wait, which began at `began_s`."""
+    """Tracks how long one voter has to delay its shutdown, starting at `began_s`."""
 
     def __init__(self, began_s: float, *, is_reboot: bool = False) -> None:
         self._began_s = began_s
