@@ -143,7 +143,7 @@ if TYPE_CHECKING:  # type checkers and editors cannot follow `__getattr__`
     from polity_cli.version import __version__ as __version__
     from polity_cli.watch.iterator import Watch
     from polity_cli.watch.outbox import RoleChange
-else:  # and a type checker that sees `__getattr__` accepts any name
+else:  # Hide `__getattr__` from type checkers, which would otherwise accept any name.
 
     def __getattr__(name: str) -> object:
         if name not in __all__ and name not in _MODULES:

@@ -84,20 +84,26 @@ _TICK_S = 1.0
 _READY_TIMEOUT_S = 10.0
 """systemd waits this long at most for the voter to be ready, so that a machine also boots without Serf."""
 _SWITCH_INTERVAL_S = 0.00005
-"""While one thread computes (say, carries 10,000 roles over), the others wait this long for the interpreter
-lock after each system call. Python's default of 5 ms is as long as a whole election. A non-voter keeps
-the default: on an overloaded machine, threads that wake this often for the lock keep it overloaded."""
+"""The thread switch interval on a voter.
+
+While one thread is busy, for example copying 10,000 roles to new voters, the others wait this long for the
+GIL after each system call. Python's default of 5 ms is as long as a whole election. A non-voter keeps the
+default, because such frequent wake-ups would keep an overloaded machine overloaded.
+"""
 _DEFAULT_SWITCH_INTERVAL_S = sys.getswitchinterval()
 _EXCHANGE_BUSY_TIMEOUT_S = 1.0
 """The exchange waits this long at most for a locked ledger, because it answers no reads meanwhile."""
 _JOIN_TIMEOUT_S = 1.0
-"""A thread ends within milliseconds of the stop, unless it is in a call to a Serf agent that hangs."""
+"""How long to wait for a thread. It exits within milliseconds, unless it is blocked on a hung Serf agent."""
 _PART_ENDS_S = 10.0
-"""Enough for a part to end its running command, so that its successor finds its files and its port free."""
+"""How long a component may take to stop its command, and free its files and port for its replacement."""
 _SIGNAL_DELAY_S = 0.01
-"""Enough for the thread that handles signals to take one that has just arrived."""
+"""The time allowed for the signal thread to handle a signal that has just arrived."""
 _ORPHAN_DELAY_S = 15.0
-"""Long enough for a service manager to restart a killed run, which then releases its role itself."""
+"""The delay before releasing a killed run's role.
+
+It is long enough for a service manager to restart the run, which then releases the role itself.
+"""
 
 
 class _Part:
@@ -122,7 +128,7 @@ class _Part:
 
 
 class Agent:
-    """The service. The thread that calls `run` only votes, so that voting never waits for other work.
+    """Runs the daemon. The thread that calls `run` only votes, so that voting never waits for other work.
 
     `load_settings` reads the configuration again. With `sets_voter_tag`, the agent marks its node as a voter.
     """
@@ -150,7 +156,7 @@ class Agent:
         self._voter_list = NO_POLITY, 0
         """The cluster ID and the epoch in the ledger, when the agent last looked."""
         self._announced_list = NO_POLITY, 0
-        """The same from the latest announcement, until it has been compared with the ledger."""
+        """The cluster ID and epoch of the latest announcement, until they are compared with the ledger."""
         self._votes = True
         """Whether this node was a voter when the agent last looked."""
         self._watcher: AgentWatcher | None = None
@@ -381,7 +387,7 @@ class Agent:
                 self._record_follower.fetch_soon()
 
     def _is_of_interest(self, member: Member) -> bool:
-        """Return whether this member's change calls for a poll. A poll for each would slow a fleet down."""
+        """Return whether a change of this member needs a poll. Polling for all would slow large clusters."""
         namespace = self._settings.namespace
         is_tagged = member.tags.get(namespace) == VOTER_TAG or events_tag(namespace) in member.tags
         return is_tagged or member.name == self._node
@@ -456,7 +462,7 @@ class Agent:
         start_thread("tags", self._tag_keeper.run, self._stopping)
 
     def _open_voter(self, node: str) -> None:
-        """Open and check the ledger, and start the two threads that write beside the voter."""
+        """Open and check the ledger, and start the heartbeat and inspector threads."""
         state_dir = self._settings.state_dir
         namespace = self._settings.namespace
         self._node = node
@@ -632,7 +638,7 @@ def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False
     agent = Agent(settings, load_settings, sets_voter_tag=sets_voter_tag)
     agent.run()
     if not agent.is_terminated:
-        # From here on a stop signal ends the process, and a further HUP waits for the next agent.
+        # From here on, a stop signal kills the process, and SIGHUP stays pending for the restarted agent.
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
@@ -645,7 +651,7 @@ def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False
 def _check_address(serf: SerfClient, rpc_addr: str) -> None:
     """Raise SerfUnreachable if Serf uses an address that this machine lacks.
 
-    With ip_nonlocal_bind, the Serf of a copied disk starts at the address of its original.
+    With ip_nonlocal_bind, Serf on a cloned machine can start with the address of the original.
     """
     node = node_name(serf)
     for me in serf.members():
@@ -658,10 +664,10 @@ def _check_address(serf: SerfClient, rpc_addr: str) -> None:
 
 def _check(ledger: Ledger) -> None:
     """Raise LedgerError if the ledger is damaged or read-only, before the agent reports that it votes."""
-    damages = ledger.check()
-    if damages:
+    problems = ledger.check()
+    if problems:
         raise LedgerError(
-            f"the ledger {ledger.path} is damaged: {damages[0]}",
+            f"the ledger {ledger.path} is damaged: {problems[0]}",
             hint="this node cannot vote, because the ledger stores its votes. Move the file away (keep it) "
             "and restart `polity agent`; the node then becomes a new voter",
         )

@@ -710,7 +710,7 @@ class Polity:
         return election
 
     def _forget_threads(self) -> None:
-        """After a fork. The child neither votes nor watches, and has none of its parent's operations."""
+        """Reset the state in a forked child, which has none of its parent's voter, watches or operations."""
         for feed in self._feeds:
             feed.abandon()
         self._running, self._feeds, self._voter = set(), set(), None
