@@ -14,16 +14,19 @@ from polity_cli.view.role_uses import HAND_OVER_S
 
 
 class BlockedPeriod(NamedTuple):
-    """A time in which no node could start, because the work might be on `node`. The times are Unix times."""
+    """A period in which no node could start the service, because it might still be running on `node`.
+
+    The times are Unix times.
+    """
 
     node: str
     since: int
     until: int | None
-    """None if the block lasts."""
+    """None if the service is still blocked."""
 
 
 class _LockPeriod(NamedTuple):
-    """The terms in a row in which one node had the work lock. A pin and its end begin new terms."""
+    """Consecutive terms in which one node held the work lock. Pinning and unpinning each start a new term."""
 
     node: str
     since: int
@@ -39,16 +42,16 @@ def blocks_in(
     role_log: Sequence[HistoryEntry], lock_log: Sequence[HistoryEntry], now: int
 ) -> Iterator[BlockedPeriod]:
     """Yield the blocks, oldest first. Both logs are newest first."""
-    for period in _stays(lock_log):
+    for period in _lock_periods(lock_log):
         until = None if period.end is None else period.end.at
         shortest_s = 1 if period.was_unblocked else HAND_OVER_S
         later = _terms_after(period.node, role_log, up_to=(until or now) - shortest_s)
-        if later and later[0].at >= period.since and _has_held_back(period, later):
+        if later and later[0].at >= period.since and _has_prevented_start(period, later):
             yield BlockedPeriod(period.node, later[0].at, until)
 
 
-def _stays(lock_log: Sequence[HistoryEntry]) -> Iterator[_LockPeriod]:
-    """Yield the stays of the work lock, oldest first."""
+def _lock_periods(lock_log: Sequence[HistoryEntry]) -> Iterator[_LockPeriod]:
+    """Yield the periods in which a node held the work lock, oldest first."""
     period = None
     for entry in reversed(lock_log):
         if period is not None and entry.holder != period.node:
@@ -73,10 +76,13 @@ def _terms_after(node: str, role_log: Sequence[HistoryEntry], up_to: int) -> lis
     return []
 
 
-def _has_held_back(period: _LockPeriod, later: Sequence[HistoryEntry]) -> bool:
-    """Return whether the lock was in force. That of a dead node also stays while no other node wants it."""
+def _has_prevented_start(period: _LockPeriod, later: Sequence[HistoryEntry]) -> bool:
+    """Return whether the lock actually prevented a start.
+
+    The lock of a dead node also remains in the log for as long as no other node requests it.
+    """
     if period.was_unblocked or not period.can_lapse:
         return True
-    if any(entry.holder not in (None, PAUSED) for entry in later):  # that node has waited
+    if any(entry.holder not in (None, PAUSED) for entry in later):  # that node had to wait
         return True
-    return not ending_of(later[0].reason).is_withdrawn  # a node that gives its role back is alive
+    return not ending_of(later[0].reason).is_withdrawn  # a node that releases its role is alive

@@ -30,7 +30,7 @@ from polity_cli.transport.port import ANSWER_S
 
 MAX_CHANGES = 20
 CHANGES_OF_ROLE = 5
-"""Keeps a role that changes hands every minute from crowding out the others."""
+"""This limit keeps a role whose holder changes every minute from displacing the other roles' changes."""
 MAX_SLOTS = 100
 SLOTS_OF_ROLE = 7
 _TENURES = 2 * SLOTS_OF_ROLE + 2
@@ -38,13 +38,16 @@ _TENURES = 2 * SLOTS_OF_ROLE + 2
 _ROWS = 2 * _TENURES
 """A ledger also has rows for tenures that were accepted but never chosen."""
 _ALL_ROWS = 2_000
-"""More than a ledger keeps of a role."""
+"""This is more rows than a ledger keeps for one role."""
 _ASK_FOR_S = 0.02
-"""A refresh starts no further query after this time, because a page or a scrape is waiting."""
+"""An update starts no new query after this time, because a browser or a metrics scrape is waiting."""
 _ASK_ONCE_FOR_S = 10.0
-"""A command has no later refresh that could fill the gaps."""
+"""The time limit for a one-shot command, which has no later update that could fill the gaps."""
 _CHECK_ONCE_FOR_S = 0.3
-"""For the times of tenures that are probably right. Agents answer about a hundred roles, hooks about two."""
+"""How long a one-shot command spends confirming tenure times that are probably correct.
+
+This covers about a hundred roles if the voters run `polity agent`, and about two if they run as hooks.
+"""
 _BRIEF_S = 60
 """A shorter vacancy counts as part of the next change: a node took the role over from a dead holder."""
 
@@ -69,7 +72,7 @@ class RecentChanges:
     """The recent history of all roles. Call `update` with the current tenures, as a quorum reported them.
 
     Set `is_once` if there will be only one update, as in `polity metrics`. That update may take longer, and
-    asks the voters about no vacant lock.
+    does not query the voters about vacant locks.
     """
 
     def __init__(self, *, is_once: bool = False, now: Callable[[], float] = time) -> None:
@@ -78,7 +81,7 @@ class RecentChanges:
         self._tenures: dict[str, Tenure] = {}
         self._to_ask: dict[str, Tenure] = {}
         self._asked_terms: dict[str, int] = {}
-        """The term up to which a quorum has told the log of each role."""
+        """For each role, the term up to which its log has been read from a quorum."""
         self._unexplained: dict[str, int] = {}
         """The roles whose latest change lacks only its reason, each with the time of that change."""
         self._latest: dict[str, HolderChange] = {}
@@ -96,11 +99,14 @@ class RecentChanges:
         return self._latest.get(role)
 
     def log(self, role: str) -> Sequence[HistoryEntry]:
-        """Return the log from the current tenure back, if it is known: more for a service, or a pause."""
+        """Return the role's log, newest first, or nothing if the current tenure's entry is unknown.
+
+        Earlier tenures are included only for a service, or if the log contains a pause.
+        """
         return self._logs.get(role, ())
 
     def runs(self, role: str) -> Sequence[SlotRun]:
-        """Return the commands of a role's latest slots, newest first, and back to its last success."""
+        """Return the runs of a role's latest slots, newest first, going back at least to its last success."""
         return self._slots.get(role, ())
 
     def newest(self) -> list[HolderChange]:
@@ -126,7 +132,7 @@ class RecentChanges:
     ) -> None:
         """Read the logs of the roles whose tenure has changed. With `may_ask`, also ask the voters.
 
-        The leases of the `running` roles are known to run.
+        `running` lists the roles that are known to have an unexpired lease.
         """
         former_services = self._services
         self._services = services
@@ -158,7 +164,7 @@ class RecentChanges:
             self._doubt(role, tenure, known[0].at)
 
     def _needs_other_logs(self, role: str, own_log: Sequence[HistoryEntry], *, had_slot: bool) -> bool:
-        """Whether the other voters may know something that changes the verdict on a job."""
+        """Return whether the other voters may have log entries that change the state of a job."""
         if not had_slot and _is_end_in_doubt(self._slots[role]):
             return True
         return _may_lack_runs(own_log, self._asked_terms.get(role, 1))
@@ -168,7 +174,7 @@ class RecentChanges:
         return role in self._services or is_unfinished_job or _is_maintenance(role, tenure)
 
     def _doubt(self, role: str, tenure: Tenure, at: int) -> None:
-        """Note how urgently the voters must confirm the time and the reason of a tenure without a reason."""
+        """Queue a tenure that has no reason, by urgency, for the voters to confirm its time and reason."""
         is_service = role in self._services
         is_end = tenure.is_vacant and (tenure.slot or is_service)  # its reason says how the command exited
         if is_end or _is_maintenance(role, tenure) or (is_service and not self._is_once):
@@ -187,7 +193,7 @@ class RecentChanges:
             elif self._to_ask:
                 self._fill_gaps(session, Deadline(_ASK_FOR_S))
             elif self._unexplained:
-                # Only one: most changes have no reason, so other voters seldom know more.
+                # Check only one change. Most changes have no reason, so other voters seldom know more.
                 self._check_newest_change(session)
 
     def _fill_gaps(self, session: Session, deadline: Deadline) -> None:
@@ -197,24 +203,27 @@ class RecentChanges:
             del self._to_ask[role]
 
     def _check_newest_change(self, session: Session) -> None:
-        """Ask about the newest change without a reason. What a voter has caught up on looks new to it."""
+        """Query the voters about the newest change that has no reason.
+
+        The newest comes first because a voter logs a tenure that it missed with the time of its catch-up.
+        """
         role = max(self._unexplained, key=self._unexplained.__getitem__)
         self._ask_about(session, role)
         del self._unexplained[role]
 
     def _ask_about(self, session: Session, role: str) -> None:
-        """Store the log that a quorum has of a role. Raises NoQuorum."""
+        """Read a role's log from a quorum, and store it. Raises NoQuorum."""
         tenure = self._tenures[role]
         log = session.tenures(
             role, current=tenure, limit=_TENURES, earliest=self._clocks_agree, deadline=Deadline(ANSWER_S)
         )
         self._asked_terms[role] = tenure.term
         if not self._store(role, tenure, log):
-            self._store_slots(role, slot_runs([], tenure))  # the voters were enrolled after this tenure
+            self._store_slots(role, slot_runs([], tenure))  # the voters were added after this tenure
             return
         if len(log) < _TENURES:
             return
-        with suppress(NoQuorum):  # a long log may take hooks too long, now as in the next update
+        with suppress(NoQuorum):  # hooks may be too slow for a long log, and a retry would not help
             if tenure.slot and self._slots[role][0].fate is SlotOutcome.UNKNOWN:
                 self._store(role, tenure, read_log(session, role, tenure, 1, deadline=self._answer_by()))
             elif session.has_agent and _only_fails(self.runs(role)):
@@ -222,7 +231,7 @@ class RecentChanges:
                 self._store(role, tenure, log)
 
     def _check_leases(self, session: Session, running: Collection[str]) -> None:
-        """Find the commands whose nodes have died, which changes no tenure."""
+        """Detect runs whose node has died. Only the lease shows this, because the tenure does not change."""
         deadline = self._answer_by()
         with suppress(NoQuorum):  # the next update asks again
             for role, runs in self._slots.items():
@@ -243,7 +252,7 @@ class RecentChanges:
         is_long = role in self._services or any(entry.holder == PAUSED for entry in log)
         self._logs[role] = log if is_long else log[:1]
         self._latest[role] = _change(role, log, 0)._replace(reason=_reason(log[0]))
-        # What an earlier log showed as a change may be a brief vacancy or a slot by now.
+        # An entry that was stored as a change may since have turned out to be a brief vacancy or a job's run.
         for entry in log:
             self._changes.pop((role, entry.term), None)
         if not is_mark(role):
@@ -252,7 +261,7 @@ class RecentChanges:
         return True
 
     def _store_slots(self, role: str, runs: Sequence[SlotRun]) -> None:
-        """Store the latest runs of a role. An earlier log may have had more runs, or known their ends."""
+        """Store the latest runs of a role, keeping any runs and results that only an earlier read had."""
         earlier = {run.recorded: run for run in self._slots.pop(role, ()) if run.ended_at is not None}
         if not runs:
             return
@@ -272,7 +281,10 @@ class RecentChanges:
 
 
 def _up_to(tenure: Tenure, log: Sequence[HistoryEntry]) -> list[HistoryEntry]:
-    """Drop the entries after `tenure`. A service that crashes moves on while its log is read."""
+    """Return the log without the entries after `tenure`.
+
+    A crashing service can start new terms while its log is being read.
+    """
     return [entry for entry in log if entry.term <= tenure.term]
 
 
@@ -293,19 +305,25 @@ def _own_log(session: Session, role: str, tenure: Tenure) -> list[HistoryEntry]:
 
 
 def _may_lack_runs(log: Sequence[HistoryEntry], known_term: int) -> bool:
-    """Whether one voter's log may lack a run or its end, since both the last success and `known_term`."""
+    """Return whether one voter's log may be missing a run or its result.
+
+    Only terms since both the last success and `known_term` are considered.
+    """
     successes = [run.term for run in slot_runs(log) if run.term and _is_success(run)]
     first_term = max([known_term, *successes])
     recent = [entry for entry in log if entry.term >= first_term]
     if not recent or recent[-1].term > first_term or missing(recent):
         return True
-    # A run uses its slot a moment after its election, so a voter may have seen the election alone.
+    # A run records its slot shortly after its election, so a voter may have seen only the election.
     lacks_slot = any(entry.claim.startswith(LEASED) and not entry.slot for entry in recent[1:])
     return lacks_slot or any(run.is_in_doubt for run in slot_runs(recent))
 
 
 def _is_end_in_doubt(runs: Sequence[SlotRun]) -> bool:
-    """Whether it is unclear how the last attempt has ended. The verdict does not rest on one that runs."""
+    """Return whether the result of the last finished attempt is uncertain.
+
+    A running attempt is skipped, because it does not decide whether the job counts as failed.
+    """
     return next((run.is_in_doubt for run in runs if run.fate is not SlotOutcome.RUNNING), False)
 
 
@@ -334,7 +352,7 @@ def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[HolderChange]:
 
 
 def _is_start(log: Sequence[HistoryEntry], index: int) -> bool:
-    """Whether this entry only marks that a run has started on the holder, with a term of its own."""
+    """Return whether this entry only records the new term of a run that started on the existing holder."""
     entry = log[index]
     if not entry.is_transfer or ending_of(_reason(entry)).cause is Cause.LEASE_OVER:
         return False
@@ -344,7 +362,10 @@ def _is_start(log: Sequence[HistoryEntry], index: int) -> bool:
 
 
 def _change(role: str, log: Sequence[HistoryEntry], index: int) -> HolderChange:
-    """Describe the entry at this index. A brief vacancy before it adds its reason, and is skipped."""
+    """Return the change for the entry at this index.
+
+    A brief vacancy before it is skipped, but the reason for that vacancy is included.
+    """
     entry = log[index]
     before = list(log[index + 1 : index + 3])
     reasons = [_reason(entry)]

@@ -7,13 +7,13 @@ from polity_cli.run.reasons import Cause, Ending, ending_of
 from polity_cli.status.work import SeatFacts
 
 _CRASHES = 3
-"""This many in a row are no accident."""
+"""This many consecutive crashes count as a crash loop."""
 _BRIEF_S = 600
-"""A command that fails after this time has done its work for the most part."""
+"""A command that fails after running longer than this does not count as crashing."""
 _STEADY_S = 60
 """A service has recovered once it has run this long, and twice as long as in its recent failures."""
 _RESTART_S = 15
-"""A unit starts its command again within this time, and cron takes a minute."""
+"""A systemd unit restarts its command within this time, whereas cron takes a minute."""
 
 
 class PastRun(NamedTuple):
@@ -26,7 +26,10 @@ class PastRun(NamedTuple):
 
 
 def recent_crashes(seat: SeatFacts, waiting: Sequence[str], now_s: float) -> list[PastRun]:
-    """Return the crashes since the service last recovered, newest first. Too few count as none."""
+    """Return the crashes since the service last recovered, newest first.
+
+    The list is empty if there are fewer than `_CRASHES`.
+    """
     returns_to_a_node = _returns_to_a_node(seat, waiting, now_s)
     crashes: list[PastRun] = []
     for run in _past_runs(seat, now_s):
@@ -44,7 +47,7 @@ def recent_crashes(seat: SeatFacts, waiting: Sequence[str], now_s: float) -> lis
 
 
 def is_between_tries(vacant: SeatFacts, now_s: float) -> bool:
-    """Whether a vacancy is so short that a crashing service may yet start again."""
+    """Return whether a vacancy is so recent that a crashing service may still be restarted."""
     return vacant.age_s(now_s) < _STEADY_S
 
 
@@ -59,9 +62,9 @@ def _past_runs(seat: SeatFacts, now_s: float) -> Iterator[PastRun]:
 
 
 def _returns_to_a_node(seat: SeatFacts, waiting: Sequence[str], now_s: float) -> bool:
-    """Whether a node has had the role twice of late, or waits for it again.
+    """Return whether a node recently held the role twice, or held it and is waiting for it again.
 
-    That tells a service that keeps ending with 0 from nodes that take one turn each.
+    This distinguishes a service that keeps exiting with status 0 from a command that each node runs once.
     """
     holders = [entry.holder for entry in seat.log if entry.holder and now_s - entry.at <= _BRIEF_S]
     turns = [*holders, *waiting]
@@ -73,7 +76,7 @@ def _has_failed_soon(run: PastRun) -> bool:
 
 
 def _was_restarted(run: PastRun) -> bool:
-    """Whether the run has ended with 0 after a moment, and the next one has followed at once."""
+    """Return whether the run quickly exited with status 0, and the next run started immediately."""
     has_succeeded = ending_of(run.reason) == Ending(Cause.ENDED, 0)
     return has_succeeded and run.lasted_s <= _STEADY_S and run.vacant_s <= _RESTART_S
 

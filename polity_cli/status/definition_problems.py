@@ -17,9 +17,10 @@ _UNSET = "unset"
 
 
 def with_differences(facts: RoleFacts, problems: Sequence[Problem]) -> list[Problem]:
-    """Return a role's problems, and a warning if its nodes differ.
+    """Return a role's problems, plus a warning if its configuration differs between nodes.
 
-    That warning includes one about the schedule, because kind, role and node identify a problem.
+    Any warning about different schedules is merged into it, because each combination of kind, role and node
+    may occur only once.
     """
     differences = _differences(facts)
     if not differences:
@@ -67,14 +68,17 @@ def _basic_settings(services: Sequence[Reported], jobs: Sequence[Reported]) -> d
 
 
 def _members(work: WorkReport) -> str:
-    """Name the members. Only the units have an order."""
+    """Return the service's resources as text.
+
+    Addresses are sorted, because only the order of the units matters.
+    """
     addresses = sorted(member for member in work.members if "/" in member)
     units = [member for member in work.members if "/" not in member]
     return " ".join([*addresses, *units])
 
 
 def _options(reported: Sequence[Reported]) -> dict[str, dict[str, str]]:
-    """Return the words for each option, by name and node."""
+    """Return a label for the value of each option, by option name and node."""
     options = {report.node: options_of(report.work) for report in reported if report.work.options}
     names = dict.fromkeys(name for own in options.values() for name in own)
     return {name: _value_labels({node: own.get(name) for node, own in options.items()}) for name in names}

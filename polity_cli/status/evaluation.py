@@ -1,8 +1,8 @@
 """Evaluates the collected facts into the state and the problems of every service and job.
 
 `polity status`, the status page, the metrics and `polity doctor` all show this result. The rules are grouped
-by subject in the `judge_*.py` modules, and `kinds.py` explains how to add one. They make no queries, and the
-caller supplies the time.
+by subject in the `*_problems.py` modules, and `kinds.py` explains how to add one. They make no queries, and
+the caller supplies the time.
 
 An error requires positive evidence. If a role is not recorded as a service or a job, its purpose is unknown,
 so it causes an error only when a command failed or was interrupted in its slot.
@@ -51,9 +51,9 @@ def evaluate(
     voters: VoterHealth | None = None,
     marks: Mapping[str, SeatFacts] | None = None,
 ) -> Work:
-    """Return the verdict on all work at the Unix time `now_s`.
+    """Return the state and the problems of all roles at the Unix time `now_s`.
 
-    `marks` has the drained nodes.
+    `marks` holds the drain record of each drained node.
     """
     drains = marks or {}
     reports = view.reports
@@ -83,7 +83,7 @@ def evaluate(
 
 
 class _RoleTable:
-    """Judges each role by what it is for, and collects the rows."""
+    """Evaluates each role as a service, a job or another role, and collects the rows of the status."""
 
     def __init__(self, now_s: float, reports: Mapping[str, NodeReport], silent: Collection[str]) -> None:
         self.services: list[Service] = []
@@ -116,12 +116,12 @@ class _RoleTable:
         facts = facts._replace(may_be_elsewhere=bool(self._silent))
         row, problems = evaluate_job(facts, self._now_s, self._reports, is_time_known=self._is_time_known)
         self.jobs.append(row)
-        if row.state != JobState.CUT_OFF:  # that has its own words for a holder that is gone
+        if row.state != JobState.CUT_OFF:  # the `cut_off` problem already reports a missing holder
             problems += stuck_holders(facts)
         return problems
 
     def _add_other(self, facts: RoleFacts) -> list[Problem]:
-        """Add a lock, or a role of `polity elect`. A paused one shows only as maintenance."""
+        """Add a lock or a `polity elect` role. If it is paused, it is listed only under maintenance."""
         if any(seat.is_held for seat in facts.seats):
             is_idle = any(seat.idle for seat in facts.seats)
             self.held.append(row_of(facts, ServiceState.IDLE if is_idle else ServiceState.HELD))

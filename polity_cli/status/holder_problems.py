@@ -12,7 +12,7 @@ from polity_cli.wire.report import Origin
 
 
 def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Iterator[Problem]:
-    """Yield a problem for each holder on which no run works, or that Serf does not show alive."""
+    """Yield a problem for each holder that is running nothing, or that Serf does not list as alive."""
     for seat in facts.seats:
         if seat.idle:
             yield _idle(facts, seat, level_if_idle)
@@ -69,7 +69,7 @@ def row_of(facts: RoleFacts, state: ServiceState) -> Service:
 
 
 def _members(facts: RoleFacts, holders: Sequence[str]) -> Sequence[str]:
-    """Return the members that a holder reports, or else those of any node."""
+    """Return the service's resources as reported by a holder, or else by any other node."""
     holders_first = sorted(facts.reported, key=lambda report: report.node not in holders)
     for report in holders_first:
         if report.work.members:

@@ -24,7 +24,7 @@ from polity_cli.system.clock import Deadline
 _START_S = 10.0
 """How long a new holder's run may take to record a lease. Earlier versions ask for the role every 5 s."""
 _SETTLE_S = 2.0
-"""How long a role must stay idle, so that a take-over or hand-over that is just happening does not count."""
+"""How long a role must stay idle, so that a failover or switchover in progress is not reported."""
 
 
 class IdleCause(StrEnum):
@@ -35,7 +35,10 @@ class IdleCause(StrEnum):
 
 
 class _TenureOrigin(NamedTuple):
-    """When a tenure started, as a Unix time, and whether it is of a service, or transferred from a run."""
+    """The Unix time at which a tenure started, and whether a run is expected on its holder.
+
+    `is_from_run` is true for a service, and for a role that was transferred from a run.
+    """
 
     at: int
     is_from_run: bool
@@ -47,7 +50,7 @@ class _IdleCandidate(NamedTuple):
 
 
 class IdleRoles:
-    """Keeps track of the idle roles. A role whose lease runs in this node's ledger costs no query."""
+    """Keeps track of the idle roles. No query is needed if the local ledger shows an unexpired lease."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
@@ -70,9 +73,9 @@ class IdleRoles:
     ) -> dict[str, IdleCause]:
         """Return the idle roles, and why each is idle.
 
-        The leases of the `running` roles are known to run, and no run stands by for the `unattended` ones.
+        The `running` roles are known to have an unexpired lease, and the `unattended` roles have no standby.
 
-        A role that seems newly idle is checked twice, with a pause if a run may just be taking it. Each pass
+        A role that seems newly idle is checked twice, with a pause if a run may be acquiring it. Each pass
         may take `timeout_s`. The roles that a pass does not reach keep their state, and come first next time.
         """
         self._services = services
@@ -86,8 +89,8 @@ class IdleRoles:
 
     def _follow(self, tenures: Mapping[str, Tenure]) -> None:
         """Forget the tenures that are over, and put the new ones at the end of the queue."""
-        holdings = (_IdleCandidate(role, tenure) for role, tenure in tenures.items())
-        current = dict.fromkeys(holding for holding in holdings if self._may_be_idle(holding))
+        candidates = (_IdleCandidate(role, tenure) for role, tenure in tenures.items())
+        current = dict.fromkeys(holding for holding in candidates if self._may_be_idle(holding))
         self._to_check = {holding: None for holding in self._to_check if holding in current} | current
         self._origins = {holding: origin for holding, origin in self._origins.items() if holding in current}
         self._idle = {holding: cause for holding, cause in self._idle.items() if holding in current}
@@ -99,7 +102,7 @@ class IdleRoles:
         return role in self._services or tenure.is_of_a_run or _entry(tenure).is_transfer
 
     def _first_pass(self, session: Session, deadline: Deadline) -> dict[_IdleCandidate, IdleCause]:
-        """Drop the roles that work again, and return the roles that seem newly idle."""
+        """Forget the roles that are no longer idle, and return those that seem newly idle."""
         suspects = {}
         with suppress(NoQuorum):
             for holding in list(self._to_check):
@@ -136,7 +139,8 @@ class IdleRoles:
         may_run = any(lease.left_s or lease.older_s for lease in leases)
         has_had_a_lease = any(lease.term >= tenure.term for lease in leases)
         if has_had_a_lease:
-            # Neither --keep nor a run of an earlier version marks its tenure, but a service needs a run.
+            # Runs with --keep and runs of earlier versions do not mark their tenure as leased. A service
+            # always needs a run, so it is idle once its lease has expired.
             is_over = lease_is_over(tenure, leases) or (role in self._services and not may_run)
             return IdleCause.LEASE_OVER if is_over else None
         if self._is_run_overdue(session, holding, deadline, may_run=may_run):
@@ -146,7 +150,10 @@ class IdleRoles:
     def _is_run_overdue(
         self, session: Session, holding: _IdleCandidate, deadline: Deadline, *, may_run: bool
     ) -> bool:
-        """Whether a run should have taken a lease by now. With `may_run`, an earlier lease still runs."""
+        """Return whether a run should have acquired a lease by now.
+
+        `may_run` means that an earlier lease has not expired yet.
+        """
         origin = self._origin(session, holding, deadline)
         if abs(self._now() - origin.at) < _START_S:
             return False
@@ -166,20 +173,23 @@ class IdleRoles:
 
 
 def _may_be_starting(holding: _IdleCandidate, cause: IdleCause, unattended: Collection[str]) -> bool:
-    """Whether a run may just be taking a role that seems idle."""
+    """Return whether a run may be in the process of acquiring a role that seems idle."""
     if holding.role not in unattended:
         return True
-    # A run that has marked its tenure but has no lease yet has left the queue.
+    # A run that has marked its tenure as leased is no longer in the queue, even if it has no lease yet.
     return holding.tenure.is_leased and cause is IdleCause.NO_RUN
 
 
 def _read_log(session: Session, holding: _IdleCandidate, deadline: Deadline) -> list[HistoryEntry]:
-    """Return the log from this tenure back: from this node's ledger, or from a quorum if that has a gap."""
+    """Return the log up to this tenure, newest first.
+
+    It comes from the local ledger, or from a quorum if that ledger has a gap.
+    """
     role, tenure = holding
     log = merged([own_voter.history(session, role, TENURES)], tenure)
     if not log or log[0].term != tenure.term or _leads_to_run(log) is None:
         log = session.tenures(role, current=tenure, deadline=deadline)
-    # New voters have no log of the tenures that were decided before they were enrolled.
+    # New voters have no log of the tenures that were decided before they were added.
     return [entry for entry in log if entry.term <= tenure.term] or [_entry(tenure)]
 
 
@@ -188,14 +198,14 @@ def _entry(tenure: Tenure) -> HistoryEntry:
 
 
 def _leads_to_run(log: Sequence[HistoryEntry]) -> bool | None:
-    """Whether the newest tenures of this log are transfers to other nodes, the first of them from a run.
+    """Return whether the newest tenures are a chain of transfers between nodes that began at a run.
 
-    Returns None if the log has a gap before that is clear.
+    Return None if a gap in the log makes this impossible to determine.
     """
     for entry, earlier in zip_longest(log, log[1:]):
         assert entry is not None
         before = earlier if earlier and earlier.term == entry.term - 2 else None
-        # A node transfers a role to itself when a run starts there, here one with --keep.
+        # A node transfers a role to itself when a run starts there. In this case the run uses --keep.
         if not entry.is_transfer or (before and before.holder == entry.holder):
             return False
         if entry.after[ID_BYTES:].startswith(LEASED):

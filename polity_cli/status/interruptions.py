@@ -9,14 +9,17 @@ from polity_cli.run.reasons import Ending, ending_of
 
 
 class WorkInterruption(NamedTuple):
-    """`at` is the Unix time at which the voters have logged it. The work may have stopped long before."""
+    """An unplanned stop of a service.
+
+    `at` is the Unix time at which the voters logged it. The service may have stopped long before that.
+    """
 
     node: str | None
-    """Where the work was. None if the log lacks that term."""
+    """The node that was running the service, or None if that term is missing from the log."""
     at: int
     reason: str
     successor: HistoryEntry | None
-    """The tenure in which the work went on. None while the role is vacant, or if it was paused."""
+    """The tenure in which the service resumed. None while the role is vacant, or if it was paused."""
 
     @property
     def ending(self) -> Ending:

@@ -47,7 +47,7 @@ def _verdict(
     """Return the job's state, and the problems that explain it."""
     seat = facts.seats[0]
     failed = list(_failed(facts))
-    if seat.tenure.is_paused:  # the pause itself may have cut the command off
+    if seat.tenure.is_paused:  # the pause itself may have interrupted the command
         return JobState.PAUSED, [problem for problem in failed if problem.kind == ProblemKind.FAILED]
     if late is not None:
         is_overrun = late.kind == ProblemKind.OVERRUN
@@ -75,14 +75,15 @@ def _row(
     return job
 
 
-# How the runs have ended
+# Results of the runs
 
 
 def _state_of(facts: RoleFacts, run: SlotRun) -> JobState:
-    """Return the state that a run gives its job."""
+    """Return the job state that corresponds to the outcome of a run."""
     if run.fate is SlotOutcome.ENDED:
         return JobState.FAILED if run.exit_code else JobState.DONE
-    # Without a record, a recall may be the usual end: the library's `elect(slot=)` has no other.
+    # If the role is not recorded as a job, a recall may be its normal end. It is the only way to end a tenure
+    # from the library's `elect(slot=)`.
     if run.fate is SlotOutcome.CUT_OFF and not facts.use and ending_of(run.reason).is_withdrawn:
         return JobState.UNKNOWN
     return JobState(run.fate.value)
@@ -98,7 +99,10 @@ def _failures_in_a_row(facts: RoleFacts) -> list[SlotRun]:
 
 
 def _last_success(facts: RoleFacts, now_s: float) -> str | None:
-    """Return when the job last succeeded. The voters' logs are short, but its node still knows."""
+    """Return when the job last succeeded.
+
+    The voters' logs are short, so the nodes' reports are used as a fallback.
+    """
     successes = [run for run in facts.seats[0].runs if run.exit_code == 0]
     if successes and (logged_at := successes[0].ended_at or successes[0].begun_at):
         return utc(logged_at)
@@ -137,7 +141,7 @@ def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
 
 
 def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
-    """Warn if the latest run that has ended counts as a success, although polity has ended a part of it."""
+    """Warn if the last finished run succeeded, but polity had to stop its background processes."""
     ended = _ended_runs(facts)
     if not ended or ended[0].exit_code != 0:
         return
@@ -258,7 +262,10 @@ def _unfit_nodes(role: str, with_job: Sequence[Reported]) -> Iterator[Problem]:
 
 
 def _too_few_nodes(facts: RoleFacts, with_job: Sequence[Reported]) -> Iterator[Problem]:
-    """Warn of an added job with fewer than two fit nodes. A line in a crontab may just not have run yet."""
+    """Warn if a job from `polity job add` has fewer than two eligible nodes.
+
+    Crontab jobs are not checked, because a node reports its entry only after that entry has run.
+    """
     if facts.origin != Origin.TIMER or facts.may_be_elsewhere:
         return
     eligible = [report.node for report in with_job if not report.why_unfit and not report.is_drained]

@@ -23,20 +23,20 @@ class Miss(NamedTuple):
 def miss_by_service(
     facts: RoleFacts, schedule: ReportedSchedule, reports: Mapping[str, NodeReport], late_s: float
 ) -> Miss | None:
-    """Explain a slot that was due `late_s` ago by the state of the job's service, if that explains it."""
+    """Return why a slot that was due `late_s` seconds ago was missed, if the job's service is the cause."""
     service = _service_of(facts)
     if not service:
         return None
-    make_up = (
+    manual_run_hint = (
         f"If the job still does not start, run `polity job run {shell_word(facts.role)}` on the service's "
         "node"
     )
     up = [(node, work) for node, work in _runs_of(service, reports) if progress_of_report(node, work).is_up]
     if not up and facts.view.tenure(service).is_paused:
         resume = f"when the maintenance is over, run `polity resume {shell_word(service)}`"
-        return Miss(f"{service} is paused", f"{resume}. {make_up}")
+        return Miss(f"{service} is paused", f"{resume}. {manual_run_hint}")
     if not up:
-        return Miss(f"no node reports {service} as up", f"get {service} running again. {make_up}")
+        return Miss(f"no node reports {service} as up", f"get {service} running again. {manual_run_hint}")
 
     node, work = up[0]
     own = next((report for report in facts.reported if report.node == node), None)
@@ -50,10 +50,10 @@ def miss_by_service(
             cause, "run the same `polity job add` command on all nodes, and set the same time zone on them"
         )
     if own.is_drained:
-        return Miss(f"{where}, which is drained", f"move {service}, or undrain {node}. {make_up}")
+        return Miss(f"{where}, which is drained", f"move {service}, or undrain {node}. {manual_run_hint}")
     if own.why_unfit:
         cause = f"{where}, which cannot run the job: {own.work.failure or own.why_unfit}"
-        return Miss(cause, f"run `polity doctor` on {node}. {make_up}")
+        return Miss(cause, f"run `polity doctor` on {node}. {manual_run_hint}")
     if work.phase_s < late_s:
         hint = f"unless the job starts now, run `polity job run {shell_word(facts.role)}` on {node}"
         return Miss(f"{service} was not yet up on {node} at that time", hint)
@@ -84,7 +84,7 @@ def _service_of(facts: RoleFacts) -> str:
 
 
 def _runs_of(service: str, reports: Mapping[str, NodeReport]) -> list[tuple[str, WorkReport]]:
-    """Return what the nodes report of a service."""
+    """Return each node's reports about a service, as pairs of node and report."""
     return [
         (node, work)
         for node, report in reports.items()

@@ -3,8 +3,8 @@
 Programs match these values, so they must not change. To add a kind:
 
 1. Add its name here.
-2. Write a rule that yields it in the `judge_*.py` module for its subject. Add the rule to that module's
-   `_RULES`, or call it from its `judge_*` function. Kind, role and node identify a problem, so yield each
+2. Write a rule that yields it in the `*_problems.py` module for its subject. Add it to that module's
+   `_RULES`, or call it from its `evaluate_*` function. Kind, role and node identify a problem, so yield each
    combination only once.
 3. If it is just another phase of an outage that already has a kind, add it to `notify/subjects.py`. If it is
    an error of a role that appears in only one node's report, add it to `_ERRORS_OF_ONE_NODE` in

@@ -10,7 +10,7 @@ from polity_cli.status.work import Level, Problem, RoleFacts, SeatFacts, few
 _LOSSES = 3
 _WITHIN_S = 3600
 _STABLE_S = 1800
-"""The warning lasts this long after the latest loss: longer than a notification waits by default."""
+"""How long the warning lasts after the latest loss. This exceeds the default notification delay."""
 
 
 def evaluate_leases(facts: RoleFacts, now_s: float) -> Iterator[Problem]:

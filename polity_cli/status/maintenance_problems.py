@@ -13,7 +13,7 @@ from polity_cli.system.clock import utc
 
 
 def pauses_of(roles: Iterable[RoleFacts]) -> dict[str, SeatFacts]:
-    """Return the paused seats. The first seat of a role stands for its further seats."""
+    """Return the paused seats. If a role's first seat is paused, its other seats are omitted."""
     paused = {seat.name: seat for facts in roles for seat in facts.seats if seat.tenure.is_paused}
     for name in list(paused):
         role, _ = split_seat(name)

@@ -1,6 +1,6 @@
 """Reports the state and the problems of the DRBD mirror under a service.
 
-In this module a `half` is the report from one of the two DRBD nodes.
+In this module a `replica` is the report from one of the two DRBD nodes.
 """
 
 from collections.abc import Sequence
@@ -34,7 +34,7 @@ _WORDS: dict[str, tuple[str, str]] = {
     MirrorState.INCOMPLETE: ("has no complete copy", "see /proc/drbd: a new mirror needs an initial sync"),
 }
 _EXPLAINED = (ProblemKind.DOWN, ProblemKind.IDLE, ProblemKind.CRASHING)
-"""Their hints do not help while no copy can start."""
+"""These problems are replaced by `blocked` while no replica can start, because their hints do not help."""
 
 
 def with_mirror(facts: RoleFacts, row: Service, problems: list[Problem]) -> list[Problem]:
@@ -49,7 +49,7 @@ def with_mirror(facts: RoleFacts, row: Service, problems: list[Problem]) -> list
         problems = [problem for problem in problems if problem.kind not in _EXPLAINED]
         problems.append(_blocked(facts.role, replicas))
     if problem := _degraded(facts.role, row.mirror, replicas):
-        # The advice for an unfit node would only lead back here.
+        # Drop `unfit` warnings that the mirror causes, because their hint would only lead to this problem.
         stale = {report.node for report in replicas if report.work.why == report.work.mirror_obstacle != ""}
         problems = [other for other in problems if other.kind != ProblemKind.UNFIT or other.node not in stale]
         problems.append(problem)
@@ -127,10 +127,10 @@ def _degraded(role: str, mirror: Mirror, replicas: Sequence[Reported]) -> Proble
         return Problem(level, ProblemKind.DEGRADED_MIRROR, role, text, _confirmation_hint(role, node))
     if mirror.state not in _WORDS:
         return _out_of_sync(role, mirror.resource, replicas)
-    words, hint = _WORDS[mirror.state]
+    template, hint = _WORDS[mirror.state]
     text = (
         f"the mirror {mirror.resource} of {role} "
-        f"{words.format(node=replicas[0].node, percent=mirror.percent)}"
+        f"{template.format(node=replicas[0].node, percent=mirror.percent)}"
     )
     if mirror.only_copy_on:
         text += f". The only up-to-date copy is on {mirror.only_copy_on}"

@@ -11,11 +11,14 @@ from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
 
 CLOCK_OFF_S = 10
-"""More than the way of a report takes, and far more than clocks with NTP differ."""
+"""The tolerated clock difference. It exceeds a report's transit time, and far exceeds the error of NTP."""
 
 
 class VoterHealth(NamedTuple):
-    """The state of the voters. `quorum_margin` of them may fail. `advice` is that of `polity voters`."""
+    """The state of the voters.
+
+    `quorum_margin` is how many more of them may fail. `advice` is the hint that `polity voters` shows.
+    """
 
     population: int
     quorum_margin: int
@@ -38,7 +41,7 @@ def down_nodes(view: View, voters: VoterHealth | None) -> list[str]:
 
 
 def evaluate_voters(voters: VoterHealth) -> Iterator[Problem]:
-    """Yield a problem if the quorum has no voter to spare."""
+    """Yield a problem if too few voters can write, or if one more failure would lose the quorum."""
     hint = voters.advice or "run `polity voters`"
     if voters.quorum_margin < 0 and voters.cannot_write:
         text = (
@@ -53,7 +56,7 @@ def evaluate_voters(voters: VoterHealth) -> Iterator[Problem]:
 
 
 def evaluate_nodes(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Problem]:
-    """Yield what each of `_RULES` finds in each report, and the wrong clocks."""
+    """Yield the problems that `_RULES` finds in each report, followed by any clock problems."""
     for node, report in reports.items():
         for rule in _RULES:
             yield from rule(node, report)
@@ -107,7 +110,10 @@ def is_clock_right(report: NodeReport, now_s: float) -> bool:
 
 
 def is_time_known(reports: Mapping[str, NodeReport], now_s: float) -> bool:
-    """Return False if one clock stands against another, so that either may be wrong."""
+    """Return False if several nodes report, but no two of their clocks agree with `now_s`.
+
+    In that case any of the clocks may be the wrong one.
+    """
     agreeing = sum(is_clock_right(report, now_s) for report in reports.values())
     return len(reports) < 2 or agreeing > 1
 
@@ -135,7 +141,7 @@ def grouped(values: Iterable[tuple[str, str]]) -> str:
 
 
 def duration(seconds: float) -> str:
-    """Write a length of time in the largest unit of which it has two."""
+    """Format a duration in the largest unit that gives a value of at least 2."""
     for unit, length_s in (("days", 86_400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * length_s:
             return f"{seconds / length_s:.0f} {unit}"

@@ -16,7 +16,7 @@ class RoleLog(NamedTuple):
 
     entries: list[HistoryEntry]
     term: int = 0
-    """The current term; 0 if no quorum has named it, or the role is unused."""
+    """The current term, or 0 if no quorum has reported it or the role is unused."""
 
     @property
     def is_empty(self) -> bool:
@@ -58,7 +58,7 @@ def read_log(session: Session, role: str, limit: int, deadline: Deadline) -> Rol
 
 
 def move_of(entry: HistoryEntry, earlier: HistoryEntry | None) -> LoggedMove | None:
-    """Return how the role has moved to the holder of `entry`; None after a vacancy, or if it has stayed."""
+    """Return how the role moved to the holder of `entry`, or None if it was vacant or did not move."""
     if not entry.is_transfer:
         return None
     previous = None
@@ -71,5 +71,5 @@ def move_of(entry: HistoryEntry, earlier: HistoryEntry | None) -> LoggedMove | N
         return LoggedMove.TAKE_OVER
     if not entry.claim.startswith(LEASED) or is_requested_move(entry, earlier):
         return LoggedMove.TRANSFER
-    # A run transfers a role only to its own node, so it has either taken the role over, or held it.
+    # A run transfers a role only to its own node, so this is a failover unless that node already held it.
     return LoggedMove.TAKE_OVER if previous else None

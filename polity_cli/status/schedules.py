@@ -16,13 +16,17 @@ from polity_cli.status.work import Level, Problem, Reported, RoleFacts
 from polity_cli.wire.report import Origin
 
 _CHANGE_S = 900
-"""Time for a person or a playbook to give `polity job add` on the next node."""
+"""How long an operator or a playbook may take to run `polity job add` on the next node."""
 _SKEW_S = 10
 """How far a node's clock may be ahead before the status warns of that clock."""
 
 
 class Times(NamedTuple):
-    """The slots of a cron line: the latest whose command must have started, the latest, and the next."""
+    """Three slots of a cron line.
+
+    `due` is the latest slot whose command must have started by now. `latest` and `next` are the slots on
+    either side of the current time.
+    """
 
     due: str
     latest: str
@@ -39,7 +43,7 @@ class ReportedSchedule(NamedTuple):
     nodes: tuple[Reported, ...] = ()
 
     def expects(self, slot: str) -> bool:
-        """Say whether the nodes had the line at the time of this slot."""
+        """Return whether the nodes already had this schedule at the time of the slot."""
         return time_of(slot).timestamp() > self.since_at
 
 
@@ -47,13 +51,13 @@ def schedules_of(facts: RoleFacts, now_s: float) -> list[ReportedSchedule]:
     """Return the schedules by which a job is due, the newest first."""
     nodes_by_times = defaultdict(list)
     for report in _nodes_with_cron_line(facts, now_s):
-        nodes_by_times[_meaning(report.work.line), report.work.zone].append(report)
+        nodes_by_times[_normalized_line(report.work.line), report.work.zone].append(report)
     if not nodes_by_times and facts.use and facts.use.line:
         return [
             ReportedSchedule(facts.use.line, facts.use.zone, times_at(facts.use.line, facts.use.zone, now_s))
         ]
     schedules = [_shared_schedule(facts, nodes, now_s) for nodes in nodes_by_times.values()]
-    return sorted(schedules, key=_latest_arrival, reverse=True)
+    return sorted(schedules, key=_latest_scheduled_at, reverse=True)
 
 
 def _shared_schedule(facts: RoleFacts, nodes: Sequence[Reported], now_s: float) -> ReportedSchedule:
@@ -63,14 +67,14 @@ def _shared_schedule(facts: RoleFacts, nodes: Sequence[Reported], now_s: float) 
     times = times_at(line, zone, now_s) or _reported_times(nodes, now_s)
     since_at = min(report.work.scheduled_at for report in nodes)
     is_recorded = facts.use is not None and facts.use.line == line and facts.use.zone == zone
-    # An agent learns of a crontab's line by a run, perhaps years after the line was written.
+    # The agent learns about a crontab entry only when it runs, perhaps years after it was written.
     may_be_older = is_recorded and not any(map(_is_added, nodes))
     if may_be_older or since_at > now_s + MAY_TAKE_S:
         since_at = 0
     return ReportedSchedule(line, zone, times, since_at, tuple(nodes))
 
 
-def _latest_arrival(schedule: ReportedSchedule) -> int:
+def _latest_scheduled_at(schedule: ReportedSchedule) -> int:
     return max(report.work.scheduled_at for report in schedule.nodes)
 
 
@@ -84,7 +88,7 @@ def times_at(line: str, zone: str, now_s: float) -> Times | None:
 
 
 def _reported_times(nodes: Sequence[Reported], now_s: float) -> Times | None:
-    """Take the slots from a node that knows the job's time zone, unless they are of another time."""
+    """Return the slots reported by a node that knows the job's time zone, if they are valid at `now_s`."""
     for report in nodes:
         slots = report.work.slots
         times_s = [at for slot in slots if (at := slot_time(slot)) is not None]
@@ -108,7 +112,10 @@ def _nodes_with_cron_line(facts: RoleFacts, now_s: float) -> list[Reported]:
 
 
 def _still_has_cron_line(report: Reported, now_s: float) -> bool:
-    """Say False for a crontab that has skipped a time. Nobody tells polity when a line leaves a crontab."""
+    """Return False if a crontab entry did not run when it was last due.
+
+    This is the only sign that the entry was removed, because polity is not notified of crontab changes.
+    """
     times = times_at(report.work.line, report.work.zone, now_s)
     if _is_added(report) or times is None:
         return True
@@ -118,11 +125,11 @@ def _still_has_cron_line(report: Reported, now_s: float) -> bool:
 def evaluate_schedules(
     facts: RoleFacts, schedules: list[ReportedSchedule], now_s: float
 ) -> Iterator[Problem]:
-    """Warn if nodes differ in the job's schedule, unless somebody is changing it just now."""
+    """Warn if the job's schedule differs between nodes, unless a change is being rolled out."""
     nodes = [report for schedule in schedules for report in schedule.nodes]
-    zones = {schedule.zone for schedule in schedules if schedule.zone}  # a zone without a name may be any
-    meanings = {_meaning(schedule.line) for schedule in schedules}
-    if len(zones) <= 1 and len(meanings) <= 1:
+    zones = {schedule.zone for schedule in schedules if schedule.zone}  # an unnamed zone could be any zone
+    normalized_lines = {_normalized_line(schedule.line) for schedule in schedules}
+    if len(zones) <= 1 and len(normalized_lines) <= 1:
         return
     if any(_is_added(report) and abs(now_s - report.work.scheduled_at) < _CHANGE_S for report in nodes):
         return
@@ -157,8 +164,8 @@ def evaluate_zones(facts: RoleFacts, schedules: Sequence[ReportedSchedule]) -> I
 
 
 @lru_cache(maxsize=1024)
-def _meaning(line: str) -> str:
-    """Return a text that is equal for lines with the same times."""
+def _normalized_line(line: str) -> str:
+    """Return a normalized form that is equal for cron lines with the same times."""
     try:
         return times_of(line)
     except BadInput:

@@ -16,7 +16,7 @@ from polity_cli.wire.report import Origin, Phase, WorkReport
 
 _UNIT_FAILURE = re.compile(r"(\S+) (?:has ended|did not start): ")
 _NOT_ABOUT_DATA = re.compile(r"(?:status|ended with) (?:0|12[67]|2[0-4]\d)\b|oom-kill|resources")
-"""A clean exit, a program that the shell or systemd could not launch, and a lack of memory."""
+"""Matches a clean exit, a program that the shell or systemd could not launch, or a lack of memory."""
 
 
 def for_crashes(facts: RoleFacts, reason: str) -> str:
@@ -25,7 +25,7 @@ def for_crashes(facts: RoleFacts, reason: str) -> str:
     hint = f"`polity log {quoted}` shows each failure"
     can_pin_disk = len(facts.seats) == 1 and facts.seats[0].pin is None
     if can_pin_disk and any(_may_be_damaged_data(report.work, reason) for report in facts.reported):
-        # A pin alone would keep a server running that is between two failures.
+        # The hint pauses first, because a pin alone would leave a server running between two failures.
         subcommand = (
             "pin --no-start" if all(report.work.can_block_starts for report in facts.reported) else "pin"
         )
@@ -86,7 +86,7 @@ def _node_to_start_on(facts: RoleFacts, seat: SeatFacts) -> str | None:
 
 
 def how_to_start(facts: RoleFacts, node: str | None) -> str:
-    """Return how to make a node stand by, in the way that the service was set up."""
+    """Return a hint on how to make a node a standby, depending on how the service was set up."""
     if node in facts.view.members and node not in facts.view.alive:
         return f"bring {node} back up"
     where = f" on {node}" if node else ""
@@ -98,7 +98,7 @@ def how_to_start(facts: RoleFacts, node: str | None) -> str:
 
 
 def why_none_waits(facts: RoleFacts) -> str:
-    """Return why no node stands by, or "" if no node is known that could."""
+    """Return why the service has no standby, or "" if no potential standby is known."""
     if facts.drained:
         return f"{', '.join(facts.drained)} cannot take over while drained"
     for node, work, *_ in facts.reported:

@@ -26,7 +26,7 @@ def evaluate_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Prob
 
 
 def _blocked(case: ServiceCase) -> Iterator[Problem]:
-    """Report work that may still be on an earlier holder, so that no other node starts it."""
+    """Report a service that cannot start because it may still be running on a previous holder."""
     for seat in case.blocked:
         node = str(seat.left_on)
         unblock = f"run `polity service unblock {shell_word(seat.name)}` for instructions"
@@ -47,7 +47,7 @@ def _blocked(case: ServiceCase) -> Iterator[Problem]:
 
 
 def _stuck_holders(case: ServiceCase) -> Iterator[Problem]:
-    """Report a holder that does no work. Beside a block, the advice to recall the role would not help."""
+    """Report a holder that is down or idle, unless the service is blocked, where a recall would not help."""
     if not case.blocked:
         yield from stuck_holders(case.facts, Level.ERROR)
 
@@ -116,13 +116,13 @@ def _vacant_seat(case: ServiceCase) -> Iterator[Problem]:
 
 
 def _unfit_nodes(case: ServiceCase) -> Iterator[Problem]:
-    """Report each node that cannot take the service over, or cannot even end its work for it."""
+    """Report each node that is not eligible to take over the service, or that cannot stop it."""
     if case.state is ServiceState.FINISHED:
         return
     role = case.facts.role
     blocking = {seat.left_on for seat in case.blocked}
     for node, why in case.facts.unfit.items():
-        if node in blocking:  # `_blocked` has said why
+        if node in blocking:  # `_blocked` has already reported the reason
             continue
         if node in case.facts.strays:
             text = f"{node} cannot stop {role}: {why}"
@@ -144,7 +144,7 @@ def _unfit_nodes(case: ServiceCase) -> Iterator[Problem]:
 
 
 def _slow_starts(case: ServiceCase) -> Iterator[Problem]:
-    """Report a holder that has not been up for long. While the old work is stopping, it only waits."""
+    """Report a service that is slow to come up, unless it is waiting for the previous holder to stop."""
     if case.stopping:
         return
     role = case.facts.role

@@ -8,14 +8,14 @@ from polity_cli.wire.report import LONGEST_START_S, Phase
 
 
 class ServiceCase:
-    """The facts about a service at the time `now_s`, with its seats sorted by what happens on them."""
+    """The facts about a service at the time `now_s`, with its seats grouped by state."""
 
     def __init__(self, facts: RoleFacts, now_s: float) -> None:
         self.facts = facts
         self.now_s = now_s
         self.working = [seat for seat in facts.seats if seat.is_held and not (seat.idle or seat.left_on)]
         self.stopping = [seat for seat in facts.seats if seat.left_on]
-        """The seats whose work may still be on an earlier holder."""
+        """The seats whose service may still be running on a previous holder."""
         self.blocked = [seat for seat in self.stopping if self._is_blocked(seat)]
         self.vacant = [seat for seat in facts.seats if seat.tenure.is_vacant]
         self.unfinished = [seat for seat in self.vacant if seat.tenure.exit_code != 0]
@@ -61,7 +61,7 @@ class ServiceCase:
             return ServiceState.PAUSED
         if self._is_crashing():
             return ServiceState.CRASHING
-        if self.working and all(map(_is_not_at_work, self._progress)):
+        if self.working and all(map(_is_starting_or_stopped, self._progress)):
             is_starting = any(
                 service_progress.state is not ProgressState.STOPPED for service_progress in self._progress
             )
@@ -75,13 +75,13 @@ class ServiceCase:
         return ServiceState.FINISHED
 
     def _is_crashing(self) -> bool:
-        """Whether the service keeps failing, and keeps being tried. Otherwise it is simply down."""
+        """Return whether the service keeps failing and is still being restarted, rather than simply down."""
         if not self.crashes:
             return False
         return bool(self.working) or any(is_between_tries(seat, self.now_s) for seat in self.vacant)
 
     def _is_changing_hands(self) -> bool:
-        """Whether a new holder waits for the old work to stop, or a standby is about to take over."""
+        """Return whether a new holder is waiting for the old one to stop, or a standby is taking over."""
         if any(seat.is_held for seat in self.stopping):
             return True
         if not self.facts.waiting:
@@ -89,7 +89,11 @@ class ServiceCase:
         return any(seat.left_on or seat.age_s(self.now_s) < HAND_OVER_S for seat in self.unfinished)
 
     def _is_blocked(self, seat: SeatFacts) -> bool:
-        """Whether a stop takes too long. A supervisor that reports a stop will itself say when that is so."""
+        """Return whether the previous holder is taking too long to stop the service.
+
+        A supervisor that reports a stop in progress gets more time, because it reports an overdue stop
+        itself.
+        """
         if seat.pin or seat.left_on in self.facts.unfit:
             return True
         phases = [report.work.phase for report in self.facts.reported if report.node == seat.left_on]
@@ -98,14 +102,17 @@ class ServiceCase:
 
     def _progress_of(self, seat: SeatFacts) -> ServiceProgress:
         service_progress = progress(self.facts.view, seat.name)
-        # The run that reports may be a standby next to a holder of an early release, which does not report.
+        # The node's report may come from a standby, while the holder runs an early release that sends none.
         if service_progress.work is None and seat.tenure.is_leased and seat.age_s(self.now_s) >= HAND_OVER_S:
             return service_progress._replace(state=ProgressState.UNKNOWN)
         return service_progress
 
 
-def _is_not_at_work(service_progress: ServiceProgress) -> bool:
-    """Whether a holder's service is starting or stopped. Without its mount it runs, but is not up."""
+def _is_starting_or_stopped(service_progress: ServiceProgress) -> bool:
+    """Return whether a holder's service is starting or stopped.
+
+    A service that is running without its mount is neither, although it is not up.
+    """
     if service_progress.state is ProgressState.STOPPED:
         return service_progress.work is not None and service_progress.work.is_down
     # The holder of a `polity run` service is starting while it waits for the previous command to stop.

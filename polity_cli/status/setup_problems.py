@@ -24,7 +24,8 @@ _DATA_DISK_PROBLEMS = {
 
 
 def find_setup_problems(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
-    # An error needs proof, and an agent may remember a tie that was removed while the agent was down.
+    # Use only running supervisors, because an error needs proof. An agent may still remember a service that
+    # was removed while the agent was down.
     services = managed_services_by_role(reports, only_running=True)
     for role, works in services.items():
         for node, work in works.items():
@@ -38,7 +39,7 @@ def find_setup_problems(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
 
 
 def _double_mounts(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
-    """Yield these errors for stopped supervisors too, because the damage stays."""
+    """Yield an error for each double mount, even if the supervisor has stopped, as the damage remains."""
     for role, works in managed_services_by_role(reports).items():
         quoted = shell_word(role)
         for node, work in works.items():
@@ -62,7 +63,7 @@ def _problems(node: str, work: WorkReport) -> Iterator[Problem]:
         for service_problem in problems_in(work)
         if service_problem.effect not in _DATA_DISK_PROBLEMS
     ]
-    if work.phase == Phase.UNFIT:  # the problem `unfit` names that flaw
+    if work.phase == Phase.UNFIT:  # the `unfit` warning already reports that problem
         service_problems = [
             service_problem
             for service_problem in service_problems
@@ -106,11 +107,11 @@ def _data_disks(node: str, work: WorkReport) -> Iterator[Problem]:
 
 
 def _shared_members(managed_services: Mapping[str, Mapping[str, WorkReport]]) -> Iterator[Problem]:
-    """Yield the gravest thing that each pair of roles has in common."""
-    holdings = {role: RoleResources.of(works.values()) for role, works in managed_services.items()}
+    """Yield the most serious conflict for each pair of roles that share a resource."""
+    resources = {role: RoleResources.of(works.values()) for role, works in managed_services.items()}
     services = {role: _services(works) for role, works in managed_services.items()}
     for role, other in combinations(managed_services, 2):
-        overlaps = list(holdings[role].overlaps(holdings[other]))
+        overlaps = list(resources[role].overlaps(resources[other]))
         names = sorted(services[role] & services[other]) + [overlap.member for overlap in overlaps]
         if not names:
             continue
@@ -142,7 +143,7 @@ def _services(works: Mapping[str, WorkReport]) -> set[str]:
 def _hidden_jobs(
     services: Mapping[str, Mapping[str, WorkReport]], reports: Mapping[str, NodeReport]
 ) -> Iterator[Problem]:
-    """Yield an error for each job that can never run, because a tie has the same role."""
+    """Yield an error for each job that can never run, because a managed service has the same role."""
     jobs = {work.role for report in reports.values() for work in report.work if work.origin == Origin.TIMER}
     for role in sorted(jobs & services.keys()):
         text = (

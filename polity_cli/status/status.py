@@ -28,7 +28,7 @@ from polity_cli.transport.port import Node
 from polity_cli.wire.report import NodeReport
 
 _MIN_CACHE_S = 2.0
-"""Bounds the load on the voters, and is short enough for a person who watches the page."""
+"""The minimum cache time limits the load on the voters, while keeping the status page responsive."""
 _MAX_CACHE_S = 14.0
 """Less than the common scrape interval of Prometheus, 15 s."""
 _TARGET_CPU_SHARE = 0.001
@@ -36,16 +36,18 @@ _TARGET_CPU_SHARE = 0.001
 _MAX_CPU_SHARE = 0.01
 """Overrides `_MAX_CACHE_S`, which becomes necessary with thousands of roles."""
 _SERF_S = 5.0
-"""Half of the 10 s that Prometheus waits, so that a scrape can still report that Serf hangs."""
+"""This is half of Prometheus's 10 s timeout, so that a scrape can still report that Serf is hanging."""
 _ROLES_S = 3.0
-"""The time limit while no quorum has answered. Short, so that a scrape can report that in time."""
+"""The time limit while no quorum has answered. It is short, so that a scrape can report that in time."""
 _MANY_ROLES_S = 7.0
-"""The time limit for listing the roles once a quorum has answered. Hooks are slow, but Prometheus waits only
-10 s."""
+"""The time limit for listing the roles once a quorum has answered.
+
+Voters that run as hooks are slow, but Prometheus waits only 10 s.
+"""
 _VOTERS_S = 2.0
-"""Short, because this step shares the time of a scrape with the list of roles."""
+"""This limit is short, because the roles must also be listed before a scrape times out."""
 _ONCE_ROLES_S = 30.0
-"""No scrape waits for a command, and no later read can finish its work."""
+"""A one-shot command gets more time, because no scrape is waiting and no later read can finish the work."""
 
 
 class StatusView(NamedTuple):
@@ -66,7 +68,8 @@ class StatusView(NamedTuple):
 class Status:
     """Reads and caches the state of the cluster. For `is_once`, see `RecentChanges`.
 
-    A reader that `is_constant` looks day and night, at its own pace, so only `_MAX_CPU_SHARE` holds it back.
+    Set `is_constant` for a reader that polls continuously at its own interval. Only `_MAX_CPU_SHARE` then
+    limits how often the voters are queried.
     """
 
     def __init__(
@@ -99,7 +102,7 @@ class Status:
         cpu_before_s = thread_time()
         self._view = self._ask()
         cpu_s = thread_time() - cpu_before_s
-        cost_s = min(cpu_s, self._previous_cpu_s)  # a single read may have a backlog to work off
+        cost_s = min(cpu_s, self._previous_cpu_s)  # a single read may be slow because of a backlog
         self._previous_cpu_s = cpu_s
         self._expires_s = monotonic() + self._cache_s(cost_s)
         return self._view
@@ -122,7 +125,7 @@ class Status:
                 self._node = session.node
                 try:
                     voters = answering_voters(session, deadline=Deadline(_VOTERS_S))
-                except TwoPolities as failure:  # this node's own polity may still report its roles
+                except TwoPolities as failure:  # this node's own cluster may still report its roles
                     error = failure
                 self._survey.reports = {}
                 try:
@@ -177,7 +180,7 @@ class Status:
         self._update_roles(session, tenures, has_quorum=True)
 
     def _follow_polity(self, polity: bytes) -> None:
-        """Forget all roles if the polity is another one, whose terms are unrelated."""
+        """Forget all roles if the cluster ID has changed, because the new cluster's terms are unrelated."""
         if polity == self._polity:
             return
         self._polity = polity
@@ -206,7 +209,7 @@ class Status:
         self._roles = [self._role_data(seat, members.get(seat.tenure.holder or "")) for seat in seats]
 
     def _role_data(self, seat: SeatFacts, holder: Node | None) -> dict[str, object]:
-        """Return a seat as a JSON object. `holder` is its holder, as far as Serf knows that node."""
+        """Return a seat as a JSON object. `holder` is None unless Serf knows the holder's node."""
         change = self._survey.changes.latest(seat.name)
         is_present = holder is not None and holder.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)
         is_gone = seat.is_held and not is_present
@@ -243,7 +246,7 @@ def _voters(voter_list: VoterList) -> VoterHealth:
 def _nodes(
     session: Session, voter_list: VoterList | None, reports: Mapping[str, NodeReport]
 ) -> list[dict[str, object]]:
-    """List Serf's members, and the voters that Serf does not know. Of those that have left, only voters."""
+    """List Serf's members and any voters unknown to Serf, omitting non-voters that have left."""
     voters = {row.node for row in voter_list.voters if row.enrolled} if voter_list else set()
     known = {
         node.name: node.status

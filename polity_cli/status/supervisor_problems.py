@@ -10,7 +10,10 @@ from polity_cli.wire.report import NodeReport, Origin, WorkReport
 
 
 def with_pins(facts: RoleFacts) -> RoleFacts:
-    """Count the node of each pin as the holder, even without the role, as long as that node shows life."""
+    """Return the facts with each pinned node treated as the holder, even if it has lost the role.
+
+    This applies only while that node reports the pinned service or renews its lease.
+    """
     return facts._replace(seats=[_as_pinned(facts, seat) for seat in facts.seats])
 
 
@@ -63,7 +66,8 @@ def _without_mount(node: str, work: WorkReport) -> Iterator[Problem]:
     if len(work.without_mount) < 2:
         return
     service, mount, *_ = work.without_mount
-    # Later members may lack the mount too. The mount itself must go if it hides the service's files.
+    # Later units may be running without the mount too. The mount itself must be stopped, in case it hides the
+    # service's files.
     units = work.members[work.members.index(mount) :] if mount in work.members else (mount, service)
     stop = shell_line(["systemctl", "stop", *reversed(units)])
     pin = "" if work.is_pinned else f"`polity pin {shell_word(work.role)}`, and then "

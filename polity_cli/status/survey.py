@@ -1,5 +1,4 @@
-"""Gathers the facts that `evaluation.py` needs, which are the cluster view and the recent history of each
-role."""
+"""Gathers the facts that `evaluation.py` needs: the cluster view and the recent history of each role."""
 
 import os
 from collections import defaultdict
@@ -28,22 +27,28 @@ from polity_cli.wire.report import NodeReport
 
 _QUEUES_S = 2.0
 _IDLE_S = 1.5
-"""Short, because these steps share the time of a scrape with the list of roles."""
+"""These limits are short, because the roles must also be listed before a scrape times out."""
 _CONSTANT_FRESH_S = 60.0
-"""Notifications must not make each node write all day, and they send a warning only after minutes."""
+"""The maximum age of a node's inspection for notifications.
+
+They must not cause constant writes on every node, and they send a warning only after minutes anyway.
+"""
 _WATCHED_FRESH_S = 8.0
-"""Each inspection is a write on each node. A disk that hangs still shows within 15 s."""
+"""The maximum age of a node's inspection for the status page and the metrics.
+
+Each inspection causes a write on every node. With this value, a hung disk still shows within 15 s.
+"""
 _ONCE_S = 10.0
-"""No scrape waits for a command, and no later read can finish its work."""
+"""A one-shot command gets more time, because no scrape is waiting and no later read can finish the work."""
 
 
 class _SortedRegisters(NamedTuple):
-    """The voters' list of registers, sorted by what they are. A role with one seat has that seat's name."""
+    """The voters' registers, grouped by purpose. A role with one seat has the same name as that seat."""
 
     tenures: Mapping[str, Tenure]
-    """By seat."""
+    """The tenure of each seat."""
     role_of: Mapping[str, str]
-    """By seat."""
+    """The role that each seat belongs to."""
     uses: Mapping[str, RoleUse]
     service_seats: set[str]
 
@@ -138,10 +143,10 @@ class StatusSurvey:
         return self._asked_at + monotonic() - self._asked_s
 
     def _is_ledger_misleading(self, session: Session) -> bool:
-        """Whether this node's ledger may show leases that are over, or has the times of a wrong clock."""
+        """Return whether the local ledger may have outdated leases, or timestamps from a wrong clock."""
         own = self.reports.get(session.node)
         if own is None:
-            # A socket that nobody answers is that of a dead agent, whose voter has missed renewals.
+            # If the socket exists but does not answer, the agent has died, so its voter has missed renewals.
             return not session.has_agent and os.path.exists(session.file_of("socket"))
         return bool(own.disk_fault) or not is_clock_right(own, self._asked_at)
 

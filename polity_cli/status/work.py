@@ -18,7 +18,10 @@ from polity_cli.view.view import View
 from polity_cli.wire.report import Origin, WorkReport
 
 FORGOTTEN_H = 4
-"""A drain, pause or pin this old is a warning: longer than most maintenance, and shorter than a night."""
+"""A drain, pause or pin causes a warning after this many hours.
+
+That is longer than most maintenance, but shorter than a night.
+"""
 _COMMANDS: Mapping[str, str] = {
     Origin.TIMER: "`polity job add`",
     Origin.TIE: "`polity service add`",
@@ -28,7 +31,7 @@ _COMMANDS: Mapping[str, str] = {
 
 
 class Reported(NamedTuple):
-    """What a node reports of a role."""
+    """One node's report about a role."""
 
     node: str
     work: WorkReport
@@ -39,8 +42,8 @@ class Reported(NamedTuple):
 class SeatFacts(NamedTuple):
     """A role with one seat, or one seat of a role.
 
-    `gone` are the words for a holder that Serf does not show alive, and `idle` is from `idle.py`. `log` and
-    `runs` are newest first. `log` starts with `tenure`, or is empty.
+    `gone` is the text to show if Serf does not list the holder as alive, and `idle` is an `IdleCause`. `log`
+    and `runs` are newest first. `log` starts with `tenure`, or is empty.
     """
 
     name: str
@@ -50,7 +53,7 @@ class SeatFacts(NamedTuple):
     log: Sequence[HistoryEntry] = ()
     runs: Sequence[SlotRun] = ()
     left_on: str | None = None
-    """A node without the role, on which the work of an earlier term may still be."""
+    """A node that no longer holds the role, but may still be running the service from an earlier term."""
     pin: Pin | None = None
 
     @property
@@ -61,8 +64,8 @@ class SeatFacts(NamedTuple):
     def age_s(self, now_s: float) -> float:
         """Return how long the tenure has lasted.
 
-        A tenure without a log was decided before the present voters were enrolled, so it counts as old. So
-        does one that a clock far ahead has logged.
+        A tenure without a log was decided before the current voters were added, so it counts as old. So does
+        one that was logged with a timestamp far in the future.
         """
         began_at = self.log[0].at if self.log else 0
         return abs(now_s - began_at)
@@ -85,10 +88,11 @@ class SeatFacts(NamedTuple):
 
 
 class RoleFacts(NamedTuple):
-    """All that the judge knows of one role.
+    """Everything that `evaluation.py` knows about one role.
 
-    `waiting` are the nodes that stand by, or None if the voters cannot tell. `unfit` says what speaks against
-    each node. `drained` are the drained nodes on which a fit run would stand by.
+    `waiting` lists the standbys, or is None if the voters do not know them. `unfit` maps each node that is
+    not eligible to the reason. `drained` lists the nodes that would be eligible standbys if they were not
+    drained.
     """
 
     role: str
@@ -98,10 +102,10 @@ class RoleFacts(NamedTuple):
     unfit: Mapping[str, str] = {}
     drained: Sequence[str] = ()
     strays: Collection[str] = ()
-    """The unfit nodes that cannot end their work."""
+    """The `unfit` nodes that cannot stop the service."""
     reported: Sequence[Reported] = ()
     may_be_elsewhere: bool = False
-    """Whether a living node sends no report, and so may have the role too."""
+    """Whether a live node sends no report, so that the role may be set up there too."""
     view: View = View()
 
     @property
@@ -112,7 +116,7 @@ class RoleFacts(NamedTuple):
 
     @property
     def command(self) -> str:
-        """What sets the role up on a node, for a hint."""
+        """The command that sets the role up on a node, for use in hints."""
         return _COMMANDS[self.origin]
 
 
@@ -128,15 +132,15 @@ class Level(StrEnum):
 class ServiceState(StrEnum):
     RUNNING = "running"
     STARTING = "starting"
-    """The work is not up yet, or the role is just changing hands."""
+    """The service is not up yet, or the role is moving to another node."""
     STOPPED = "stopped"
-    """The service is pinned, a member is down, and nothing is starting."""
+    """The service is pinned, one of its resources is down, and nothing is starting."""
     FINISHED = "finished"
-    """The command has ended by itself with 0."""
+    """The command exited by itself with status 0."""
     PAUSED = "paused"
     DOWN = "down"
     IDLE = "idle"
-    """A node holds the role, but no run works there."""
+    """A node holds the role, but nothing is running there."""
     CRASHING = "crashing"
     HELD = "held"
     """A node holds a role that is neither a service nor a job."""
@@ -369,8 +373,13 @@ class Work(_WorkFields):
         return "; ".join(clauses)
 
     def _what_is_done(self) -> Iterator[str]:
-        not_at_work = ServiceState.FINISHED, ServiceState.PAUSED, ServiceState.STARTING, ServiceState.STOPPED
-        services = sum(service.state not in not_at_work for service in self.services)
+        inactive_states = (
+            ServiceState.FINISHED,
+            ServiceState.PAUSED,
+            ServiceState.STARTING,
+            ServiceState.STOPPED,
+        )
+        services = sum(service.state not in inactive_states for service in self.services)
         jobs = sum(job.state != JobState.PAUSED for job in self.jobs)
         counts = [_counted(count, noun) for count, noun in ((services, "service"), (jobs, "job")) if count]
         is_some_work_waiting = self.paused or self._roles_in(ServiceState.STARTING, ServiceState.STOPPED)
@@ -423,7 +432,7 @@ _MOST_NAMED = 3
 
 
 def few(names: Sequence[str]) -> str:
-    """Name the first few, and count the rest."""
+    """Join the first few names, and append a count of the rest."""
     more = f" and {len(names) - _MOST_NAMED} more" if len(names) > _MOST_NAMED else ""
     return ", ".join(names[:_MOST_NAMED]) + more
 

@@ -30,7 +30,10 @@ _LOST_QUORUM = "stopped the service, because this node could not reach a quorum"
 
 
 class WorkEvent(NamedTuple):
-    """`at` is a Unix time. `node` is empty if the voters lack the entry that names it."""
+    """An event of a service at the Unix time `at`.
+
+    `node` is empty if the voters do not have the log entry that identifies it.
+    """
 
     at: int
     node: str
@@ -59,7 +62,7 @@ def work_events(
 
 
 def _read_lock_log(session: Session, seat: str, limit: int, deadline: Deadline) -> list[HistoryEntry]:
-    """Return the log of the seat's work lock, which only a tie has. Raises PolityError."""
+    """Return the log of the seat's work lock, which only a managed service has. Raises PolityError."""
     lock = session.tenure_of(lock_of(seat), deadline=deadline)
     if lock.is_unused:
         return []
@@ -100,7 +103,7 @@ def _reported_kills(reports: Mapping[str, NodeReport], logged: Sequence[WorkEven
 
 
 def _may_hide_lost_quorum(entry: HistoryEntry) -> bool:
-    """Return whether a term has ended without its holder's word, as after a crash and after a cut alike."""
+    """Return whether a term ended without a reason from its holder, as after a crash or a partition."""
     return reasons.ending_of(entry.reason).may_be_outage
 
 
@@ -112,7 +115,7 @@ def lost_quorums(reports: Mapping[str, NodeReport], role_log: Sequence[HistoryEn
             continue
         for loss in _losses_in(reports[entry.holder]):
             if loss.term == entry.term:
-                # The line belongs below its term, whatever the node's clock says.
+                # Keep the event within its term in the output, even if the node's clock is wrong.
                 at = max(min(loss.at, end_at - 1), entry.at)
                 yield WorkEvent(int(at), entry.holder, _LOST_QUORUM)
 
