@@ -23,15 +23,25 @@ from polity_cli.voter.replaceable import ReplaceableVoters
 from polity_cli.wire.report import NodeReport, WorkReport
 
 _POLL_S = 10.0
-"""How soon a standby with a full disk steps back, although nobody asks. A poll writes nothing."""
+"""How soon a standby with a full disk becomes ineligible if nobody requests a report.
+
+Polling the free space writes nothing.
+"""
 _SERF_LIMIT_S = 0.5
-"""A wrong address of Serf must not look like a disk that hangs."""
+"""This limit is short, so that a wrong Serf address is not mistaken for a hung disk."""
 _FULL_BYTES = 64 << 10
-"""A vote takes several pages, and a run needs a file. A single write may still fit into the ledger's log."""
+"""A disk with less free space counts as full, because a vote needs several pages and a run needs a file.
+
+A test write is not enough, because it may still fit into the ledger's write-ahead log.
+"""
 
 
 class Inspector:
-    """`load_settings` reads the configuration as a new run would. `added` reads the jobs of `job add`."""
+    """Checks the node's disk and configuration, and saves the persistent part of its report.
+
+    `load_settings` reads the configuration as a new run would. `added` returns the jobs that were set up with
+    `polity job add`.
+    """
 
     def __init__(
         self,
@@ -75,7 +85,7 @@ class Inspector:
         )
 
     def _write(self) -> str:
-        """Write to the ledger as a vote does. Returns why that has failed, or ""."""
+        """Write to the ledger as a vote would. Return the error message, or "" on success."""
         try:
             if (ledger := self._ledger.current()) is None:
                 return f"its ledger in {self._folder} is missing or read-only"
@@ -85,7 +95,10 @@ class Inspector:
         return ""
 
     def _config_error(self) -> str:
-        """Say whether the configuration has an error, but not which: that may quote a secret of the file."""
+        """Return a generic message if the configuration is invalid, or "".
+
+        The actual error is withheld, because it may quote a secret from the file.
+        """
         try:
             check_reload(self._settings, self._load_settings(), "the agent", _SERF_LIMIT_S)
         except PolityError:
@@ -100,14 +113,14 @@ class Inspector:
 
 
 def report_on_space(folder: str) -> NodeReport:
-    """Return what a report says about the space on the folder's disk. This needs no agent, and no write."""
+    """Return a report with the free space on the directory's disk. This needs no agent and no write."""
     free, size = space_of(folder)
     error = f"the disk of {folder} is full" if free < _FULL_BYTES else ""
     return NodeReport(write_error=error, free_bytes=free, size_bytes=size)
 
 
 def space_of(folder: str) -> tuple[int, int]:
-    """Return the bytes that this user may still write, and the disk's size: 0 if it does not tell."""
+    """Return the bytes available to this user, and the size of the disk, which is 0 if unknown."""
     with suppress(OSError):
         if (disk := os.statvfs(folder)).f_blocks:
             blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail

@@ -33,7 +33,7 @@ from polity_cli.wire.report import (
 
 _MOST_REMEMBERED = MOST_WORK // 2
 _MOST_LOST_QUORUMS = 10
-"""For each role. That covers the terms that `polity log` shows by default."""
+"""This limit applies per role, and covers the terms that `polity log` shows by default."""
 _NOTICE_S = 10.0
 """How long a `ShutdownNotice` lasts. A waiting voter repeats it sooner, even if its questions time out."""
 _RUNS_RETURN_S = 10.0
@@ -47,11 +47,14 @@ class _ReportEntry(NamedTuple):
     since_s: float
     reply: Reply
     is_unfit: bool | None = None
-    """What the run was last told."""
+    """The value that was last sent to the run."""
 
 
 class ReportStore:
-    """Thread-safe. `wake` is called when the inspector has something to do, and must not block."""
+    """Holds the node's status report. It is thread-safe.
+
+    `wake` is called when the inspector has something to do, and must not block.
+    """
 
     def __init__(self) -> None:
         self.wake: Callable[[], object] = lambda: None
@@ -73,11 +76,14 @@ class ReportStore:
     def topics(self) -> dict[str, Topic]:
         return {REPORT: Topic(self._report), CLEAR: Topic(self._clear)}
 
-    # For the runs
+    # Methods for local services and jobs
 
     @contextmanager
     def connection(self) -> Iterator[Callable[[Body, Reply], None]]:
-        """Yield a function that takes what a run tells. The run then hears whenever its fitness changes."""
+        """Yield a function that accepts a run's reports.
+
+        The run then gets a reply whenever its eligibility changes.
+        """
         key = object()
         try:
             yield lambda body, reply: self._tell(key, WorkReport.of(body), reply)
@@ -112,7 +118,7 @@ class ReportStore:
         elif not new.failure and (old.command, old.members) == (new.command, new.members):
             new = new._replace(failure=old.failure)
         new = new._replace(mounted_beside=new.mounted_beside or old.mounted_beside)
-        # A run tells only its own latest loss, and a `polity run` ends with it.
+        # A run reports only its own latest quorum loss, and `polity run` exits after one, so collect them.
         later = [loss for loss in told.lost_quorums if loss not in old.lost_quorums]
         new = new._replace(lost_quorums=(*old.lost_quorums, *later)[-_MOST_LOST_QUORUMS:])
         new = new._replace(kills=latest_kills(old.kills + told.kills), needs_quorum=False)
@@ -125,14 +131,14 @@ class ReportStore:
             self.wake()
 
     def _forget_former_roles(self, service: WorkReport) -> None:
-        """Forget other ties with one of these members, because a member has only one role on a node."""
+        """Forget other services with any of these resources, since a resource has only one role per node."""
         members = set(service.members)
         for role, work in list(self._remembered.items()):
             if not members.isdisjoint(work.members):
                 del self._remembered[role]
 
     def _settle(self, entries: Iterable[_ReportEntry]) -> None:
-        """A start that has succeeded clears the failure of an earlier one."""
+        """Clear the recorded start failure of each service that has since been up for `STEADY_S`."""
         for work, since_s, *_ in entries:
             if work.phase == Phase.UP and monotonic() >= since_s + STEADY_S and self._failure_of(work.role):
                 self._remembered[work.role] = self._remembered[work.role]._replace(failure="")
@@ -148,7 +154,7 @@ class ReportStore:
                 self._reply_to(self._entries[key])
 
     def announce_log_level(self, level: str) -> None:
-        """Have the supervisors log at this level, also those that connect later."""
+        """Set the log level of all supervisors, including those that connect later."""
         with self._lock:
             self._log_level = level
             self._reply_to_all()
@@ -166,7 +172,7 @@ class ReportStore:
 
     def _reply_to(self, entry: _ReportEntry) -> None:
         reply: dict[str, object] = {"is_unfit": entry.is_unfit}
-        if self._log_level and entry.work.origin == Origin.TIE:  # the log of any other run is its user's
+        if self._log_level and entry.work.origin == Origin.TIE:  # other runs keep their own log level
             reply["log_level"] = self._log_level
         if self._shutdown:
             reply.update(shutdown=ShutdownNotice.NODE, shutdown_s=_NOTICE_S)
@@ -179,14 +185,18 @@ class ReportStore:
         with self._lock:
             self._serf_down_since_s = inf if is_reachable else min(self._serf_down_since_s, monotonic())
 
-    # For any node
+    # Methods that answer requests from any node
 
     def node_report(self, fresh_s: float) -> NodeReport:
-        """Return the report without its work. While it `is_stale`, an inspection is under way."""
+        """Return the report without services and jobs. `is_stale` means that an inspection is in progress."""
         return NodeReport.of(self._report({"fresh_s": fresh_s, "roles": []}))
 
     def _report(self, question: Body) -> Body:
-        """`fresh_s` is how old the inspection may be. `roles` are those to list, by default all."""
+        """Answer a request for the node's report.
+
+        In the request, `fresh_s` is the maximum age of the inspection, and `roles` selects the roles to list
+        (by default, all of them).
+        """
         fresh_s, roles, now_s = question.get("fresh_s"), question.get("roles"), monotonic()
         with self._lock:
             if question.get(QUORUM_ENDS) is True:
@@ -198,7 +208,7 @@ class ReportStore:
                 self.wake()
             pending_s = max(0.0, now_s - self._pending_since_s)
             is_stale &= pending_s < HUNG_S
-            work = [] if is_stale or roles == [] else list(self._work())  # the asker comes again
+            work = [] if is_stale or roles == [] else list(self._work())  # the caller will retry
         if isinstance(roles, list):
             wanted = {role for role in roles[:MOST_WORK] if isinstance(role, str)}
             work = [item for item in work if item.role in wanted]
@@ -245,7 +255,11 @@ class ReportStore:
             yield work._replace(phase=Phase.ENDED) if is_certain and work.kind == Kind.SERVICE else work
 
     def _clear(self, question: Body) -> Body:
-        """Forget a role, as far as no run of it is connected. The answer is what the board remembered."""
+        """Forget a role, and return what the store remembered about it.
+
+        Only its failure and double mount are cleared if one of its runs is connected, or if it is a managed
+        service and the request sets `keeps_tie`.
+        """
         role = str(question.get("role"))
         with self._lock:
             old = self._remembered.pop(role, WorkReport())
@@ -256,15 +270,21 @@ class ReportStore:
         self.wake()
         return old.data()
 
-    # For the inspector
+    # Methods for the inspector
 
     @property
     def is_inspection_due(self) -> bool:
-        """After a fault too, because the runs must hear of its end although nobody asks."""
+        """Whether an inspection was requested, or the last one found a fault.
+
+        The runs must learn that a fault is over even if nobody requests a report.
+        """
         return self._pending_since_s < inf or bool(self._found.fault)
 
     def inspect(self, look: Callable[[], NodeReport]) -> None:
-        """Call `look`, which may hang, and take what it finds. Its `work` are the jobs that were added."""
+        """Call `look`, which may hang, and store its result.
+
+        The result's `work` lists the jobs from `polity job add`.
+        """
         with self._lock:
             began_s = monotonic()
             self._pending_since_s = min(self._pending_since_s, began_s)
@@ -274,7 +294,7 @@ class ReportStore:
             self._update_runs()
 
     def remembered(self) -> dict[str, WorkReport]:
-        """What should outlast the agent."""
+        """Return the entries that must survive a restart of the agent."""
         with self._lock:
             self._settle(self._entries.values())
             return dict(self._remembered)
