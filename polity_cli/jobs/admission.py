@@ -30,13 +30,13 @@ from polity_cli.wire.report import WorkReport
 
 Warn = Callable[[str], object]
 _SHELL_WORDS = "cd", ".", "source", "export", "umask", "ulimit", "exec", "command", "set", "if", "for"
-"""How lines of crontabs begin that only a shell can run."""
+"""A crontab command that starts with one of these words needs a shell."""
 _CHECKING_SHELLS = "/bin/sh", "/bin/bash", "/usr/bin/bash"
-"""To another program, -n may mean anything."""
+"""The shells in which -n is known to check the syntax. It could mean anything to another program."""
 
 
 def check_command(job: JobDefinition, warn: Warn) -> None:
-    """Raise PolityError if the job's command cannot start. This process gets the PATH of a job."""
+    """Raise PolityError if the job's command cannot start. This sets our own PATH to that of a job."""
     program.account_of(job.user)
     name = job.argv[0]
     in_shell = shutil.which(name)
@@ -63,9 +63,9 @@ def check_command(job: JobDefinition, warn: Warn) -> None:
 
 
 def _syntax_error(job: JobDefinition) -> str:
-    """Return the shell's complaint about the text of --shell, or "". Nothing runs.
+    """Return the shell's syntax error for the --shell script, or "", without running the script.
 
-    The complaint may be a false alarm, as after `shopt -s extglob`.
+    The error may be a false alarm, for example if the script uses `shopt -s extglob`.
     """
     if job.script is None or job.argv[0] not in _CHECKING_SHELLS:
         return ""
@@ -77,7 +77,7 @@ def _syntax_error(job: JobDefinition) -> str:
             errors="replace",
             env={},
         )
-    except OSError:  # the check of the program has reported that
+    except OSError:  # `check_startable` has already reported this
         return ""
     return " ".join(done.stderr.split()) if done.returncode else ""
 
@@ -136,7 +136,7 @@ def check_cluster(
     if tenure.is_paused:
         warn(f"{role} is paused until `polity resume {shell_word(role)}`")
     reports = read_reports(session, roles=[role])
-    if managed_services_by_role(reports):  # a tie that has never had a holder has no record
+    if managed_services_by_role(reports):  # the voters have no record of a service that never had a holder
         raise _is_a_service(role)
     if _names_new_service(job) and job.with_service not in managed:
         _check_service(session, job, deadline)
@@ -144,7 +144,7 @@ def check_cluster(
 
 
 def _names_new_service(job: JobDefinition) -> bool:
-    """Say whether --with is new on this node. Repeating a stored line must not fail."""
+    """Return whether the --with value is new on this node. Adding an existing job again must not fail."""
     old = JobUnits.of(job.role).definition()
     return bool(job.with_service) and (old is None or old.with_service != job.with_service)
 

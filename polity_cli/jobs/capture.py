@@ -24,18 +24,21 @@ _WRITE_BYTES = 64 << 10
 _GATHER_S = 0.001
 """Without this pause, each line of the command would wake two threads."""
 _SAVE_EVERY_S = 2.0
-"""How old the output of a running attempt may be, and so how much a power cut loses."""
+"""The save interval for a running attempt, which limits how much output a power failure can lose."""
 _SAVE_S = 0.5
-"""How long the role is kept for the last save, so that an attempt that shows as ended has all its output."""
+"""How long to keep the role while waiting for the final save.
+
+This lets an attempt's output be complete by the time it is shown as finished.
+"""
 _STALLED_S = 5.0
-"""At its exit, a run gives up on a destination that has taken nothing for this long."""
+"""When a run exits, it gives up on a destination that has accepted no output for this long."""
 
 Save = Callable[[bytes, int], object]
-"""Takes the end of the output and the size of the whole. May hang, or raise OSError."""
+"""A function that takes the tail of the output and its total size. It may hang or raise OSError."""
 
 
 class Capture:
-    """Passes all that is written to the descriptor `input` on to the `destinations`."""
+    """Forwards everything that is written to the file descriptor `input` to the `destinations`."""
 
     def __init__(self, destinations: Iterable[int]) -> None:
         self._pipe, self.input = os.pipe()
@@ -71,7 +74,7 @@ class Capture:
             forwarder.flush()
 
     def _new_tail(self) -> "_Tail":
-        """Give what is still in the pipe to the old tail, and begin another."""
+        """Drain the pipe into the current tail, and then start and return a new one."""
         self._read()
         self._tail = _Tail()
         return self._tail
@@ -86,7 +89,7 @@ class Capture:
                 sleep(_GATHER_S)
 
     def _read(self) -> int | None:
-        """Empty the pipe. Returns the size like a raw stream: 0 at the end, and None if nothing came."""
+        """Drain the pipe. Return the number of bytes read, 0 at end of file, or None if there was no data."""
         with self._lock, suppress(BlockingIOError):
             data = os.read(self._pipe, _PIPE_BYTES)
             self._tail.put(data)
@@ -101,7 +104,7 @@ class _Tail:
 
     def __init__(self) -> None:
         self._content = b"", 0
-        """The end and the size of the whole, in one value, so that the saving thread needs no lock."""
+        """The tail and the total size, stored as one value so that the saving thread needs no lock."""
 
     def put(self, data: bytes) -> None:
         tail, size = self._content
@@ -126,7 +129,10 @@ class _Tail:
 
 
 class _Forwarder:
-    """Writes to a descriptor. If that lags too far, the oldest output goes, because errors come last."""
+    """Writes output to a file descriptor from its own thread.
+
+    If the backlog grows too large, the oldest output is dropped, because errors usually come last.
+    """
 
     def __init__(self, fd: int) -> None:
         self._fd = fd

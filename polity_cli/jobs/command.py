@@ -16,8 +16,8 @@ from polity_cli.run.runner import UNHEALTHY, SupervisedCommand
 from polity_cli.run.work import Ended
 from polity_cli.system.log import logger
 
-_NEWS_S = 2.0
-"""Ample for the news of a crash to pass from systemd through the supervisor to the agent."""
+_CRASH_REPORT_S = 2.0
+"""This is ample time for a crash to be reported from systemd through the supervisor to the agent."""
 
 
 class CapturedCommand(SupervisedCommand):
@@ -34,7 +34,7 @@ class CapturedCommand(SupervisedCommand):
         self._why_waiting = ""
 
     def check_eligible(self, session: Session, job: Job) -> None:
-        """Raise NotFit unless the job's service is up here, with any files that the job needs of it."""
+        """Raise CheckFailed unless the job's service is up on this node and the job's files are available."""
         if self._service is None:
             return
         try:
@@ -64,7 +64,7 @@ class CapturedCommand(SupervisedCommand):
             return ended
         if ended.code:
             return ended._replace(unhealthy=service.why_gone(held.client))
-        # `dump | gzip` ends with 0 as soon as the database is gone, even before the supervisor knows that.
-        # Nothing renews the job's lease any more, so this takes only a small part of it.
-        limit_s = min(_NEWS_S, held.job.bounds.grace_s / 4)
+        # `dump | gzip` exits with status 0 as soon as the database is gone, even before the supervisor
+        # notices. The job's lease is no longer being renewed, so wait for only a small part of it.
+        limit_s = min(_CRASH_REPORT_S, held.job.bounds.grace_s / 4)
         return ended._replace(unhealthy=service.why_gone_within(held.client, limit_s))

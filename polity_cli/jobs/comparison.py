@@ -9,8 +9,11 @@ from polity_cli.jobs.program import account_of
 from polity_cli.run.job import LINGER_S, Job
 
 _OF_THE_NODE = (*LOCATION, "since")
-_OF_THE_VERSION = ("cron_environment", "cron_umask")
-"""One line gives a new job these flags, and leaves a job of an earlier version without them."""
+_VERSION_OPTIONS = ("cron_environment", "cron_umask")
+"""These flags are not compared, because the same `polity job add` command can give different values.
+
+It sets them for a new job, but not for a job that an earlier version added.
+"""
 _SCHEDULE = ("at", "time_zone")
 """`status/schedules.py` compares these by their times."""
 _RUN = Job("", ())
@@ -38,14 +41,14 @@ def shared_options(job: JobDefinition) -> dict[str, list[str]]:
     for arg in args[: args.index("--")]:
         name, _, value = arg.partition("=")
         key = name.removeprefix("--").replace("-", "_")
-        if key not in (*_OF_THE_NODE, *_OF_THE_VERSION, *_SCHEDULE) and arg not in _DEFAULTS:
+        if key not in (*_OF_THE_NODE, *_VERSION_OPTIONS, *_SCHEDULE) and arg not in _DEFAULTS:
             options[name].append(value)
     options.pop("--env", None)
     return {"command": list(job.argv), **options, **_by_variable(job.variables)}
 
 
 def _name_of(user: str) -> str:
-    """Return the name of a user who may be given by number. One name may have another number on each node."""
+    """Return the name of a user given by name or UID. The same user may have a different UID on each node."""
     if user.isdecimal():
         with suppress(BadInput):
             return account_of(user).pw_name

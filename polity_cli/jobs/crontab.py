@@ -16,7 +16,7 @@ from polity_cli.run.slots.cron import schedule_of, zone_name
 
 
 def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
-    """Return the line for a job. `polity` starts this program. Raises BadInput."""
+    """Return the crontab entry for a job. `polity` is the command that starts polity. Raises BadInput."""
     if job.schedule.zone != zone_name():
         raise BadInput(
             "this machine has no systemd, and cron supports only the machine's own time zone",

@@ -15,7 +15,10 @@ _ENV = "--env="
 
 
 class JobDefinition(NamedTuple):
-    """A job. `options` are those that `polity run` has too, by names such as retry_delay."""
+    """The definition of a job.
+
+    `options` holds the options shared with `polity run`, under names such as `retry_delay`.
+    """
 
     role: str
     argv: tuple[str, ...]
@@ -27,14 +30,14 @@ class JobDefinition(NamedTuple):
     since: int = 0
     """The Unix time at which this node got the schedule."""
     env: tuple[str, ...] = ()
-    """Each is NAME=VALUE."""
+    """The --env variables, each in the form NAME=VALUE."""
     chdir: str = ""
     with_service: str = ""
     """The role of the service on whose node the job runs."""
     has_cron_environment: bool = False
     """Whether the command gets /etc/environment and its user's limits. Units before 0.2.0 lack the flag."""
     has_cron_umask: bool = False
-    """Units up to 0.2.0 lack the flag."""
+    """Whether the command gets cron's umask. Units written by 0.2.0 or earlier lack the flag."""
 
     @property
     def location(self) -> dict[str, str]:
@@ -53,7 +56,7 @@ class JobDefinition(NamedTuple):
         return None
 
     def is_newer_than(self, slot: str) -> bool:
-        """Say whether the slot was due before this node got the schedule, and so must not run.
+        """Return whether the slot was due before this node got the schedule, and so must not run.
 
         A timer with a new schedule fires at once if a time of that schedule has passed since it last fired.
         A `since` in the future comes from a wrong clock, and must not keep the job from running.
@@ -74,7 +77,7 @@ class JobDefinition(NamedTuple):
         return [*args, "--", self.role, *self.argv]
 
     def add_args(self) -> list[str]:
-        """Return the words after `polity` that add this job on any node, and change nothing on this node."""
+        """Return the `polity` arguments that add this job on any node. On this node they change nothing."""
         options = [("--at", self.schedule.line), ("--time-zone", self.schedule.zone)]
         if self.user != "root":
             options.append(("--user", self.user))
@@ -108,7 +111,10 @@ class JobDefinition(NamedTuple):
 
     @staticmethod
     def of(args: Sequence[str]) -> "JobDefinition | None":
-        """Read the job from a command line that ends with its `args`. Returns None for any other line."""
+        """Parse a command line that ends with the result of `args`.
+
+        Return None for any other command line.
+        """
         try:
             dashes = args.index("--")
             role, program, *arguments = args[dashes + 1 :]

@@ -20,7 +20,10 @@ _EFFECTS = {
 
 
 class Rescheduling(NamedTuple):
-    """What `add` does to a job's times on this node. `since` is the Unix time from which they count."""
+    """The effect of `polity job add` on a job's schedule on this node.
+
+    `since` is the Unix time from which the schedule applies.
+    """
 
     since: int
     effect: ScheduleEffect | None = None
@@ -29,7 +32,7 @@ class Rescheduling(NamedTuple):
 
 
 def rescheduling(old: JobDefinition | None, new: Schedule, now: datetime) -> Rescheduling:
-    """Compare a schedule with that of the job which this node has, if any."""
+    """Compare a new schedule with that of the existing job on this node, if there is one."""
     now_at = int(now.timestamp())
     if old is None:
         return Rescheduling(now_at)

@@ -7,23 +7,23 @@ from polity_cli.errors import BadInput
 from polity_cli.system.unit_files import read
 
 FILES = "/etc/environment", "/etc/default/locale"
-"""What Debian's /etc/pam.d/cron has pam_env read. The later file wins."""
+"""The files that pam_env reads in Debian's /etc/pam.d/cron. The later file takes precedence."""
 _NAME = r"[A-Za-z_][A-Za-z0-9_]*"
 _LINE = re.compile(rf"\s*(?:export )?({_NAME})=([^#\0]*)")
 """pam_env ends a value at #, even within quotes."""
-_OF_RUN = "POLITY_ROLE", "POLITY_NODE", "POLITY_TERM", "POLITY_SEAT", "POLITY_SLOT", "POLITY_ATTEMPT"
-"""A run finds the processes of an earlier command by these (`run/abandoned_roles.py`)."""
+_RESERVED_NAMES = "POLITY_ROLE", "POLITY_NODE", "POLITY_TERM", "POLITY_SEAT", "POLITY_SLOT", "POLITY_ATTEMPT"
+"""These variables are reserved, because `run/abandoned_roles.py` finds leftover processes by them."""
 
 
 def check_assignment(assignment: str) -> None:
-    """Raise BadInput unless this is a value for --env."""
+    """Raise BadInput unless `assignment` is a valid value for --env."""
     name, equals, _ = assignment.partition("=")
     if not equals or not re.fullmatch(_NAME, name):
         raise BadInput(
             f"--env {assignment!r} does not set a variable",
             hint="write NAME=VALUE, with letters, digits and _ in the name, and one --env for each variable",
         )
-    if name in _OF_RUN:
+    if name in _RESERVED_NAMES:
         raise BadInput(f"polity itself sets {name} for each run", hint="choose another name")
 
 
@@ -38,7 +38,7 @@ def system_variables(inherited: Container[str]) -> dict[str, str]:
     return {
         name: value
         for name, value in variables.items()
-        if name == "LANG" or not (name in inherited or name in _OF_RUN)
+        if name == "LANG" or not (name in inherited or name in _RESERVED_NAMES)
     }
 
 

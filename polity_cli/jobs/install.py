@@ -25,7 +25,7 @@ def check_root() -> None:
 
 @contextmanager
 def changing(units: JobUnits) -> Iterator[None]:
-    """Wait for any other command that changes this job here, and keep the next one waiting. Raises Unfit."""
+    """Hold a lock that serializes changes to this job on this node. Raises Unfit."""
     check_root()
     try:
         files.make_private_folder(_LOCK_FOLDER)
@@ -44,13 +44,16 @@ def changing(units: JobUnits) -> Iterator[None]:
 
 
 def with_default_environment(job: JobDefinition) -> JobDefinition:
-    """Give a new job the environment of cron. A job that this node has already keeps running as it did."""
+    """Return the job with cron's environment enabled if it is new. An existing job keeps its setting."""
     old = JobUnits.of(job.role).definition()
     return job._replace(has_cron_environment=old is None or old.has_cron_environment)
 
 
 def with_default_umask(job: JobDefinition) -> JobDefinition:
-    """Let the umask follow the environment, unless this node has the job with that environment already."""
+    """Return the job with cron's umask enabled if it uses cron's environment.
+
+    An existing job keeps its umask setting, unless its environment setting changes.
+    """
     old = JobUnits.of(job.role).definition()
     if old is not None and old.has_cron_environment == job.has_cron_environment:
         return job._replace(has_cron_umask=old.has_cron_umask)
@@ -58,12 +61,12 @@ def with_default_umask(job: JobDefinition) -> JobDefinition:
 
 
 def plan(wanted: Mapping[str, str]) -> FileChanges:
-    """Return those of the `wanted` texts, by their paths, that differ from this machine's files."""
+    """Return the changes needed to write `wanted`, which maps each path to its contents."""
     return FileChanges({path: text for path, text in wanted.items() if read(path) != text}, [])
 
 
 def plan_removal(units: JobUnits) -> FileChanges:
-    """Return the files of the job that this machine has."""
+    """Return the changes that delete the job's files from this machine."""
     names = units.timer, units.marker, _copy_of(units), units.manual, units.service
     return FileChanges({}, [path for path in map(path_of, names) if os.path.lexists(path)])
 
@@ -71,7 +74,7 @@ def plan_removal(units: JobUnits) -> FileChanges:
 def add(units: JobUnits, changes: FileChanges) -> bool:
     """Write the units and start the timer, and return whether anything has changed. Raises Unfit.
 
-    A run that is under way goes on.
+    A run in progress is not interrupted.
     """
     needrestart.exempt_units()
     end_removal(units)
@@ -86,9 +89,9 @@ def add(units: JobUnits, changes: FileChanges) -> bool:
 
 
 def copy_drop_ins(units: JobUnits) -> None:
-    """Give a start by hand the settings of the timer's service. systemd ignores a link to their folder.
+    """Copy the drop-ins of the scheduled service to the manual one.
 
-    Raises Unfit.
+    A symlink to their directory would not work, because systemd ignores it. Raises Unfit.
     """
     shared = _drop_ins_of(units.manual)
     text = ""
@@ -98,7 +101,7 @@ def copy_drop_ins(units: JobUnits) -> None:
     path = path_of(_copy_of(units))
     if text != read(path):
         apply(FileChanges({path: ""}, []))
-        os.chmod(path, 0o600)  # the sources may be closed to other users
+        os.chmod(path, 0o600)  # the originals may not be readable by other users
         apply(FileChanges({path: text}, []))
         systemd.systemctl("daemon-reload")
 
@@ -109,7 +112,7 @@ def _drop_ins_of(unit: str) -> list[str]:
 
 
 def _copy_of(units: JobUnits) -> str:
-    """Name the drop-in that `copy_drop_ins` writes."""
+    """Return the relative path of the drop-in that `copy_drop_ins` writes."""
     return f"{units.manual}.d/{DROP_IN}"
 
 

@@ -43,7 +43,7 @@ def report_of(job: JobDefinition) -> WorkReport:
 
 
 def belongs_to(job: JobDefinition, settings: Settings) -> bool:
-    """Say whether a job uses the polity of these settings.
+    """Return whether a job belongs to the cluster that these settings refer to.
 
     A machine may have agents of several namespaces, or those of `polity demo`.
     """
@@ -55,12 +55,15 @@ def belongs_to(job: JobDefinition, settings: Settings) -> bool:
 
 
 def _serf_port(settings: Settings) -> str:
-    """Tell one Serf from another. Its host has several names, such as localhost and 127.0.0.1."""
+    """Return the RPC port, which identifies a Serf agent.
+
+    The host is ignored, because it has several names, such as localhost and 127.0.0.1.
+    """
     return settings.rpc_addr.rpartition(":")[2]
 
 
 def problems_of(job: JobDefinition) -> Iterator[tuple[str, str]]:
-    """Yield what speaks against the job here, each with advice. Only the advice may quote the command."""
+    """Yield each problem of the job on this node, with a hint. Only the hint may quote the command."""
     units = JobUnits.of(job.role)
     enable = f"run `systemctl enable --now {units.timer}`"
     if not units.is_active():
@@ -78,7 +81,10 @@ def problems_of(job: JobDefinition) -> Iterator[tuple[str, str]]:
 
 
 def _may_be_on_shared_disk(job: JobDefinition) -> bool:
-    """Say whether the job's files may come with a disk of its service. Only a tie can rule that out."""
+    """Return whether the job's files may be on a disk that its service mounts.
+
+    This can be ruled out only for a managed service.
+    """
     if not job.with_service:
         return False
     for managed_service in ManagedService.all():

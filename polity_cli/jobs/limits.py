@@ -21,11 +21,11 @@ from polity_cli.system.unit_files import read
 FOLDER = "/etc/security"
 _KIB = 1024
 _RLIMIT_LOCKS = 10
-"""Python has no name for it."""
+"""Python's `resource` module does not define this constant."""
 
 
 class _Item(NamedTuple):
-    """A resource of setrlimit(2). `unit` turns a value of limits.conf into one of the kernel."""
+    """A setrlimit(2) resource. `unit` is the factor from limits.conf units to the kernel's units."""
 
     resource: int
     unit: int = 1
@@ -61,22 +61,22 @@ class Limit(NamedTuple):
     @property
     def option(self) -> str:
         """The option of prlimit(1) that sets this limit."""
-        halves = ["unlimited" if value == inf else str(value) for value in (self.soft, self.hard)]
-        return f"--{self.item}={':'.join(halves)}"
+        soft_and_hard = ["unlimited" if value == inf else str(value) for value in (self.soft, self.hard)]
+        return f"--{self.item}={':'.join(soft_and_hard)}"
 
     def within(self, hard: float) -> "Limit":
         return Limit(self.item, min(self.soft, hard), min(self.hard, hard))
 
 
 class UserLimits(NamedTuple):
-    """What the files say about one user. `priority` is a nice value."""
+    """The limits that are configured for one user. `priority` is a nice value."""
 
     limits: tuple[Limit, ...] = ()
     priority: int | None = None
 
 
 class _UserMatch(IntEnum):
-    """How closely a line names a user. A closer line wins, and among equals the later one."""
+    """How specifically a line matches a user. The most specific line wins, and then the last one."""
 
     EVERYBODY = 1
     GROUP = 2
@@ -84,7 +84,10 @@ class _UserMatch(IntEnum):
 
 
 def limits_of(account: pwd.struct_passwd) -> UserLimits:
-    """Read the limits of a user. Where a line gives only half of a limit, this process has the other half."""
+    """Read the limits of a user.
+
+    A soft or hard limit that is not configured is inherited from this process.
+    """
     values = _values_for(account)
     limits = []
     for item in sorted({item for item, _ in values} & _ITEMS.keys()):
@@ -104,7 +107,7 @@ def own_limit(item: str) -> Limit:
 
 
 def _values_for(account: pwd.struct_passwd) -> dict[tuple[str, str], float]:
-    """Return the winning value for each item and its half, "soft" or "hard"."""
+    """Return the effective values, keyed by item and limit type ("soft" or "hard")."""
     matching = []
     for domain, *fields in _lines():
         if match := _match_of(domain, account):
@@ -119,13 +122,13 @@ def _values_for(account: pwd.struct_passwd) -> dict[tuple[str, str], float]:
             case ["soft" | "hard" | "-" as kind, item, text, *_]:
                 value = _value_of(item, text)
                 if value is not None:
-                    halves = ("soft", "hard") if kind == "-" else (kind,)
-                    values |= {(item, half): value for half in halves}
+                    soft_and_hard = ("soft", "hard") if kind == "-" else (kind,)
+                    values |= {(item, limit_type): value for limit_type in soft_and_hard}
     return values
 
 
 def _lines() -> Iterator[list[str]]:
-    """Yield the fields of each line. Only the first field has case."""
+    """Yield the fields of each line. Only the first field is case-sensitive."""
     for path in [f"{FOLDER}/limits.conf", *sorted(glob(f"{FOLDER}/limits.d/*.conf"))]:
         for line in read(path).splitlines():
             if fields := line.partition("#")[0].split():
@@ -151,12 +154,12 @@ def _value_of(item: str, text: str) -> float | None:
 
 
 def _most_open_files() -> int:
-    """Return the kernel's bound, because it refuses an unlimited number of open files."""
+    """Return the kernel's maximum number of open files, because it rejects "unlimited"."""
     return int(read("/proc/sys/fs/nr_open") or 1 << 20)
 
 
 def _match_of(domain: str, account: pwd.struct_passwd) -> _UserMatch | None:
-    """Say how the first field of a line names the user. On Debian, groups and * do not include root."""
+    """Return how the first field of a line matches the user. On Debian, groups and * do not include root."""
     if domain == account.pw_name or _is_in_range(account.pw_uid, domain):
         return _UserMatch.USER
     if account.pw_uid == 0:
@@ -169,7 +172,10 @@ def _match_of(domain: str, account: pwd.struct_passwd) -> _UserMatch | None:
 
 
 def _is_in_group(account: pwd.struct_passwd, group: str) -> bool:
-    """Test a group's name, `:GID`, or a range. A range counts only for the user's primary group."""
+    """Return whether the user is in a group given by name, as `:GID`, or as a range.
+
+    A range applies only to the user's primary group.
+    """
     groups = os.getgrouplist(account.pw_name, account.pw_gid)
     if group.startswith(":"):
         return any(_is_in_range(gid, group) for gid in groups)
@@ -179,7 +185,7 @@ def _is_in_group(account: pwd.struct_passwd, group: str) -> bool:
 
 
 def _is_in_range(number: int, text: str) -> bool:
-    """Test `MIN:MAX`, `MIN:`, or `:NUMBER`."""
+    """Return whether `number` matches a range written as `MIN:MAX`, `MIN:` or `:NUMBER`."""
     match = re.fullmatch(r"([0-9]*):([0-9]*)", text)
     if match is None or text == ":":
         return False

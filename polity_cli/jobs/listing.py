@@ -27,7 +27,7 @@ class _Variant(NamedTuple):
 
 
 class ListedJob(NamedTuple):
-    """A job, as some nodes have it."""
+    """A job as it is defined on one or more nodes."""
 
     role: str
     schedule: Schedule
@@ -35,9 +35,9 @@ class ListedJob(NamedTuple):
     next_time: datetime | None
     nodes: list[str]
     argv: tuple[str, ...] | None
-    """Known only if this node is among the `nodes`."""
+    """The command, which is known only if this node is among the `nodes`."""
     problems: dict[str, str]
-    """By node."""
+    """The job's problem on each node that reports one."""
 
 
 class JobListing(NamedTuple):
@@ -49,7 +49,10 @@ class JobListing(NamedTuple):
 
 
 def list_jobs(session: Session, settings: Settings) -> JobListing:
-    """Ask all nodes for their jobs. This node's files stand in for its agent. Raises SerfError."""
+    """Ask all nodes for their jobs.
+
+    If the local agent does not answer, read the local unit files instead. Raises SerfError.
+    """
     work_by_node = {node: report.work for node, report in read_reports(session).items()}
     if session.node not in work_by_node:
         work_by_node[session.node] = tuple(added_jobs(settings))

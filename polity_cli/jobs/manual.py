@@ -39,7 +39,7 @@ _POLL_S = 0.1
 def slot_for(session: Session, role: str, due: str, deadline: Deadline) -> str:
     """Return the slot `due` if it is unused, or else one more attempt for the role's latest slot.
 
-    So the voters record a start by hand like any other, and its success makes up for a failure. Raises
+    This way the voters record a manual run like any other, and its success clears an earlier failure. Raises
     PolityError.
     """
     tenure = session.tenure_of(session.name_of(role, deadline=deadline), deadline=deadline)
@@ -53,7 +53,7 @@ def slot_for(session: Session, role: str, due: str, deadline: Deadline) -> str:
 
 
 def run_by_hand(job: Job, settings: Settings) -> Job:
-    """Turn the run of a job's timer into one attempt that starts now or never. Raises PolityError."""
+    """Convert a scheduled run into a single attempt that does not wait or retry. Raises PolityError."""
     with (
         suppress(NotFounded),
         closing(Client(settings)) as client,
@@ -69,7 +69,7 @@ def report_path(role: str) -> str:
 
 
 def connect_to_terminal(role: str) -> list[int]:
-    """Open the unit's end of the pipe to `polity job run`. Returns no descriptor if nobody waits there."""
+    """Open the unit's end of the pipe to `polity job run`. Return an empty list if there is no reader."""
     with suppress(OSError):
         files.make_private_folder(_FOLDER)
         fd = os.open(_path(role, "pipe"), os.O_WRONLY | os.O_NONBLOCK)
@@ -79,7 +79,7 @@ def connect_to_terminal(role: str) -> list[int]:
 
 
 def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, Any] | None:
-    """Run the job, and return its report. After `stop`, return None while the job goes on.
+    """Run the job, and return its report. If `stop` is set, return None and leave the job running.
 
     Raises PolityError.
     """
@@ -92,7 +92,7 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
         files.make_private_folder(_FOLDER)
         with suppress(FileExistsError):
             os.mkfifo(_path(role, "pipe"), 0o600)
-        # Opened for writing too, the pipe does not wait for the unit (fifo(7)).
+        # Opening the pipe for both reading and writing avoids blocking until the unit opens it (fifo(7)).
         with open(_path(role, "pipe"), "r+b", buffering=0) as pipe:
             fcntl.flock(pipe, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if not _is_down(units.manual):
@@ -112,7 +112,7 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
 
 
 def stop_unit(role: str) -> None:
-    """Stop a start by hand, and wait for its end. Raises Unfit."""
+    """Stop a manual run, and wait until it has exited. Raises Unfit."""
     systemd.run("systemctl", "stop", "--", JobUnits.of(role).manual, timeout_s=None)
 
 

@@ -25,7 +25,7 @@ from polity_cli.system.clock import DAY_S
 
 _WEEKDAYS = "Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"
 _YEARS = 28
-"""Dates and weekdays repeat after this time. So a rule like "the last Sunday of March" never runs out."""
+"""The calendar repeats after this many years, so they cover every case of "the last Sunday of March"."""
 
 
 def on_calendar(schedule: Schedule, now: datetime) -> list[str]:
@@ -54,7 +54,7 @@ def _usual_lines(cron: CronSim, zone: str) -> list[str]:
 
 
 def _weekday_names(cron_days: Collection[int]) -> str:
-    """Name cron's days, of which 0 and 7 are Sunday. Returns "" for the whole week."""
+    """Return the names of cron's weekdays, where 0 and 7 are Sunday, or "" for the whole week."""
     indexes = sorted({(day - 1) % 7 for day in cron_days})
     if len(indexes) == len(_WEEKDAYS):
         return ""
@@ -62,7 +62,10 @@ def _weekday_names(cron_days: Collection[int]) -> str:
 
 
 def _lines_for_clock_changes(schedule: Schedule, first_year: int) -> list[str]:
-    """Return lines without a year, in UTC. Times that differ only in their day of the month share one."""
+    """Return the additional OnCalendar= values for clock changes, in UTC and without a year.
+
+    Times that differ only in their day of the month share a value.
+    """
     minutes_by_hour = defaultdict[datetime, set[int]](set)
     for time in _times_at_clock_changes(schedule, first_year):
         minutes_by_hour[time.replace(minute=0)].add(time.minute)

@@ -22,7 +22,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.questions import Body, Topic, decode, encode
 
 TAIL_BYTES = 32 << 10
-"""An answer shares its connection with the beats of leases."""
+"""The tail is kept small, because it is sent over the same connection as the lease heartbeats."""
 KEPT_ATTEMPTS = 20
 _TOPIC = "output"
 _SLOT = re.compile(r"\d[\w:+-]{0,40}", re.ASCII)
@@ -58,7 +58,10 @@ class Output(NamedTuple):
 
 
 def save(job: JobDefinition, state_dir: str, slot: str, tail: bytes, size: int) -> None:
-    """Save an attempt's output, and delete the oldest. `slot` names the attempt too. Raises OSError."""
+    """Save an attempt's output, and delete the oldest files.
+
+    `slot` includes the attempt number. Raises OSError.
+    """
     folder = Path(JobUnits.of(job.role).output_folder)
     for each in (folder.parent, folder):
         each.mkdir(exist_ok=True)
@@ -96,7 +99,7 @@ def read(settings: Settings, role: str, slot: str, *, with_private: bool = False
 
 
 def output_topics(settings: Settings) -> dict[str, Topic]:
-    """Return the topic by which this node's agent hands the output out."""
+    """Return the topic through which this node's agent serves job output."""
     return {_TOPIC: Topic(partial(_answer, settings), reads_disk=True)}
 
 
@@ -109,7 +112,7 @@ def fetch(
 ) -> Output:
     """Get an attempt's output from its node. Raises SerfError.
 
-    On its own node, the file's permissions decide first, and no agent is needed.
+    Local output is read directly if the file's permissions allow it, so no agent is needed.
     """
     output = Output(OutputState.NO_ANSWER)
     if node == session.node:

@@ -30,32 +30,33 @@ def account_of(user: str) -> pwd.struct_passwd:
 
 
 def command_of(job: JobDefinition) -> tuple[str, ...]:
-    """Return the command by which root runs the job. Each tool in it replaces itself by the next.
+    """Return the command with which root runs the job. Each tool in it execs the next.
 
     Only root can raise limits, so they come first. The variables come last, so that no LD_PRELOAD reaches a
     process of root. Raises BadInput.
     """
     variables = job.variables
-    limiting: list[str] = []
+    prefix: list[str] = []
     if job.has_cron_environment:
         variables = system_variables(os.environ) | variables
-        limiting = _limiting(account_of(job.user))
+        prefix = _limits_prefix(account_of(job.user))
     if job.has_cron_umask:
-        limiting += _masking(account_of(job.user))
+        prefix += _umask_prefix(account_of(job.user))
     argv = job.argv
-    # The program may be on the disk of the job's service. Then only env(1) can be found for now.
+    # The program may be on a disk that the job's service has not mounted yet. Starting it through env(1)
+    # defers the lookup.
     if variables or job.chdir or job.with_service:
         argv = with_environment(argv, variables, job.chdir)
-    return *limiting, *as_user(job.user, argv)
+    return *prefix, *as_user(job.user, argv)
 
 
 def with_environment(argv: Sequence[str], variables: Mapping[str, str], folder: str) -> tuple[str, ...]:
-    """Return the command that runs `argv` with further variables, and in `folder` unless that is empty."""
+    """Return the command that runs `argv` with extra variables, and in `folder` unless that is empty."""
     args = [_tool("env")]
     if folder:
         args.append(f"--chdir={folder}")
     args += ["--", *(f"{name}={value}" for name, value in variables.items())]
-    if "=" in argv[0] or argv[0] == "-":  # env(1) would not take that for a program
+    if "=" in argv[0] or argv[0] == "-":  # env(1) would not treat this as a program name
         args += [_tool("setpriv"), "--"]
     return *args, *argv
 
@@ -73,8 +74,8 @@ def as_user(user: str, argv: Sequence[str]) -> tuple[str, ...]:
     return _tool("env"), f"--chdir={folder}", *variables, _tool("setpriv"), *identity, "--", *argv
 
 
-def _limiting(account: pwd.struct_passwd) -> list[str]:
-    """Return the words before a command that give it the limits and the priority of this user."""
+def _limits_prefix(account: pwd.struct_passwd) -> list[str]:
+    """Return the command prefix that applies this user's limits and priority."""
     limits, priority = limits_of(account)
     args = []
     if limits:
@@ -84,8 +85,8 @@ def _limiting(account: pwd.struct_passwd) -> list[str]:
     return args
 
 
-def _masking(account: pwd.struct_passwd) -> list[str]:
-    """Return the words before a command that give it cron's umask. polity's own files must not get it."""
+def _umask_prefix(account: pwd.struct_passwd) -> list[str]:
+    """Return the command prefix that applies cron's umask, which must not affect polity's own files."""
     umask = cron_umask(account.pw_name)
     if umask is None:
         return []
@@ -97,8 +98,8 @@ def _allowed(limit: Limit) -> Limit:
     own_hard = own_limit(limit.item).hard
     if limit.hard <= own_hard:
         return limit
-    trial = subprocess.run([_tool("prlimit"), limit.option, "--", _tool("true")], capture_output=True)
-    if trial.returncode == 0:
+    probe = subprocess.run([_tool("prlimit"), limit.option, "--", _tool("true")], capture_output=True)
+    if probe.returncode == 0:
         return limit
     logger.warning(
         "this machine does not allow the %s limit in limits.conf, so the job uses %d", limit.item, own_hard
@@ -107,16 +108,19 @@ def _allowed(limit: Limit) -> Limit:
 
 
 def _tool(name: str) -> str:
-    """Find a program that root runs. A drop-in may have put a folder of the job's user into PATH."""
+    """Return the path of a program that root runs.
+
+    The current PATH is ignored, because a drop-in may have added a directory that the job's user owns.
+    """
     return shutil.which(name, path=PATH) or f"/usr/bin/{name}"
 
 
 def check_startable(job: JobDefinition) -> None:
     """Raise PolityError if the job's command cannot start, because a failed start uses up a slot.
 
-    The program is sought in the PATH of --env, or else in that of this process.
+    The program is looked up in the PATH of --env, or else in that of this process.
     """
-    with _searching(job.variables.get("PATH")):
+    with _search_path(job.variables.get("PATH")):
         processes.find_program(job.argv[0])
         path = shutil.which(job.argv[0]) or job.argv[0]
     if job.chdir and not os.path.isdir(job.chdir):
@@ -130,8 +134,8 @@ def check_startable(job: JobDefinition) -> None:
 
 
 @contextmanager
-def _searching(path: str | None) -> Iterator[None]:
-    """Let the block seek programs in `path`, unless that is None."""
+def _search_path(path: str | None) -> Iterator[None]:
+    """Set PATH to `path` during the block, unless it is None."""
     before = os.environ.get("PATH", PATH)
     os.environ["PATH"] = before if path is None else path
     try:
@@ -154,9 +158,10 @@ def _check_permission(user: str, path: str, verb: str) -> None:
 
 
 def is_missing(program: str, path: str = PATH) -> bool:
-    """Say whether a program or folder is absent or not executable. An absolute name ignores `path`.
+    """Return whether a program or directory is missing or not executable.
 
-    Doubt counts as present, because the agent may have fewer rights than the job.
+    `path` is ignored for an absolute name. A file that cannot be checked counts as present, because the agent
+    may have fewer permissions than the job.
     """
     for folder in path.split(":"):
         try:

@@ -8,19 +8,20 @@ from polity_cli.errors import BadInput
 from polity_cli.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
 
 _COMPARED = 60
-"""How many of its next times show whether a schedule has a time that another lacks."""
+"""How many upcoming run times are checked when two schedules are compared."""
 _PERIODS = (
     (timedelta(days=28, hours=-1), "%Y-%m"),
     (timedelta(days=7, hours=-1), "%G-%V"),
     (timedelta(days=1, hours=-1), "%F"),
 )
-"""The shortest month, week and day, each with the format that names one."""
+"""The shortest possible month, week and day, each with a strftime format that identifies such a period."""
 
 
 class Schedule(NamedTuple):
     """A cron line and the name of its time zone.
 
-    The methods raise BadInput for a wrong line or zone. They return UTC, in which times subtract well.
+    The methods raise BadInput for an invalid line or zone. They return times in UTC, so that differences are
+    correct across clock changes.
     """
 
     line: str
@@ -71,7 +72,10 @@ class ScheduleEffect(StrEnum):
 
 
 def effect_of_change(old: Schedule, new: Schedule, now: datetime) -> ScheduleEffect:
-    """Compare the pause across the change with the pauses that each schedule has by itself."""
+    """Return whether changing the schedule now adds a run, skips a run, or does neither.
+
+    The interval between the last old run and the first new run is compared with each schedule's own interval.
+    """
     last_run = old.latest(now)
     dropped_run = old.next(now)
     passed_time = new.latest(now)
@@ -88,9 +92,9 @@ def effect_of_change(old: Schedule, new: Schedule, now: datetime) -> ScheduleEff
 
 
 def _share_a_period(one: datetime, other: datetime, interval: timedelta, zone: tzinfo) -> bool:
-    """Say whether two times are in the same month, week or day, whichever fits a job with this interval.
+    """Return whether two times are in the same month, week or day, depending on the job's interval.
 
-    People count the runs of such a job by the calendar.
+    Users expect a daily job, for example, to run once per calendar day.
     """
     for length, name_format in _PERIODS:
         if interval >= length:

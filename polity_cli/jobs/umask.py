@@ -19,9 +19,9 @@ from polity_cli.system.unit_files import read
 
 FOLDER = "/etc/pam.d"
 _SERVICES = ("cron", "crond", "common-session-noninteractive")
-"""Debian's, Red Hat's, and what Debian's would include if cron were installed."""
+"""The PAM services of cron on Debian and Red Hat, and a fallback for Debian without cron installed."""
 _DEFAULT = 0o022
-"""What systemd gives to cron and to a job."""
+"""The umask that systemd gives to cron and to a job."""
 _PRIVATE = 0o077
 _PAM_SILENT = 0x8000
 _INCLUDE = re.compile(r"\s*(?:@include|-?session\s+(?:include|substack))\s+(\S+)")

@@ -25,7 +25,7 @@ from polity_cli.system.unit_files import args_of, command_line, read
 OUTPUT_FOLDER = "/var/log/polity-jobs"
 _HEAD = "# Written by `polity job add`. `polity job remove` deletes it.\n"
 _STOP_S = 90
-"""systemd's default, which must not cut a longer --kill-grace short."""
+"""systemd's default stop timeout. --kill-grace is added to it, so that the job is not killed early."""
 _PREFIX = "polity-job@"
 
 
@@ -36,9 +36,10 @@ class JobUnits(NamedTuple):
 
     @staticmethod
     def of(role: str) -> "JobUnits":
-        """Name the units after a role. An odd character becomes _, and a digest keeps such names apart.
+        """Return the units for a role.
 
-        systemd's own escapes could make the name too long.
+        Special characters become _, and a digest keeps such names unique. systemd's own escaping could make
+        the name too long.
         """
         role = composed(role)
         plain = re.sub(r"^\W|[^\w.-]", "_", role, flags=re.ASCII)
@@ -77,7 +78,10 @@ class JobUnits(NamedTuple):
 
     @property
     def removal_note(self) -> str:
-        """A copy of the service, which systemd ignores. It stays until a removal has dealt with the role."""
+        """The path of a copy of the service unit, which systemd ignores.
+
+        It is kept until `polity job remove` has also cleaned up the role.
+        """
         return path_of(f"{self.service}.removing")
 
     def is_enabled(self) -> bool:
@@ -94,11 +98,14 @@ class JobUnits(NamedTuple):
         return _definition_in(path_of(self.service))
 
     def removed_definition(self) -> JobDefinition | None:
-        """Read the job whose removal was cut short, if any."""
+        """Read the job whose removal was interrupted, if any."""
         return _definition_in(self.removal_note)
 
     def files(self, job: JobDefinition, polity: Sequence[str]) -> dict[str, str]:
-        """Return the text of each unit by its path. `polity` starts this program. Raises BadInput."""
+        """Return the contents of each unit file by path.
+
+        `polity` is the command that starts polity. Raises BadInput.
+        """
         supervise = [*polity, "job", "supervise"]
         by_timer = command_line([*supervise, *job.args()])
         by_hand = command_line([*supervise, "--manual", *job.args()])

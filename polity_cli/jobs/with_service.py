@@ -28,9 +28,9 @@ from polity_cli.view.progress import progress_of_report
 from polity_cli.wire.report import NodeReport, Phase
 
 _POLL_S = 0.5
-"""A job that works on the service's disk delays the take-over until it is stopped."""
+"""The interval is short, because a job that uses the service's disk delays a failover until it is stopped."""
 _STILL_HERE = {Phase.UP, Phase.STARTING}
-"""A member that restarts on its node is starting, and so is one that is stopped while the job runs."""
+"""A service also reports `STARTING` while a unit restarts locally, or is stopped while the job runs."""
 
 
 class OwnService:
@@ -42,10 +42,10 @@ class OwnService:
         self._permits: list[str] = []
         """The supervisor removes these files before it unmounts the disks that the job uses."""
         self._restarts = 0
-        """How many restarts after a crash the service had at the latest poll. Old ones drop out."""
+        """The service's count of recent crash restarts at the last poll. It falls as old restarts expire."""
 
     def check_up(self, session: Session, *, names_other_nodes: bool) -> None:
-        """Raise NotFit unless this node's agent reports the service as up. Raises PolityError."""
+        """Raise CheckFailed unless this node's agent reports the service as up. Raises PolityError."""
         self._role = session.name_of(self._role, deadline=Deadline(QUERY_TIMEOUT_S))
         report = self._report_here(session)
         phases = _phases_in(report)
@@ -65,7 +65,10 @@ class OwnService:
         raise check_failed(why, why, hint)
 
     def why_gone(self, client: Client) -> str:
-        """Say that the service has crashed or left this node, or return "". A silent agent proves nothing."""
+        """Return a message if the service has crashed or left this node, or else "".
+
+        An agent that does not answer is not evidence of either.
+        """
         if why := self.why_unmounting():
             return why
         with suppress(PolityError), client.session() as session:
@@ -87,7 +90,7 @@ class OwnService:
         return f"{self._role} is no longer up on {self._node}"
 
     def why_gone_within(self, client: Client, limit_s: float) -> str:
-        """Like `why_gone`, but keep looking for a while."""
+        """Poll `why_gone` for up to `limit_s` seconds, and return its result."""
         deadline = Deadline(limit_s)
         while not (why := self.why_gone(client)) and deadline.left_s():
             sleep(min(_POLL_S, deadline.left_s()))
