@@ -18,7 +18,7 @@ _NODE_FILE = "polity-node.json"
 
 
 def configured_address(config: SerfConfig) -> tuple[str, int] | None:
-    """Return the IP address and port that Serf is told to bind; None if it takes any address."""
+    """Return the IP address and port that Serf is configured to bind, or None if it binds all addresses."""
     try:
         host, port = parse_address(config.text("bind"), GOSSIP_PORT)
         return None if ip_address(host).is_unspecified else (str(ip_address(host)), port)
@@ -30,7 +30,7 @@ def running_address(config: SerfConfig, rpc_addr: str, me: Member) -> tuple[str,
     """Return the address that this machine needs for its running Serf; None if that is unknown."""
     host = me.addr if is_local(me.addr) else bound_host(rpc_addr, me.port)
     if host in ALL_ADDRESSES:
-        # Serf has picked one at its start. An address that it is told to advertise may be a router's.
+        # Serf chose an address when it started. A configured `advertise` address may belong to a router.
         host = me.addr if process_at(rpc_addr) and not config.text("advertise") else ""
     return (host, me.port) if host else None
 
@@ -59,10 +59,14 @@ def join_command(config: SerfConfig, others: Sequence[Member] = ()) -> str:
 def check_address(
     config: SerfConfig, address: tuple[str, int], others: Sequence[Member] = (), *, is_alone: bool = False
 ) -> Iterator[Finding]:
-    """`is_alone` says that the node waits for other nodes, and has never met one."""
+    """Check that Serf's address is a permanent address of this machine.
+
+    `is_alone` means that the node is waiting for other nodes, and has never been in contact with one.
+    """
     host, port = address
     own = own_addresses()
-    # An address of another network may be that of a NAT card or of Docker, where no node reaches this one.
+    # Suggest only addresses in the same network. Others may belong to a NAT or Docker interface, which the
+    # other nodes cannot reach.
     network = ip_network((host, 64 if ":" in host else 24), strict=False)
     successors = lasting([each for each in own if ip_address(each.host) in network])
 

@@ -9,7 +9,7 @@ from polity_cli.version import __version__
 
 
 def check_agent_version(session: Session) -> Iterator[Finding]:
-    """Warn if this node's agent reports another version than this command has."""
+    """Warn if this node's agent is running a different version from this command."""
     report = read_reports(session, [session.node], roles=[], fresh_s=None).get(session.node)
     if report is not None and report.version != __version__:
         yield Finding(

@@ -48,7 +48,10 @@ from polity_cli.voter.ledger import ledger_path
 
 
 def run_checks(load: Callable[[], Settings]) -> list[Finding]:
-    """All findings about this node. If `load` raises for invalid settings, that is the only finding."""
+    """Return all findings about this node.
+
+    If `load` raises for invalid settings, that is the only finding.
+    """
     try:
         settings = load()
     except (BadConfiguration, BadInput) as error:
@@ -73,7 +76,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
 
 
 def _ask_others(client: Client) -> Iterator[Finding]:
-    """The checks that need no disk."""
+    """Run the checks that do not need the local disk."""
     with client.session() as session:
         findings = list(check_electorate(session, False, {}, client.settings.reconcile.max_voters))
         yield from findings
@@ -85,7 +88,10 @@ def _has_quorum(findings: Sequence[Finding]) -> bool:
 
 
 def _check_absent_serf(settings: Settings, error: SerfError) -> Iterator[Finding]:
-    """Add why Serf is down, if the settings name the address that this machine's Serf would have."""
+    """Report a Serf error.
+
+    Add the likely causes if the unreachable RPC address is that of this machine's Serf agent.
+    """
     config = read_serf_config(settings.rpc_addr)
     is_configured = (config.text("rpc_addr") or DEFAULT_RPC_ADDR) == settings.rpc_addr
     if not (isinstance(error, SerfUnreachable) and is_configured):
@@ -102,7 +108,7 @@ def _check_absent_serf(settings: Settings, error: SerfError) -> Iterator[Finding
 
 
 def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
-    """The checks that need the Serf agent. Raises SerfError if the agent fails."""
+    """Run the checks that need the Serf agent. Raises SerfError if the agent fails."""
     node = node_name(serf)
     members = serf.members()
     alive = sum(member.status == MemberStatus.ALIVE for member in members)
@@ -112,7 +118,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
     me = next((member for member in members if member.name == node), None)
     tags = me.tags if me else {}
     config = read_serf_config(settings.rpc_addr)
-    # Serf's files may be those of another agent, or out of this user's sight.
+    # Serf's configuration files may belong to another Serf agent, or be unreadable for this user.
     copy = Identity(settings.state_dir, settings.namespace, node).copy_error(join_command(config))
     if copy := copy or (suspicion(settings, config) if config.text("node_name") == node else None):
         yield Finding("machine", FAIL, str(copy), copy.hint)
@@ -123,7 +129,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         findings = list(check_address(config, address, others, is_alone=is_alone))
         yield from findings
         if any(finding.level == FAIL for finding in findings):
-            return  # no answer reaches this node, so each further check would blame something else
+            return  # no answer can reach this node, so the remaining checks would be misleading
         yield from check_stop_order(settings.rpc_addr, me, others)
     if me:
         yield from check_encryption(settings, serf, me.addr)
@@ -161,7 +167,10 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
 
 
 def _check_tag(settings: Settings, node: str, members: Sequence[Member]) -> Finding:
-    """A missing tag is a choice, unless the node is enrolled or no node has the tag."""
+    """Check the voter tag.
+
+    A missing tag is assumed to be intentional, unless the node is on the voter list or no node has the tag.
+    """
     tag = f"the tag {settings.namespace}={VOTER_TAG}"
     tagged = {member.name for member in members if member.tags.get(settings.namespace) == VOTER_TAG}
     if node in tagged:

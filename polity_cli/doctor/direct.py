@@ -91,7 +91,10 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
 def _check_leases(
     settings: Settings, node: str, members: Collection[Member], unreached: Collection[str]
 ) -> Iterator[Finding]:
-    """Warn if more renewals travel by Serf than it carries. The agents of `unreached` have not answered."""
+    """Warn if more lease renewals go through Serf than it can handle.
+
+    `unreached` lists the nodes whose `polity agent` did not answer.
+    """
     leases = []
     if ledger := own_ledger(settings, node):
         with closing(ledger), suppress(LedgerError):
@@ -114,12 +117,18 @@ def _check_leases(
 
 
 def _queries_per_s(left_ms: int) -> float:
-    """By Serf a holder sends two queries in each quarter of its lease, or at each default `--check`."""
+    """Return the rate of Serf queries that one lease needs.
+
+    A holder sends two queries per quarter of its lease, or per default `--check` interval if that is shorter.
+    """
     return 2 / min(max(ceil(left_ms / 1000) / 4, 2 * GOSSIP_TICK_S), Bounds().check_s)
 
 
 def _without_socket(settings: Settings, serf: SerfClient, node: str, error: OSError) -> Finding:
-    """The finding that commands cannot use an agent. That is fine only where none is meant to serve them."""
+    """Return the finding for an unreachable `polity agent`.
+
+    It is a warning unless this node is meant to work without direct connections.
+    """
     if isinstance(error, PermissionError):
         text = "this user cannot connect to `polity agent`, so messages go through Serf"
         return Finding(
@@ -151,7 +160,7 @@ def _member(serf: SerfClient, node: str) -> Member | None:
 
 
 def _own_port_problem(serf: SerfClient, rpc_addr: str, node: str, tag: str) -> str:
-    """Why other agents cannot connect to this node's agent; empty if they can, as far as this node sees."""
+    """Return why other agents cannot connect to this node's agent, or "" if a local test succeeds."""
     deadline = Deadline(ANSWER_S)  # an agent that has just started has yet to set its tag
     while True:
         me = _member(serf, node)
@@ -170,7 +179,11 @@ def _own_port_problem(serf: SerfClient, rpc_addr: str, node: str, tag: str) -> s
 
 
 def _own_hosts(rpc_addr: str, me: Member, endpoint: Endpoint) -> list[str]:
-    """Behind NAT the address in Serf may be out of reach, and the agent listens where Serf binds."""
+    """Return the addresses at which to try this node's agent.
+
+    Behind NAT, the address that Serf advertises may be unreachable, and the agent listens on Serf's bind
+    address.
+    """
     if endpoint.host:
         return [endpoint.host]
     bound = bound_host(rpc_addr, me.port)
@@ -178,7 +191,7 @@ def _own_hosts(rpc_addr: str, me: Member, endpoint: Endpoint) -> list[str]:
 
 
 def _accepts(host: str, endpoint: Endpoint) -> bool:
-    """Whether the agent that has published `endpoint` completes a handshake at `host`."""
+    """Return whether the agent that has published `endpoint` completes a handshake at `host`."""
 
     async def connect() -> None:
         async with asyncio.timeout(ANSWER_S):
@@ -191,7 +204,7 @@ def _accepts(host: str, endpoint: Endpoint) -> bool:
 
 
 def _check_status(node: str, seen: Mapping[str, bytes]) -> Iterator[Finding]:
-    """Whether other Serf agents show this node alive. `seen` has the status that each one reports."""
+    """Warn if other Serf agents do not list this node as alive. `seen` has the status that each reports."""
     shown = {name: answer.decode(errors="replace") for name, answer in sorted(seen.items())}
     others = {name: status for name, status in shown.items() if not status.startswith("alive")}
     if others:
@@ -207,7 +220,10 @@ def _check_status(node: str, seen: Mapping[str, bytes]) -> Iterator[Finding]:
 
 
 def _answers(link: AgentLink, message: bytes, voters: Collection[str]) -> dict[str, bytes]:
-    """The direct answers by node. Waits until each of `voters` has answered or the agent gives up on it."""
+    """Return the direct answers by node.
+
+    Waits until each of `voters` has answered or the agent gives up on it.
+    """
     answers: dict[str, bytes] = {}
     given_up: set[str] = set()
     if not voters:

@@ -24,7 +24,7 @@ from polity_cli.transport.spares import spares_in
 Present = dict[str, Page]
 
 _TIMEOUT_S = 5
-"""Enough for busy hooks, and a person waits this long if no voter answers."""
+"""This is enough for busy hooks. It is also how long the user has to wait if no voter answers."""
 _MANY_VOTERS = 9
 """Lists of up to this size are a deliberate choice, and still fast."""
 _JOIN = (
@@ -37,7 +37,7 @@ _JOIN = (
 def check_electorate(
     session: Session, votes: bool, others: Mapping[str, bytes], max_voters: int
 ) -> Iterator[Finding]:
-    """Findings about the electorate, and about the place of this node in it if that node `votes`.
+    """Check the voter list and, if this node `votes`, its own entry on that list.
 
     `others` maps node names to voter ids, for the ledgers in the state directory that belong to other nodes.
     """
@@ -143,7 +143,7 @@ def _check_length(electorate: Electorate, members: Sequence[Node], max_voters: i
 
 
 def _answering(electorate: Electorate, present: Present) -> int:
-    """How many voters of the current roll answered. An answer counts only from the voter's enrolled node."""
+    """Return how many current voters answered. An answer counts only from the voter's listed node."""
     voters = electorate.current.voters
     return sum(e.node in present and present[e.node].voter == e.voter for e in voters)
 
@@ -196,7 +196,7 @@ def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str,
 def _check_changed_nodes(
     electorate: Electorate, node: str, present: Present, status: Mapping[str, str]
 ) -> Iterator[Finding]:
-    """Other nodes that were retired or renamed, or got another disk, and are still enrolled as before."""
+    """Warn about other listed nodes that were retired, renamed or given a new disk."""
     others = sorted({e.node for e in electorate.voters} - {node})
     left = [name for name in others if status.get(name) == MemberStatus.LEFT and name not in present]
     if left:
@@ -219,9 +219,10 @@ def _check_changed_nodes(
 def _check_is_listed(
     electorate: Electorate, node: str, voter: bytes, has_quorum: bool, former: Sequence[str]
 ) -> Iterator[Finding]:
-    """Whether this node's voter is enrolled. `_check_copies` reports a voter enrolled with another node.
+    """Check that this node's voter is on the voter list.
 
-    `former` are enrolled nodes that are gone and whose ledgers are here. They may be this node's old names.
+    A voter that is listed under another node is reported by `_check_copies`. `former` holds the listed nodes
+    that are gone and whose ledgers are here. They may be this node's old names.
     """
     voter_node = electorate.node_of(voter)
     if voter_node == node:
@@ -254,7 +255,7 @@ def _check_is_listed(
 
 
 def _check_copies(electorate: Electorate, node: str, present: Present) -> Iterator[Finding]:
-    """Nodes that answer with the voter id of another node, because a ledger was copied."""
+    """Report nodes that answer with the voter id of another node, because a ledger was copied."""
     nodes_of: dict[bytes, set[str]] = {e.voter: {e.node} for e in electorate.voters}
     for name, page in present.items():
         nodes_of.setdefault(page.voter, set()).add(name)
@@ -281,7 +282,7 @@ def _check_copies(electorate: Electorate, node: str, present: Present) -> Iterat
 
 
 def _check_record(electorate: Electorate, node: str, present: Present) -> Finding:
-    """Whether this node's voter has the same record of the electorate as the other enrolled voters."""
+    """Check that this node's voter has the same voter list as the other listed voters."""
     listed = {e.node for e in electorate.voters}.intersection(present)
     mine = present[node]
     newest = max(present[name].epoch for name in listed | {node})

@@ -11,9 +11,9 @@ FAIL = "FAIL"
 
 
 class Finding(NamedTuple):
-    """What a check found: `level` is ok, warn or FAIL; `advice` says what to do about a problem.
+    """The result of a check. `level` is ok, warn or FAIL, and `advice` explains how to fix a problem.
 
-    The names of checks are part of the JSON that docs/reference/json.md promises.
+    The names of the checks must not change, because they are part of the JSON in docs/reference/json.md.
     """
 
     check: str
@@ -23,6 +23,6 @@ class Finding(NamedTuple):
 
 
 def rollback(check: str, nodes: Iterable[str]) -> Finding:
-    """The finding that the ledgers of these nodes were rolled back."""
+    """Return the finding that the ledgers of these nodes were rolled back."""
     text, _, advice = rollback_advice(nodes).partition(". ")
     return Finding(check, FAIL, text, advice)

@@ -16,9 +16,11 @@ _TIMEOUT_S = 10.0
 
 
 def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
-    """Each problem is a warning here, because it does not make this node unfit.
+    """Yield the problems of the roles.
 
-    Without a quorum, only holders that are gone count, as this node's ledger knows them.
+    They are only warnings here, because they do not mean that this node is broken.
+
+    Without a quorum, only holders that are gone are reported, based on the local ledger.
     """
     survey, facts = StatusSurvey(is_once=True), None
     with suppress(NoQuorum, Unfit):  # other checks report these errors
@@ -32,8 +34,8 @@ def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
         tenures = {role: own_voter.confirmed(session, role) for role in own_voter.tenures(session)}
         facts = survey.update(session, tenures, may_ask=False)
     work = survey.evaluate(facts)
-    for state, found in (("drained", work.drained), ("paused", work.paused)):
-        for name, reason, _ in found if is_confirmed else ():
+    for state, entries in (("drained", work.drained), ("paused", work.paused)):
+        for name, reason, _ in entries if is_confirmed else ():
             yield Finding("roles", OK, f"{name} is {state}{reason and f': {reason}'}")
     for problem in work.problems:
         is_shown = is_confirmed or problem.kind == ProblemKind.HOLDER_GONE

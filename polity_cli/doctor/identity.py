@@ -18,7 +18,7 @@ from polity_cli.voter.identity import Identity
 
 
 def identity_of(settings: Settings, config: SerfConfig) -> Identity:
-    """Return the record of the node that Serf's configuration makes this machine."""
+    """Return the identity record for the node name in Serf's configuration."""
     return Identity(settings.state_dir, settings.namespace, config.text("node_name") or socket.gethostname())
 
 
@@ -28,10 +28,10 @@ def has_lost_address(config: SerfConfig) -> bool:
 
 
 def suspicion(settings: Settings, config: SerfConfig) -> Unfit | None:
-    """Return an error if this machine is a copy, or may be one.
+    """Return an error if this machine is, or may be, a clone.
 
-    A machine that lacks the node's address may also have moved, or have a dead machine's disk. Only its
-    operator knows, and its Serf does not work until they act.
+    A machine without the node's address may also have been moved, or have inherited a dead machine's disk.
+    Only the operator can tell, and Serf does not work there until they act.
     """
     identity, join = identity_of(settings, config), join_command(config)
     if error := identity.copy_error(join):

@@ -11,7 +11,10 @@ _TIMEOUT_S = 1.0
 
 
 def check_keys(serf: SerfClient) -> Iterator[Finding]:
-    """Compare the keys of the nodes that are alive. Call it last: after a time-out the connection is busy."""
+    """Compare the encryption keys of the live nodes.
+
+    Run this check last, because the connection stays busy after a timeout.
+    """
     if serf.stats().get("serf", {}).get("encrypted") != "true":
         return
     try:

@@ -37,7 +37,7 @@ _VOLATILE = ("tmpfs", "ramfs")
 
 
 def check_state_dir(settings: Settings) -> Iterator[Finding]:
-    """Whether the state directory can be written, is on a disk, and has space left."""
+    """Check that the state directory is writable, is on a persistent disk, and has free space."""
     path = existing = settings.state_dir
     while not os.path.isdir(existing):
         existing = os.path.dirname(os.path.abspath(existing))
@@ -74,19 +74,19 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
 
 
 def _file_system(path: str) -> str:
-    """The type of the file system of a directory, from /proc/mounts; "unknown" if that cannot be read."""
+    """Return the file system type of a directory from /proc/mounts, or "unknown" if that is unreadable."""
     longest, kind = "", "unknown"
     real = Path(path).resolve()
     with suppress(OSError), open("/proc/mounts", encoding="utf-8", errors="replace") as mounts:
         for line in mounts:
-            _, point, found, *_ = line.split()
-            if real.is_relative_to(point) and len(point) >= len(longest):
-                longest, kind = point, found
+            _, mount_point, fs_type, *_ = line.split()
+            if real.is_relative_to(mount_point) and len(mount_point) >= len(longest):
+                longest, kind = mount_point, fs_type
     return kind
 
 
 def check_hook() -> Finding:
-    """Whether polity-hook is installed."""
+    """Check that polity-hook is installed."""
     path = hook_path()
     if path is None:
         advice = "reinstall polity, or ignore this if the node runs `polity agent`"
@@ -95,7 +95,7 @@ def check_hook() -> Finding:
 
 
 def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding]:
-    """Whether the ledger is there and intact, and whether its polity came from a rescue."""
+    """Check that the ledger exists and is intact, and warn if its cluster was created by a rescue."""
     path = ledger_path(settings.state_dir, settings.namespace, node)
     if os.path.exists(path) and os.stat(path).st_uid != os.geteuid() and not os.access(path, os.R_OK):
         yield Finding(
@@ -139,7 +139,7 @@ def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding
 
 
 def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: bool) -> Iterator[Finding]:
-    """Whether this node's own voter answers a query, as it would for other nodes.
+    """Check that this node's own voter answers a query, as it would for other nodes.
 
     `has_ledger` says whether the node has a usable ledger, without which the voter cannot answer.
     """
@@ -179,7 +179,7 @@ def _ask_agent(settings: Settings, serf: SerfClient, node: str) -> tuple[list[by
 def _ask_voter(
     settings: Settings, serf: SerfClient, node: str, timeout_s: float
 ) -> tuple[list[bytes], float]:
-    """The answers to a query to this node, and the milliseconds until the first."""
+    """Return the answers to a query to this node, and the milliseconds until the first."""
     relay_factor = min(RELAY_FACTOR, len(serf.members()) - 1)
     started = monotonic()
     question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
@@ -204,13 +204,13 @@ def _ask_voter(
 
 
 def has_handler(settings: Settings, serf: SerfClient) -> bool:
-    """Whether Serf runs an event handler for polity's queries."""
+    """Return whether Serf runs an event handler for polity's queries."""
     handlers = serf.stats().get("event_handlers", {})
     return any(event in handlers for event in (f"query:{settings.namespace}", "query:", "*:"))
 
 
 def _voting_program(settings: Settings, serf: SerfClient, node: str) -> str:
-    """The program that should answer queries on this node; empty if there seems to be none."""
+    """Return the program that should answer queries on this node, or "" if there seems to be none."""
     if has_hook(serf.stats().get("event_handlers", {}), settings.namespace):
         return "event handler"
     try:
@@ -223,7 +223,7 @@ def _voting_program(settings: Settings, serf: SerfClient, node: str) -> str:
 
 
 def _silence(settings: Settings, node: str, program: str, has_ledger: bool, waited_s: float) -> Finding:
-    """The finding that this node's own voter does not answer, with the probable cause."""
+    """Return the finding that this node's own voter does not answer, with the probable cause."""
     option = namespace_option(settings.namespace)
     text = f"the {program} of {node} has not answered within {waited_s:.0f} s"
     if not program:
@@ -245,7 +245,7 @@ def _silence(settings: Settings, node: str, program: str, has_ledger: bool, wait
 
 
 def _check_answer(settings: Settings, node: str, payload: bytes, took_ms: float) -> Iterator[Finding]:
-    """Findings about the answer of this node's own voter."""
+    """Check the answer of this node's own voter."""
     try:
         reply = codec.decode_reply(payload)
     except codec.Garbled as error:
@@ -283,7 +283,7 @@ def _check_answer(settings: Settings, node: str, payload: bytes, took_ms: float)
 
 
 def own_ledger(settings: Settings, node: str) -> Ledger | None:
-    """This node's ledger; None if there is none that can be read."""
+    """Return this node's ledger, or None if it is missing or unreadable."""
     try:
         return Ledger.open_existing(ledger_path(settings.state_dir, settings.namespace, node), node)
     except LedgerError:
@@ -291,7 +291,10 @@ def own_ledger(settings: Settings, node: str) -> Ledger | None:
 
 
 def other_voters(settings: Settings, node: str) -> dict[str, bytes]:
-    """The voter ids in ledgers of other nodes, by node. A renamed node leaves such a ledger behind."""
+    """Return the voter IDs in local ledgers that belong to other nodes, by node name.
+
+    A renamed node leaves such a ledger behind.
+    """
     result = {}
     start, end = ledger_path(settings.state_dir, settings.namespace, "\n").split("%0a")
     for path in glob.glob(f"{glob.escape(start)}*{end}"):

@@ -16,12 +16,12 @@ _ON_VOTERS = f"add the same [notify] table to polity.toml on every voter, and ru
 
 
 def check_notify(settings: Settings, session: Session) -> Iterator[Finding]:
-    """Finds nothing on a node without the table. Raises SerfError."""
+    """Check the [notify] table, if this node has one. Raises SerfError."""
     if settings.notify is None:
         return
     for path in filter(None, (settings.notify.url_file, settings.notify.heartbeat_url_file)):
         try:
-            if os.access(path, os.R_OK) or not os.path.exists(path):  # the file may be for the agent alone
+            if os.access(path, os.R_OK) or not os.path.exists(path):  # perhaps only the agent may read it
                 read_url(path)
         except DeliveryFailed as error:
             yield Finding("notify", WARN, str(error), f"save the URL in that file, and run {_RELOAD}")

@@ -7,7 +7,7 @@ from polity_cli.system import systemd
 
 SERF_UNIT = "serf.service"
 _PROGRESS = ("Starting", "Log data", "Joining", "Caught signal", "Gracefully", "Reloading")
-"""Serf begins errors and progress alike with `==>`."""
+"""The prefixes of progress messages. Serf starts both these and its errors with `==>`."""
 _HINTS = {
     "address already in use": "another program is using that port: run `ss -lntup` to find it",
     "cannot assign requested address": (
@@ -43,7 +43,7 @@ def serf_failure() -> SerfUnreachable | None:
 
 
 def last_error(log: Iterable[str]) -> str:
-    """Return the error with which Serf last ended; "" if Serf has started since."""
+    """Return the error with which Serf last exited, or "" if it has started since."""
     error = ""
     for line in map(str.strip, log):
         text = line.removeprefix("==> ")

@@ -17,11 +17,14 @@ from polity_cli.watch.webhook import read_secrets
 
 
 def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> Iterator[Finding]:
-    """Findings about [watch] and [roles.NAME]. `handlers` has the command that Serf runs for each event."""
+    """Check [watch] and [roles.NAME]. `handlers` has the command that Serf runs for each event."""
     has_hook = f"query:{settings.namespace}" in handlers
 
     def has_agent(kind: str) -> bool:
-        """Whether an agent holds the lock `kind`. On a node without the hook, an agent is assumed to run."""
+        """Return whether an agent holds the lock `kind`.
+
+        On a node without the hook, an agent is assumed to run.
+        """
         return not has_hook or is_locked(file_of(settings.state_dir, settings.namespace, node, kind))
 
     if settings.watch is not None and settings.watch.secret_file is not None:
@@ -36,7 +39,7 @@ def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> 
             f"the [watch] table in {settings.config} has no effect, because `polity agent` is not running",
             "if this node uses polity-hook instead, run `polity watch` as a service with the same settings",
         )
-    # Serf names only one handler for each event, and that handler may not be the hook.
+    # Serf reports only one handler for each event, and that handler may not be the hook.
     has_member_events = any(
         event.startswith(("member-failed", "*")) and WITHOUT_ROLES not in command
         for event, command in handlers.items()
@@ -53,7 +56,7 @@ def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> 
 
 
 def check_voters_table(limits: ReconcileSettings) -> Finding:
-    """What happens to the voters of absent nodes, as the table [voters] says."""
+    """Describe the automatic changes to the voter list that the [voters] table configures."""
     text = "none, because tend_every_s is 0"
     if limits.tend_every_s:
         left = f"after {limits.leave_grace_s:g} s" if limits.leave_grace_s else "at once"
@@ -69,7 +72,7 @@ def check_voters_table(limits: ReconcileSettings) -> Finding:
 
 
 def check_roles(settings: Settings, roles: Collection[str]) -> Iterator[Finding]:
-    """Findings about the names of the `roles` in use, and about tables [roles.NAME] that match no role."""
+    """Check the names of the `roles` in use, and report [roles.NAME] tables that match no role."""
     used = Counter(map(composed, roles))
     for name, forms in sorted(used.items()):
         if forms > 1:

@@ -40,7 +40,7 @@ def _problems_of_members(service: ManagedService) -> Iterator[Finding]:
         yield Finding(
             "units", FAIL if problem.effect == Effect.UNGUARDED else WARN, problem.text, problem.hint
         )
-    if any(problem.effect == Effect.UNFIT for problem in problems):  # a missing unit has no neighbours
+    if any(problem.effect == Effect.UNFIT for problem in problems):  # a missing unit has no related units
         return
     for advice in neighbours.advice_on_what_stays(definition, states, service.options()):
         if all(advice.problem != problem.text for problem in problems):
