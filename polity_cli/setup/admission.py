@@ -16,14 +16,14 @@ from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 
 
 class JoinAdmission(NamedTuple):
-    """`keys` is empty for a cluster without encryption. `members` are the cluster's nodes."""
+    """The keys and members of the cluster to join. `keys` is empty if it does not use encryption."""
 
     keys: list[str]
     members: Sequence[Member]
 
 
 def current_keys(machine: LocalMachine) -> list[str]:
-    """Return the keys that this node has, also from a set-up that was interrupted."""
+    """Return this node's encryption keys, including those left by an interrupted setup."""
     return configured_keys(machine.config) or (
         [] if machine.is_foreign else stored_keys(machine.paths.keyring)
     )
@@ -36,9 +36,10 @@ def admit(
     given: list[str] | None,
     ask: Callable[[], list[str]],
 ) -> JoinAdmission:
-    """Find the key for the cluster at `seed`: the `given` keys, else this node's keys, else those of `ask`.
+    """Find the key for the cluster at `seed`, and check that this node can join it.
 
-    Raises BadInput, SerfError and Unfit.
+    The node's current keys are tried first, followed by the `given` keys or, without those, the result of
+    `ask`. Raises BadInput, SerfError and Unfit.
     """
     if is_local(seed.host) and seed.port == node.address.port:
         raise BadInput(

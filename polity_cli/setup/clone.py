@@ -17,7 +17,7 @@ from polity_cli.voter import identity
 
 
 def check_identity(machine: LocalMachine, name: str | None) -> None:
-    """Raise Unfit if the machine may be a copy, unless the operator vouches for it by the node's `name`."""
+    """Raise Unfit if the machine may be a clone, unless `name` confirms that it is the original node."""
     if machine.original is not None or name == identity_of(machine.settings, machine.config).node:
         return
     if error := suspicion(machine.settings, machine.config):
@@ -25,10 +25,11 @@ def check_identity(machine: LocalMachine, name: str | None) -> None:
 
 
 def as_new_node(machine: LocalMachine, name: str | None, *, is_asked: bool) -> LocalMachine:
-    """Return the machine without what it has from its original, if it is to become a new node.
+    """Return the machine without the identity of its original, if it is to become a new node.
 
-    A suspected copy needs only another `name` for that. The original stays as it is, even if it `is_asked`.
-    Changes nothing on the disk. Raises BadInput and Unfit.
+    `is_asked` means that --new-node was given. For a suspected clone, a different `name` is enough. The
+    original machine is never converted, even with `is_asked`. Nothing is changed on disk. Raises BadInput and
+    Unfit.
     """
     config, settings = machine.config, machine.settings
     record = identity_of(settings, config)
@@ -85,13 +86,16 @@ def inherited_files(machine: LocalMachine) -> list[str]:
     state_dir, names = machine.settings.state_dir, []
     with suppress(FileNotFoundError):
         names = sorted(os.listdir(state_dir))
-    # `file_of` puts an @ into the names of a node's files. The terms that a guard has seen stay.
+    # `file_of` puts an @ into the names of a node's files. The state files of `polity guard` are kept.
     paths = [os.path.join(state_dir, n) for n in names if "@" in n and not n.endswith(f".{identity.KIND}")]
     return paths + list(filter(os.path.exists, map(machine.config.text, ("snapshot_path", "tags_file"))))
 
 
 def move_inherited_files(machine: LocalMachine, original: Original) -> str:
-    """Move them to a new folder, with a copy of the node's settings, and return the folder. Raises Unfit."""
+    """Move the inherited files to a new directory, and return its path.
+
+    A copy of the node's settings is saved there too. Raises Unfit.
+    """
     state_dir = machine.settings.state_dir
     try:
         make_private_folder(state_dir)

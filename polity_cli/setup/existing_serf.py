@@ -17,7 +17,7 @@ from polity_cli.serf.process import process_at, running_agents
 
 
 class SerfAccess(NamedTuple):
-    """How the operator's options and environment reach Serf. None means not given."""
+    """The Serf RPC settings from the operator's options and environment. None means not given."""
 
     rpc_addr: str | None = None
     rpc_auth: str | None = None
@@ -36,9 +36,10 @@ class SerfAccess(NamedTuple):
         )
 
     def complete(self, settings: Settings, *, has_address: bool) -> Settings:
-        """Fill in what polity.toml leaves open. Raises BadConfiguration if the file contradicts this.
+        """Return the settings with these values filled in where polity.toml does not set them.
 
-        The file has the last word, because polity's units see neither these options nor this environment.
+        The file takes precedence, because polity's units see neither these options nor this environment.
+        Raises BadConfiguration if the file contradicts them.
         """
         if has_address and self._differs_from(settings.rpc_addr):
             raise BadConfiguration(

@@ -31,7 +31,7 @@ fi
 
 
 class AddCommand(NamedTuple):
-    """The command that sets a role up as it is here. `options` are the stored ones, by name."""
+    """The command that reproduces a local service or job. `options` holds its stored options by name."""
 
     role: str
     args: list[str]
@@ -39,7 +39,7 @@ class AddCommand(NamedTuple):
 
 
 def add_commands() -> Iterator[AddCommand]:
-    """Yield the services first, because a job may run with a service."""
+    """Yield the `add` command of each service and job. Services come first, as a job may depend on one."""
     for service in ManagedService.all():
         command = SupervisorCommand.of(service.command())
         if command.program:
@@ -52,7 +52,7 @@ def add_commands() -> Iterator[AddCommand]:
 
 
 def script(lines: Sequence[AddCommand], not_carried: Sequence[str]) -> str:
-    """Return a script for any POSIX shell, which may read it from stdin. It goes on if a line fails."""
+    """Return a POSIX shell script that is safe to read from stdin. It continues if a command fails."""
     comments = [_START]
     if not_carried:
         comments.append("# Not included:")
@@ -63,18 +63,18 @@ def script(lines: Sequence[AddCommand], not_carried: Sequence[str]) -> str:
 
 
 def _comment(text: str) -> str:
-    """A newline in a file's name would otherwise start a command."""
+    """Return a shell comment, escaped so that a newline in a file name cannot start a command."""
     return "# " + "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
 
 
 def _word(arg: str) -> str:
-    """Quote a word, but of an option only the value."""
+    """Quote an argument for the shell. In `--option=value`, only the value is quoted."""
     option = re.fullmatch(r"(--[a-z-]+=)(.*)", arg, re.DOTALL)
     return option[1] + _quoted(option[2]) if option else _quoted(arg)
 
 
 def _quoted(text: str) -> str:
-    """Quote any text, by characters that a terminal shows. Not each `sh` knows $'...'."""
+    """Quote any text using only printable characters, and without $'...', which some shells lack."""
     if re.fullmatch(r"[\w@%+=:,./-]+", text, re.ASCII):
         return text
     parts = []

@@ -26,7 +26,7 @@ from polity_cli.transport.spares import auto_tag
 from polity_cli.voter.serf_handlers import event_handlers, is_hook_handler, member_handler
 
 _FIRST_SETTINGS = {
-    # With Serf's defaults, nodes that start together or were cut off meet after half a minute.
+    # With Serf's defaults, nodes that start together or were partitioned take half a minute to connect.
     "retry_interval": "2s",
     "reconnect_interval": "2s",
     "rejoin_after_leave": True,
@@ -37,7 +37,10 @@ _NEED_RESTART = ("node_name", "bind", "keyring_file", "event_handlers")
 
 
 class NewFile(NamedTuple):
-    """A secret file is closed to other users, and belongs to Serf's user if it `is_for_serf`."""
+    """A file to write.
+
+    A secret file is not readable by other users, and is owned by Serf's user if `is_for_serf` is set.
+    """
 
     path: str
     text: str
@@ -46,7 +49,10 @@ class NewFile(NamedTuple):
 
 
 class SetupChanges(NamedTuple):
-    """`files` has only the files that differ. `tags` are polity's tags, and "" removes a tag."""
+    """The changes that a setup will make.
+
+    `files` holds only the files that differ. `tags` holds polity's Serf tags, where "" removes a tag.
+    """
 
     files: list[NewFile]
     tags: dict[str, str]
@@ -57,7 +63,11 @@ class SetupChanges(NamedTuple):
 def plan_changes(
     machine: LocalMachine, node: NodeSetup, keys: list[str], *, expect: int = 0, seeds: Sequence[str] = ()
 ) -> SetupChanges:
-    """`expect` is the number of voters for the founding; 0 keeps it. Raises BadInput and BadConfiguration."""
+    """Return the changes to files and tags that set up the node.
+
+    `expect` is the number of voters needed to bootstrap the cluster, and 0 keeps the current value. Raises
+    BadInput and BadConfiguration.
+    """
     settings, config = machine.settings, machine.config
     if settings.rpc_auth and not settings.rpc_auth_file:
         settings = settings._replace(
@@ -69,7 +79,7 @@ def plan_changes(
         machine.node_file: _node_settings(machine, node, keys, seeds),
         machine.voter_file: _voter_settings(machine, node, settings),
     }
-    if not config.text("tags_file"):  # Serf does not start with both
+    if not config.text("tags_file"):  # Serf does not start with both `tags` and `tags_file`
         _set_tag(serf_files[machine.node_file], expect_tag(settings.namespace), tags)
         _set_tag(serf_files[machine.voter_file], settings.namespace, tags)
     keyring = NewFile(machine.paths.keyring, json.dumps(keys) + "\n", True)
@@ -91,16 +101,17 @@ def plan_changes(
 
 
 def is_public(path: str) -> bool:
-    """Whether a file exists, and grants anything to all users."""
+    """Return whether a file exists and grants any permission to all users."""
     return os.path.exists(path) and bool(os.stat(path).st_mode & stat.S_IRWXO)
 
 
 def _tags(machine: LocalMachine, node: NodeSetup, expect: int, *, is_other_cluster: bool) -> dict[str, str]:
     config, namespace = machine.config, machine.settings.namespace
     current = config.tags()
-    # After a mistaken `polity init`, the node's expectation does not apply to the cluster that it joins.
+    # After a mistaken `polity init`, the node's --expect value does not apply to the cluster that it joins.
     kept = "" if is_other_cluster else current.get(expect_tag(namespace), "")
-    planned = "" if expect == 1 else str(expect or kept)  # one voter founds at once, and never by itself
+    # A single voter is bootstrapped immediately by this command, and never automatically.
+    planned = "" if expect == 1 else str(expect or kept)
     tags = {namespace: VOTER_TAG if node.votes else "", expect_tag(namespace): planned}
     if auto_tag(namespace) in current:  # a tags_file keeps the tag of an earlier `polity agent --vote`
         tags[auto_tag(namespace)] = ""
@@ -155,7 +166,7 @@ def _voter_settings(machine: LocalMachine, node: NodeSetup, settings: Settings) 
     new = dict(machine.config.sources.get(machine.voter_file, {}))
     handlers = [h for h in new.pop("event_handlers", []) if not is_hook_handler(h, settings.namespace)]
     elsewhere = machine.config.without(machine.voter_file).entries("event_handlers")
-    # A voter that is still enrolled must go on answering, or its own removal may lack a quorum.
+    # A voter that is still listed must keep answering, or there may be no quorum for its own removal.
     electorate = machine.electorate(node.name)
     answers = node.votes or (electorate is not None and any(e.node == node.name for e in electorate.voters))
     if not node.has_agent and not any(is_hook_handler(h, settings.namespace) for h in elsewhere):
@@ -183,7 +194,7 @@ def _polity_files(machine: LocalMachine, node: NodeSetup, settings: Settings) ->
 
 
 def _is_stale(machine: LocalMachine, node: NodeSetup, keys: list[str]) -> bool:
-    """Whether Serf runs with older files, as when the operator must restart it by hand."""
+    """Return whether Serf is running with outdated settings, for example until a manual restart."""
     serf = machine.serf
     return serf is not None and (
         (serf.me.name, (serf.me.addr, serf.me.port), serf.is_encrypted)

@@ -11,11 +11,11 @@ from time import time
 from polity_cli.setup.machine import LocalMachine
 
 _VALID_S = 3600
-"""Far less than the day after which Serf forgets a failed node."""
+"""The record expires long before Serf forgets a failed node, which takes a day."""
 
 
 def note_begin(machine: LocalMachine) -> None:
-    with suppress(OSError):  # the set-up's own files then report the cause
+    with suppress(OSError):  # writing the configuration files will report the cause
         _note(machine).touch()
 
 
@@ -25,7 +25,7 @@ def note_end(machine: LocalMachine) -> None:
 
 
 def is_unfinished(machine: LocalMachine) -> bool:
-    """Return whether a recent first run was cut short, and Serf has met no other node since."""
+    """Return whether a recent first setup was interrupted, and Serf has seen no other node since."""
     if machine.serf is not None and machine.serf.others:
         return False
     try:
@@ -35,5 +35,5 @@ def is_unfinished(machine: LocalMachine) -> bool:
 
 
 def _note(machine: LocalMachine) -> Path:
-    """Serf reads only the files that end with .json."""
+    """Return the path of the marker file. Serf ignores it, because its name does not end in .json."""
     return Path(f"{machine.node_file}.founding")

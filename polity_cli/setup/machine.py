@@ -28,7 +28,7 @@ _IDENTITY = (
     *("node_name", "bind", "interface", "advertise", "encrypt_key", "keyring_file"),
     *("start_join", "retry_join", "discover", "snapshot_path"),
 )
-"""Settings that show that somebody has made this machine a node of Serf."""
+"""Any of these settings shows that Serf has already been configured on this machine."""
 
 
 class Paths(NamedTuple):
@@ -52,10 +52,11 @@ class Original(NamedTuple):
 
 
 class LocalMachine(NamedTuple):
-    """`settings` are those of polity's units, completed by the RPC address and token in Serf's files.
+    """The configuration and the services that were found on this machine.
 
-    `toml_keys` are the top-level keys that polity's configuration file has. A machine with an `original`
-    is a copy that is about to become a new node.
+    `settings` are those of polity's units, plus the RPC address and token from Serf's files. `toml_keys` are
+    the top-level keys in polity's configuration file. If `original` is set, the machine is a clone that is
+    about to become a new node.
     """
 
     paths: Paths
@@ -85,7 +86,7 @@ class LocalMachine(NamedTuple):
         return [member for member in self.serf.others if member.status == MemberStatus.ALIVE]
 
     def electorate(self, node: str) -> Electorate | None:
-        """Return the record of the polity that this node's ledger belongs to."""
+        """Return the voter list of the cluster that this node's ledger belongs to, or None."""
         if (ledger := own_ledger(self.settings, node)) is None:
             return None
         with closing(ledger):
@@ -113,7 +114,7 @@ def inspect_machine(paths: Paths, access: SerfAccess | None = None) -> LocalMach
     unit = systemd.find_unit(SERF_UNIT)
     config = read_serf_config(settings.rpc_addr, unit.pid if unit else 0, paths.serf_directory)
     if settings.rpc_auth or config.text("rpc_auth"):
-        # That process decides where the token is sent and written.
+        # Serf's process determines where the token is sent and written, so its user must be trusted.
         check_user(config.uid, settings.rpc_addr, settings.rpc_user)
     for file, error in config.unreadable.items():
         raise BadConfiguration(f"cannot read Serf's file {file}: {error}", hint="correct it or move it away")
@@ -134,7 +135,10 @@ def inspect_machine(paths: Paths, access: SerfAccess | None = None) -> LocalMach
 
 
 def _check_stopped_unit(unit: systemd.Unit, directory: str) -> None:
-    """Options may come from environment files and scripts, so only a running Serf shows them reliably."""
+    """Raise BadConfiguration if Serf's stopped unit has custom options.
+
+    Options may come from environment files and scripts, so only a running Serf agent shows them reliably.
+    """
     if not re.search(rf"serf agent -config-dir={re.escape(directory)}/?\s+[;>]", unit.command):
         raise BadConfiguration(
             "Serf's systemd unit has custom options, and is not running",

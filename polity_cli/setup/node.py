@@ -18,7 +18,7 @@ from polity_cli.voter.serf_handlers import is_hook_handler
 
 
 class SetupRequest(NamedTuple):
-    """The options of both commands. None keeps what the node has."""
+    """The options of `polity init` and `polity join`. None keeps the node's current setting."""
 
     name: str | None = None
     address: str | None = None
@@ -28,7 +28,7 @@ class SetupRequest(NamedTuple):
 
 
 class NodeSetup(NamedTuple):
-    """`notes` tell the operator of choices that may be wrong."""
+    """The settings chosen for a node. `notes` warn the operator about choices that may be wrong."""
 
     name: str
     address: GossipAddress
@@ -39,14 +39,14 @@ class NodeSetup(NamedTuple):
 
 
 def decide_node(machine: LocalMachine, request: SetupRequest, seed: GossipAddress | None) -> NodeSetup:
-    """`seed` is the IP address of the node to join. Raises BadInput and Unfit."""
+    """Return the node's settings. `seed` is the IP address of the node to join. Raises BadInput and Unfit."""
     check_identity(machine, request.name)
     config, namespace = machine.config, machine.settings.namespace
     is_new = machine.voter_file not in config.sources
     has_tag = config.tags().get(namespace) == VOTER_TAG
     has_hook = any(is_hook_handler(handler, namespace) for handler in config.entries("event_handlers"))
     votes = (is_new or has_tag) if request.votes is None else request.votes
-    # A node that neither votes nor has an agent has no handler to show for its --hook.
+    # A non-voter that was set up with --hook may have no hook handler, so detect it by its disabled agent.
     is_bare = (
         not is_new and not has_tag and machine.agent_unit is not None and not machine.agent_unit.is_enabled
     )
@@ -62,7 +62,10 @@ def decide_node(machine: LocalMachine, request: SetupRequest, seed: GossipAddres
 
 
 def _stale_listeners(machine: LocalMachine, address: GossipAddress) -> Iterator[str]:
-    """polity leaves the operator's settings alone, even those that still have the node's former address."""
+    """Yield a note for each listener that is still configured with the node's former address.
+
+    polity does not change these settings, because they belong to the operator.
+    """
     former = machine.original.address if machine.original else configured_address(machine.config)
     if former and former[0] != address.host:
         for name, table in (("http", machine.settings.http), ("direct", machine.settings.direct)):

@@ -24,8 +24,8 @@ from polity_cli.system.unit_files import read
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 
 _OF_THE_NODE = (*LOCATION, "interface")
-_OF_PACKAGES = ("/lib/", "/usr/lib/")
-_OF_POLITY = re.compile(r"zz-polity(-.*)?\.conf|10-polity-(precedence|serf)\.conf")
+_PACKAGE_DIRECTORIES = ("/lib/", "/usr/lib/")
+_OWN_DROP_IN = re.compile(r"zz-polity(-.*)?\.conf|10-polity-(precedence|serf)\.conf")
 _CRONTABS = ("/etc/crontab", "/etc/cron.d/*", "/var/spool/cron/crontabs/*")
 _READ_BY_JOBS = ("/etc/environment", "/etc/security/limits.conf", "/etc/security/limits.d/*.conf")
 _USE_OF_POLITY = re.compile(r"^[^#;\n]*\bpolity(_cli)?\s+(run|elect|guard|watch)\s", re.MULTILINE)
@@ -33,7 +33,7 @@ _SETTING = re.compile(r"^[ \t]*[^#;\s].*", re.MULTILINE)
 
 
 def not_carried(lines: Sequence[AddCommand]) -> list[str]:
-    """Return one sentence for each such thing. Raises Unfit."""
+    """Return a note on each dependency that the exported script does not reproduce. Raises Unfit."""
     return [
         *_without_add_command(),
         *_files_of_units(),
@@ -79,7 +79,7 @@ def _files_of_units() -> Iterator[str]:
         files = [f"{path}: a drop-in" for path in _drop_ins(unit, state)]
         files += [f"{path}: an environment file" for path in _environment_files(state)]
         source = state["SourcePath"] or state["FragmentPath"]
-        if unit in members and source and not source.startswith(_OF_PACKAGES):
+        if unit in members and source and not source.startswith(_PACKAGE_DIRECTORIES):
             files.insert(0, f"{source}: the unit {unit}")
         for file in files:
             users[file].add(role)
@@ -92,7 +92,7 @@ def _drop_ins(unit: str, state: State) -> Iterator[str]:
     folder = f"{systemd.FOLDER}/{unit}.d"
     written = [f"{folder}/{name}" for name in glob("*.conf", root_dir=folder)]
     for path in sorted({*systemd.names_in(state["DropInPaths"]), *written}):
-        if not path.startswith(_OF_PACKAGES) and not _OF_POLITY.fullmatch(os.path.basename(path)):
+        if not path.startswith(_PACKAGE_DIRECTORIES) and not _OWN_DROP_IN.fullmatch(os.path.basename(path)):
             yield path
 
 
@@ -117,7 +117,7 @@ def _changes_to_jobs() -> Iterator[str]:
     for units, job in _jobs():
         if not (units.is_active() and units.is_enabled()):
             yield f"the timer of {job.role} is stopped or disabled here, but the script starts it"
-        with suppress(BadInput):  # this node has lost the time zone, and `add` will say so
+        with suppress(BadInput):  # the time zone is unknown on this node, which `add` will report
             for path, text in units.files(job, ["polity"]).items():
                 if _settings_in(read(path)) - _settings_in(text):
                     yield f"{path}: manual changes, for {job.role}"

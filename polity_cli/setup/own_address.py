@@ -11,7 +11,7 @@ from polity_cli.setup.addresses import GossipAddress
 from polity_cli.system.interfaces import OwnAddress, alternatives, lasting, own_addresses, source_towards
 
 _ELSEWHERE = ("192.0.2.1", "2001:db8::1")
-"""Reserved for documentation, so only a default route leads there."""
+"""These addresses are reserved for documentation, so only a default route leads to them."""
 _FORMS = (
     "use an address, an interface or a subnet, such as 10.0.0.1, eth1 or 10.0.0.0/24. To add a port, write "
     "eth1:7946"
@@ -27,10 +27,10 @@ def by_routes(seed: GossipAddress | None) -> str:
     targets = (seed.host, *_ELSEWHERE) if seed else _ELSEWHERE
     if routed := next(filter(None, map(source_towards, targets)), ""):
         # The kernel prefers temporary addresses for its own connections.
-        fleeting = next((each for each in own if each.host == routed and each.is_temporary), None)
-        if fleeting is None:
+        temporary = next((each for each in own if each.host == routed and each.is_temporary), None)
+        if temporary is None:
             return routed
-        same_interface = [each for each in own if each.interface == fleeting.interface]
+        same_interface = [each for each in own if each.interface == temporary.interface]
         return _best(
             [each for each in same_interface if _is_ipv6(each.host) == _is_ipv6(routed)], routed
         ).host
@@ -45,7 +45,7 @@ def by_routes(seed: GossipAddress | None) -> str:
 
 
 def by_option(text: str, current: GossipAddress | None, seed: GossipAddress | None) -> GossipAddress:
-    """Return what --address means on this machine. Of several addresses, the `current` one stays.
+    """Resolve the value of --address. If several addresses match, prefer the `current` one.
 
     Raises BadInput.
     """
@@ -67,14 +67,14 @@ def by_option(text: str, current: GossipAddress | None, seed: GossipAddress | No
             hint=choices(),
         )
     if "/" in place and (exact := [each for each in candidates if each.host == place.partition("/")[0]]):
-        candidates = exact  # as `ip address` shows it
+        candidates = exact  # ADDRESS/PREFIX, as `ip address` shows it
     stays = current and any(each.host == current.host for each in candidates)
     near = next((each.host for each in ((current, seed) if stays else (seed, current)) if each), "0.0.0.0")
     return GossipAddress(_best(candidates, near).host, port)
 
 
 def note(host: str, *, is_guess: bool) -> str:
-    """Return what the operator should know about the node's address; "" if it leaves no doubt."""
+    """Return a note for the operator if the node's address may be a poor choice, or else ""."""
     own = own_addresses()
     chosen = next((each for each in own if each.host == host), None)
     if chosen is None:
@@ -125,7 +125,7 @@ def _interfaces(own: list[OwnAddress]) -> set[str]:
 
 
 def _best(candidates: list[OwnAddress], near: str) -> OwnAddress:
-    """Prefer an address that lasts, and then the one that is most like `near`."""
+    """Return the best candidate, preferring permanent addresses and then the one closest to `near`."""
 
     def rank(each: OwnAddress) -> tuple[bool, bool, bool, int]:
         is_other_family = _is_ipv6(each.host) != _is_ipv6(near)

@@ -38,17 +38,21 @@ from polity_cli.transport.port import GOSSIP_TICK_S
 T = TypeVar("T")
 
 _ATTEMPT_S = 10.0
-"""Enough for a founding by hooks. The next attempt reads Serf's members again."""
+"""This is enough time for hooks to bootstrap a cluster. Each new attempt reads Serf's members again."""
 _PING_S = 1.0
 """Five gossip ticks, in which some other node gets the ping."""
 _GOSSIP_S = 8.0
-"""Enough for several pings. If none passes, a firewall is in the way, and waiting does not help."""
+"""This allows several pings. If all of them fail, a firewall is blocking them, and waiting will not help."""
 _JOURNAL_S = 0.5
-"""The time for Serf's last words to reach the journal."""
+"""How long to wait for Serf's final messages to reach the journal."""
 
 
 class BootstrapProgress(NamedTuple):
-    """`found` is None until `expected` voters are there. `voters` are the nodes with the voters' tag."""
+    """The progress of bootstrapping the cluster.
+
+    `found` is the voter list, or None until `expected` voters have joined. `voters` lists the nodes that have
+    the voter tag.
+    """
 
     found: VoterList | None
     voters: list[str]
@@ -56,7 +60,11 @@ class BootstrapProgress(NamedTuple):
 
 
 class NodeReadiness:
-    """`on_wait` gets a line that says what the node waits for. A sole voter founds a polity by itself."""
+    """Waits for a node to become ready.
+
+    `on_wait` is called with a description of what the node is waiting for. With `is_sole_voter`, the node
+    bootstraps a cluster on its own.
+    """
 
     def __init__(
         self,
@@ -86,7 +94,7 @@ class NodeReadiness:
                 time.sleep(GOSSIP_TICK_S)
 
     def join(self, serf: SerfClient, seeds: Sequence[str]) -> None:
-        """Join the cluster by TCP, and wait until gossip passes by UDP."""
+        """Join the cluster over TCP, and wait until gossip works over UDP."""
         try:
             self._retry(
                 "Serf to join",
@@ -119,7 +127,7 @@ class NodeReadiness:
         self._retry("this node's voter", check, Unfit, deadline=self._deadline)
 
     def await_polity(self) -> BootstrapProgress:
-        """Found the polity if its voters are there, or enrol this node's voter in the founded polity."""
+        """Bootstrap the cluster once its voters have joined, or add this node's voter to an existing one."""
 
         def attempt() -> BootstrapProgress:
             with open_session(self._settings) as session:
@@ -163,7 +171,7 @@ class NodeReadiness:
         return BootstrapProgress(voter_list, tagged, expected)
 
     def warnings(self, serf: SerfClient) -> list[str]:
-        """Return what keeps the agents from reaching each other directly. The node works without that."""
+        """Return warnings about direct connections between agents. The node also works without them."""
         self._on_wait("the direct connections")
         with suppress(PolityError):
             findings = check_direct(self._settings, serf, self._node.name)

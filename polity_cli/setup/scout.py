@@ -25,7 +25,7 @@ from polity_cli.system.interfaces import source_towards
 _CONNECT_S = 5.0
 _JOIN_S = 15.0
 _LIFETIME_S = 40
-"""The agent has the key, so it must end even if this process is killed."""
+"""The temporary agent has the encryption key, so it must exit even if this process is killed."""
 _POLL_S = 0.02
 
 
@@ -38,7 +38,10 @@ class ClosedPort(SerfUnreachable):
 
 
 def scout_name(seed: GossipAddress) -> str:
-    """Each attempt has the same name, so the attempt that succeeds prunes what the others have left."""
+    """Return the node name for the temporary agent.
+
+    Every attempt uses the same name, so a successful join also prunes the entry that earlier attempts left.
+    """
     return f"polity-join-{source_towards(seed.host)}"
 
 

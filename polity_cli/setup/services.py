@@ -30,10 +30,10 @@ _SAME_ID = -1
 
 
 class Steps(NamedTuple):
-    """The commands `before` the files are written, and those that then start each service.
+    """The commands to run `before` the files are written, and those that then start each service.
 
-    A service stops before its files change, so that a run after an interruption finds it stopped, and does
-    not mistake it for up to date. `by_hand` is what the operator must start where a unit is missing.
+    A service is stopped before its files change, so that a retry after an interruption does not mistake it
+    for up to date. `by_hand` lists the programs that the operator must start because they have no unit.
     """
 
     before: list[Command]
@@ -43,12 +43,12 @@ class Steps(NamedTuple):
 
 
 def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) -> Steps:
-    """Raises Unfit if a unit is masked."""
+    """Return the commands that stop and start Serf and `polity agent`. Raises Unfit if a unit is masked."""
     steps = Steps([], [], [], [])
     serf, agent = machine.serf_unit, machine.agent_unit
     needs_start = machine.serf is None or changes.restarts_serf
     if machine.original is not None:
-        steps.before.extend(_silencing(machine))
+        steps.before.extend(_clone_stop_commands(machine))
     if serf is not None and (serf.pid or machine.serf is None):
         steps.before.extend(_preparation(SERF_UNIT, serf, stops=needs_start and machine.original is None))
         steps.serf.extend([("restart", SERF_UNIT)] if needs_start else [])
@@ -61,7 +61,7 @@ def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) ->
     elif agent is not None and not steps.by_hand:
         # A leased command survives a restart of Serf or of the agent, but not of both at once.
         steps.before.extend(_preparation(AGENT_UNIT, agent, stops=is_outdated and not needs_start))
-        # So an interrupted run may have written the settings below a running agent.
+        # An interrupted setup may therefore have changed the settings while the agent kept running.
         if is_outdated or needs_start or not agent.pid or _has_old_settings(machine, agent.pid):
             steps.agent.append(("restart", AGENT_UNIT))
     elif not is_agent_up(changes.settings, node.name):
@@ -97,10 +97,10 @@ def _has_old_settings(machine: LocalMachine, agent_pid: int) -> bool:
         return True
 
 
-def _silencing(machine: LocalMachine) -> Iterator[Command]:
-    """Stop a copy's services, even those that wait for their next start.
+def _clone_stop_commands(machine: LocalMachine) -> Iterator[Command]:
+    """Yield the commands that stop a clone's services, including those that are waiting to restart.
 
-    A Serf that stops in order would tell the cluster that the original has left.
+    Serf is killed, because a graceful stop would announce to the cluster that the original node has left.
     """
     if machine.serf_unit and machine.serf_unit.pid:
         yield ("kill", "--signal=KILL", SERF_UNIT)
@@ -145,7 +145,7 @@ def give_state_to_serf(machine: LocalMachine) -> None:
 
 
 def claim_machine(machine: LocalMachine, node: NodeSetup) -> None:
-    """Record that this machine is the node's. Raises Unfit."""
+    """Record this machine's identity as that of the node. Raises Unfit."""
     identity = Identity(machine.settings.state_dir, machine.settings.namespace, node.name)
     try:
         identity.claim()
@@ -158,7 +158,7 @@ def claim_machine(machine: LocalMachine, node: NodeSetup) -> None:
 
 
 def write_files(machine: LocalMachine, changes: SetupChanges) -> None:
-    """Raises Unfit."""
+    """Write the planned files with the right owners and permissions. Raises Unfit."""
     serf_uid = _serf_uid(machine)
     folder = os.path.dirname(machine.paths.keyring)  # also for the snapshot
     umask = os.umask(0o022)  # Serf and the users of polity need not be root
@@ -188,9 +188,9 @@ def write_drop_ins(texts: dict[str, str]) -> None:
 
 
 def _write(file: NewFile, reader: int) -> None:
-    """An existing file keeps its owner and mode, unless that would show a secret to all users.
+    """Write a file, keeping its existing owner and mode unless that would expose a secret to all users.
 
-    A link stays too: other tools may manage it.
+    A symlink is preserved too, because other tools may manage it.
     """
     path = os.path.realpath(file.path)
     os.makedirs(os.path.dirname(path), exist_ok=True)
@@ -218,7 +218,7 @@ def _share_by_private_group(path: str, uid: int) -> None:
 
 
 def _serf_uid(machine: LocalMachine) -> int:
-    """Return Serf's user: by its unit, else by its process, else by the owner of its keyring."""
+    """Return Serf's UID, from its unit, or else its process, or else the owner of its keyring."""
     if user := machine.serf_unit and machine.serf_unit.user:
         with suppress(KeyError):  # a dynamic user exists only while the unit runs
             return int(user) if user.isdecimal() else pwd.getpwnam(user).pw_uid

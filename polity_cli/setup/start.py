@@ -17,7 +17,7 @@ from polity_cli.system.systemd import systemctl
 from polity_cli.transport.endpoint import tag_name
 
 _LOG_S = 0.5
-"""Serf sends its recent log at once, so a pause of this length is the end of it."""
+"""Serf sends its recent log immediately, so a pause of this length marks the end of it."""
 
 
 def start_node(
@@ -28,14 +28,15 @@ def start_node(
     seed: GossipAddress | None,
     ready: NodeReadiness,
 ) -> tuple[BootstrapProgress, list[str]]:
-    """Return the node's standing in the polity, and warnings. Raises PolityError."""
+    """Start the node, and return the bootstrap progress and any warnings. Raises PolityError."""
     for args in steps.serf:
         systemctl(*args)
     with ready.connect() as serf:
         _set_tags(serf, machine, node, changes)
         try:
-            # This comes first, because the Serf of a twin quits within seconds, and its log with it.
-            _meet_others(serf, machine, node, seed, ready, has_restarted=bool(steps.serf))
+            # Do this first. If the node name is a duplicate, Serf exits within seconds, and its log can no
+            # longer be read.
+            _join_other_nodes(serf, machine, node, seed, ready, has_restarted=bool(steps.serf))
         finally:
             for args in steps.agent:
                 systemctl(*args)
@@ -45,7 +46,7 @@ def start_node(
         return progress, ready.warnings(serf) if node.has_agent else []
 
 
-def _meet_others(
+def _join_other_nodes(
     serf: SerfClient,
     machine: LocalMachine,
     node: NodeSetup,
@@ -57,15 +58,18 @@ def _meet_others(
     if seed is not None:
         ready.join(serf, [str(seed)])
         if has_restarted:
-            _check_no_twin(serf, node)
+            _check_no_name_conflict(serf, node)
         with suppress(SerfRequestError):  # Serf reports a slow broadcast as an error
             serf.force_leave(scout_name(seed), prune=True)
     elif machine.peers:  # a restart forgets the nodes that the operator has joined by hand
         ready.join(serf, [str(GossipAddress(peer.addr, peer.port)) for peer in machine.peers[:3]])
 
 
-def _check_no_twin(serf: SerfClient, node: NodeSetup) -> None:
-    """Two nodes of one name that join in the same second both find the name free. Serf then logs that."""
+def _check_no_name_conflict(serf: SerfClient, node: NodeSetup) -> None:
+    """Raise BadInput if Serf has logged a name conflict.
+
+    This catches two nodes with the same name that joined in the same second, and both found the name free.
+    """
     log = serf.monitor("err")
     while (line := log.next(_LOG_S)) is not None:
         if match := re.search(r"Node name conflicts with another node at (\S+):\d+", line):
