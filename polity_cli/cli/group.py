@@ -20,7 +20,7 @@ SECTIONS = {
     "Advanced commands": ("voters", "guard", "serf-config", "found", "succeed", "dissolve"),
 }
 COMMANDS = tuple(name for names in SECTIONS.values() for name in names)
-"""In the order of `polity --help`."""
+"""The names of all commands, in the order of `polity --help`."""
 
 _FOLDERS = {
     "jobs": ("job",),
@@ -44,7 +44,7 @@ _FOLDERS = {
     "services": ("service",),
     "setup": ("agent", "demo", "export", "init", "join", "serf_config"),
 }
-"""Each command is a function of its name in a module of its name, with _ for -."""
+"""The commands in each subpackage. The module and the function are named after the command, with _ for -."""
 
 
 def _load(name: str) -> click.Command:
@@ -60,9 +60,9 @@ class GuessingGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Refuse an unknown command, with a guess.
+        """Reject an unknown command, and suggest a similar one.
 
-        click guesses only among loaded commands. For a name like ./backup, click 8.1 would exit with 0.
+        click suggests only loaded commands. For a name like ./backup, click 8.1 would exit with 0.
         """
         names = self.list_commands(ctx)
         if args[0] not in names and not ctx.resilient_parsing:
@@ -91,7 +91,7 @@ class LazyGroup(GuessingGroup):
         click.Command.format_options(self, ctx, formatter)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        # Without a command, click 8.1 would print the help and exit with 0, which means yes.
+        # Without a command, click 8.1 would print the help and exit with status 0, which means success.
         if not args and not ctx.resilient_parsing:
             click.echo(ctx.get_help(), err=True)
             ctx.exit(BadInput.exit_code)

@@ -62,8 +62,8 @@ def _run_command() -> int:
         wake_main_thread_on_signals()
         return cli.main(prog_name="polity", standalone_mode=False) or 0
     except SystemExit as stop:
-        # Click exits after shell completion, which has no arguments, and with 1 after any broken pipe. A help
-        # page may lose its reader, but a command that was cut short must not exit with 0, which means yes.
+        # Click exits after shell completion, which has no arguments, and with status 1 after any broken pipe.
+        # That is harmless for a help page, but an interrupted command must not report success.
         if stop.code and args and {"-h", "--help"}.isdisjoint(args):
             return _report_error(BrokenPipeError("Broken pipe"), args)
         return 0

@@ -10,9 +10,10 @@ from polity_cli.errors import PolityError
 
 
 class Answer(NamedTuple):
-    """With --json a command prints `data`. Otherwise it prints `text` to stdout and `note` to stderr.
+    """The result of a command.
 
-    `error` is printed to stderr and determines the exit code. It is None if the answer is yes.
+    With --json, the command prints `data`. Otherwise it prints `text` to stdout and `note` to stderr. `error`
+    is printed to stderr and determines the exit code. It is None on success.
     """
 
     data: Mapping[str, object]

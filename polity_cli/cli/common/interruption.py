@@ -24,7 +24,7 @@ class Interrupted(BaseException):
 
 
 class Interruption(Stop):
-    """A stop that the stop signals set. `signal` is the number of the first signal received, or 0.
+    """A `Stop` that is set by the stop signals. `signal` is the first signal's number, or 0.
 
     A second signal exits the process at once. Signals that were ignored when the command started, as under
     nohup(1), stay ignored. The `harmless` signals are caught and have no effect.

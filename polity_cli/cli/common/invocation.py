@@ -237,7 +237,7 @@ def open_invocation(command: str, options: Options) -> Iterator[Invocation]:
 def _is_undecided(error: PolityError) -> bool:
     """Return whether an operation stopped without a decision.
 
-    FoundingRefused counts too, because an interrupted founding raises that error.
+    FoundingRefused counts too, because an interrupted bootstrap raises that error.
     """
     is_undecided = error.exit_code in (NoQuorum.exit_code, OutcomeUnknown.exit_code)
     return is_undecided or isinstance(error, FoundingRefused)

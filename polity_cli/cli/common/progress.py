@@ -14,7 +14,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.transport.port import Node
 
 _SHOWN_AFTER_S = 1.0
-"""Most commands end sooner, and a line that only flickers helps nobody."""
+"""Most commands finish sooner than this, and a progress line would only flicker."""
 
 # What an operation waits for in each phase. Other phases are shown under their own names.
 _AWAITED = {

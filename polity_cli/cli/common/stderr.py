@@ -16,7 +16,10 @@ from polity_cli.system.stop import Wakeup
 _MAX_QUEUED = 1000
 """New texts are dropped while the queue is this long."""
 _IN_ORDER_S = 0.05
-"""A twentieth of the shortest lease. Waiting this long keeps a line ahead of the command's later output."""
+"""How long to wait for a write, so that a line appears before the command's later output.
+
+This is a twentieth of the shortest lease.
+"""
 
 
 class StderrWriter:
@@ -35,10 +38,10 @@ class StderrWriter:
     def flush(self, limit_s: float) -> None:
         """Wait until the queued texts are written, but for `limit_s` at most."""
         if self._texts and not self._queue(b"", limit_s):
-            self._write_all()  # the last lines may say that threads have run out
+            self._write_all()  # the last lines may report that no thread can be started
 
     def _queue(self, text: bytes, limit_s: float) -> bool:
-        """Returns False if no thread can be started."""
+        """Queue a text, and wait up to `limit_s` for the write. Return False if no thread can be started."""
         self._texts.append((text, written := Wakeup()))
         if self._has_thread.acquire(blocking=False):
             try:

@@ -29,7 +29,7 @@ _SHOWN_TIMES = 3
 
 def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> Answer:
     """Check the job and add it. Raises PolityError."""
-    on_calendar(job.schedule, datetime.now(UTC))  # it refuses lines that cron does not know either
+    on_calendar(job.schedule, datetime.now(UTC))  # this also rejects syntax that cron does not support
     admission.check_command(job, _warn)
     for warning in environment_warnings(invocation.settings, "the job"):
         _warn(warning)
@@ -72,7 +72,10 @@ def _add(
 def _ask_cluster(
     invocation: Invocation, job: JobDefinition, managed: set[str]
 ) -> dict[str, WorkReport] | None:
-    """Return the job on the other nodes, if known. Machines are also set up before their cluster works."""
+    """Return the other nodes' reports of the job, or None if the cluster is unavailable.
+
+    That is only a warning, because machines may be set up before their cluster works.
+    """
     others = None
     try:
         others = admission.check_cluster(invocation.connect(), job, managed, _warn, invocation.deadline)
@@ -134,7 +137,10 @@ def _stored(job: JobDefinition) -> str:
 
 
 def _warn_if_redirected(invocation: Invocation, job: JobDefinition, heading: str) -> None:
-    """Show the stored line where the user sees it. JSON is redirected on purpose."""
+    """Warn about redirected output, and repeat the stored command where the user can see it.
+
+    JSON output is assumed to be redirected on purpose.
+    """
     if invocation.options.as_json or not redirection.is_redirected():
         return
     redirection.repeat_for_user(heading)

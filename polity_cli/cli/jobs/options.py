@@ -26,7 +26,7 @@ from polity_cli.jobs.schedule import Schedule
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.slots.cron import slot_of, zone_name
 
-_OF_RUN = (
+_RUN_OPTIONS = (
     "retries",
     "retry_delay",
     "start_within",
@@ -104,12 +104,12 @@ class JobCommand(RunCommand):
                 is_flag=True,
                 help="Make `polity job logs` show the output only to root on the node that ran CMD.",
             ),
-            *map(_param_of_run, _OF_RUN),
+            *map(_param_of_run, _RUN_OPTIONS),
         ]
 
 
 def _param_of_run(name: str) -> click.Parameter:
-    """Copy a parameter of `polity run`. Its help loses a condition such as "With a slot: "."""
+    """Copy a parameter of `polity run`, removing a prefix such as "With a slot: " from its help."""
     param = copy(next(param for param in run.params if param.name == name))
     if isinstance(param, click.Option):
         param.help = re.sub(r"^(?:With|For) [^:.]+: (.)", lambda match: match[1].upper(), param.help or "")
@@ -117,7 +117,7 @@ def _param_of_run(name: str) -> click.Parameter:
 
 
 def definition_of(given: Mapping[str, Any], location: Location) -> JobDefinition:
-    """Make a job of the parameters of a `JobCommand`. Raises BadInput."""
+    """Build a job definition from the parameters of a `JobCommand`. Raises BadInput."""
     role = composed(check_unreserved(given["role"]))
     folder = _folder_of(given["chdir"])
     for assignment in given["env"]:
@@ -143,10 +143,13 @@ def _schedule_of(line: str, zone: str | None) -> Schedule:
 
 
 def _run_options_in(given: Mapping[str, Any]) -> dict[str, str]:
-    """Return the options of `polity run` that the user has typed. The others follow later defaults."""
+    """Return the `polity run` options that the user gave explicitly.
+
+    The others are not stored, so they follow the defaults of later versions.
+    """
     source_of = click.get_current_context().get_parameter_source
     options = {}
-    for name in _OF_RUN:
+    for name in _RUN_OPTIONS:
         if source_of(name) is not ParameterSource.DEFAULT:
             value = given[name]
             options[name] = f"{value:.10g}" if isinstance(value, float) else str(value)
@@ -154,7 +157,10 @@ def _run_options_in(given: Mapping[str, Any]) -> dict[str, str]:
 
 
 def _argv_of(given: Mapping[str, Any], folder: str) -> tuple[str, ...]:
-    """Return the job's command. A relative path counts from `folder`, or else from the current folder."""
+    """Return the job's command.
+
+    A relative path is resolved against `folder`, or else the current directory.
+    """
     argv = given["argv"]
     script = given["shell"]
     if script is not None and argv:
@@ -169,7 +175,7 @@ def _argv_of(given: Mapping[str, Any], folder: str) -> tuple[str, ...]:
             "the job has no command", hint="put the command after --, or in single quotes after --shell"
         )
     program, *arguments = argv
-    is_assignment = re.match(r"\w+=", program)  # as in a crontab; the check of the program explains that
+    is_assignment = re.match(r"\w+=", program)  # as in a crontab; `check_command` gives a hint for this
     if "/" in program and not is_assignment:
         program = os.path.abspath(os.path.join(folder, program))
     return program, *arguments

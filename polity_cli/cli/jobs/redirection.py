@@ -15,7 +15,7 @@ _TERMINAL = "/dev/tty"
 
 
 def is_redirected() -> bool:
-    """Say whether a `<`, `>` or `|` on the command line is likely.
+    """Return whether a `<`, `>` or `|` on the command line is likely.
 
     Without a terminal, as under ssh or Ansible, pipes are normal.
     """
@@ -25,7 +25,7 @@ def is_redirected() -> bool:
 
 
 def say(text: str) -> None:
-    """Write a line to stderr, and also to the terminal if stderr leads elsewhere."""
+    """Write a line to stderr, and also to the terminal if stderr is redirected."""
     terminal.say(text)
     say_past_stderr(text)
 
@@ -41,7 +41,7 @@ def repeat_for_user(text: str) -> None:
 
 
 def say_past_stderr(text: str) -> None:
-    """Write a line to the terminal, if there is one and stderr leads elsewhere."""
+    """Write a line to the terminal, if there is one and stderr is redirected."""
     if not os.isatty(_STDERR):
         with suppress(OSError), open(_TERMINAL, "w", opener=_open_existing, errors="backslashreplace") as tty:
             print(terminal.printable(text), file=tty)
@@ -60,5 +60,8 @@ def _is_file(fd: int) -> bool:
 
 
 def _open_existing(path: str, flags: int) -> int:
-    """In a chroot without /dev/tty, root would otherwise create a file of that name."""
+    """Open a file without creating it.
+
+    In a chroot without /dev/tty, root would otherwise create that file.
+    """
     return os.open(path, flags & ~os.O_CREAT)

@@ -37,7 +37,7 @@ def carry_out(invocation: Invocation, role: str) -> int:
     if report is not None:
         return _print_result(invocation, role, report)
 
-    stop_timer()  # the command may take its time to end
+    stop_timer()  # the command may take a while to stop
     if interruption.signal != signal.SIGHUP:  # the job outlives a lost terminal
         manual.stop_unit(role)
     hint = f"run `polity job logs {shell_word(role)}` to see the job's output so far"

@@ -30,7 +30,7 @@ def upgrade() -> int:
     with open_invocation("upgrade", Options()) as invocation:
         invocation.interruption.end_at_once()
         inspection.check_systemd(as_root=True)
-        # In this order, the longer leases of the replacements also cover the agent's restart.
+        # Reload the supervisors first, so that their extended leases also cover the agent's restart.
         done = list(reloading.reload_all())
         if systemd.find_unit("polity.service") is not None:
             systemd.systemctl("try-restart", "polity.service")

@@ -147,7 +147,7 @@ def _ask_voters(invocation: Invocation, *, awaited: tuple[str, ...] = ()) -> Vot
 def _change(
     invocation: Invocation, change: VoterChange, status: VoterList, dry_run: bool, may_block: bool
 ) -> Answer:
-    """Change the electorate, or with `dry_run` only describe the change."""
+    """Change the voter list, or with `dry_run` only describe the change."""
     plan = voters.plan(change, status)
     if dry_run:
         return Answer(_data("planned", plan, plan.electorate, (), invocation.seconds()), _describe_plan(plan))
@@ -227,6 +227,6 @@ def _describe_change(
     done = "nothing to do"
     if outcome == "changed":
         done = f"changed, {counted(len(carried), 'role')} carried over"
-    # Another node may have changed the electorate at the same time.
+    # Another node may have changed the voter list at the same time.
     answering = plan.answer_after if electorate.current == plan.target else None
     return f"{done}: voter list version {electorate.epoch}, {size_of(electorate.current, answering)}: {names}"

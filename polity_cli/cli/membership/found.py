@@ -100,7 +100,7 @@ def found(
 def _check_match(
     electorate: Electorate, expect: int | None, rule: QuorumRule | None, *, has_minimum: bool
 ) -> None:
-    """Raise FoundingRefused if the existing polity does not match the given options."""
+    """Raise FoundingRefused if the existing cluster does not match the given options."""
     voter_set = electorate.current
     hint = (
         "run `polity voters` to see the current voters and quorum. To change them, use `polity voters add` "

@@ -36,12 +36,12 @@ def reconcile(options: Options) -> int:
         release_abandoned(session, settings)
         wait = partial(_sleep, invocation.interruption)
         try:
-            # One query starts this command on all nodes, whose questions then wait in line at the hooks.
+            # A single query starts this command on all nodes, so their own queries queue up at the hooks.
             with admitted(session, Caller.HURRIED, DEFAULT_TIMEOUT_S, expects_backlog=True):
                 is_changed = reconcile_until_settled(
                     session, settings.reconcile, state_dir=settings.state_dir, wait=wait
                 )
-        except NotFounded:  # commands such as `polity doctor` query the hook even before the founding
+        except NotFounded:  # commands such as `polity doctor` query the hook even before bootstrapping
             is_changed = False
         return invocation.report(Answer({"outcome": "changed" if is_changed else "unchanged"}))
 

@@ -130,7 +130,10 @@ def _answer(invocation: Invocation, status: VoterList) -> Answer:
 
 
 def _drained(session: Session) -> dict[str, str] | None:
-    """The drained nodes with their reasons. The table of voters is the answer, so this gets little time."""
+    """Return the drained nodes with their reasons, or None if they cannot be read.
+
+    The time limit is short, because this only supplements the table of voters.
+    """
     deadline = Deadline(ANSWER_S)
     with suppress(NoQuorum, Unfit):
         logs = {

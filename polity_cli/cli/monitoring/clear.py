@@ -76,7 +76,7 @@ def _cleared(work: WorkReport) -> str:
 
 
 def _unreached(session: Session, silent: list[str]) -> Unfit | None:
-    """Return the error for those of the `silent` nodes that have an agent. The others remember nothing."""
+    """Return an error if any of the `silent` nodes has an agent. Nodes without one record no failures."""
     nodes = session.agent_nodes().intersection(silent)
     if not nodes:
         return None

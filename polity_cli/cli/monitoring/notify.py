@@ -19,7 +19,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.watch.sinks import DeliveryFailed
 
 _RELOAD_S, _POLL_S = 5.0, 0.5
-"""The usual test follows a reload, from which even a busy agent is back within this time."""
+"""A test usually follows a reload, which even a busy agent finishes within `_RELOAD_S`."""
 
 
 @click.group(
@@ -76,7 +76,7 @@ def send_test(as_json: bool, location: Location) -> int:
 
 
 def _ask_agents(settings: Settings) -> tuple[str, list[str]]:
-    """This node's name, and what keeps the agents from sending."""
+    """Return this node's name, and warnings about anything that keeps the agents from sending."""
     try:
         with Client(settings, uses_ledger=False) as client, client.session() as session:
             reloaded = Deadline(_RELOAD_S)

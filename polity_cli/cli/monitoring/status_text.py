@@ -18,12 +18,18 @@ from polity_cli.wire.report import Phase
 
 _MOST_ROWS = 8
 _MOST_NAMES = 5
-_WELL = (ServiceState.RUNNING, ServiceState.FINISHED, ServiceState.HELD, JobState.DONE, JobState.UNKNOWN)
+_HEALTHY_STATES = (
+    ServiceState.RUNNING,
+    ServiceState.FINISHED,
+    ServiceState.HELD,
+    JobState.DONE,
+    JobState.UNKNOWN,
+)
 _Row = Sequence[str]
 
 
 def screen(view: StatusView, *, shows_all: bool) -> list[str]:
-    """Return the lines. Without a quorum, only the nodes and their pins are known."""
+    """Return the lines of the status. Without a quorum, only the nodes and their pins are known."""
     most = None if shows_all else _MOST_ROWS
     parts = [_reported_pins(view)] if view.work is None else _parts_on_work(view.work, most)
     parts.append(_nodes(view.data, most))
@@ -52,7 +58,7 @@ def _parts_on_work(work: Work, most: int | None) -> list[list[str]]:
 
 
 def _reported_pins(view: StatusView) -> list[str]:
-    """Name the pinned work of the nodes that answer, for a status without a quorum."""
+    """Return a line for each pinned service that a node reports, for a status without a quorum."""
     lines = []
     for node, report in view.reports.items():
         for work in report.work:
@@ -81,8 +87,8 @@ def _problems(work: Work, most: int | None) -> list[str]:
 def _maintenance_rows(work: Work) -> list[_Row]:
     return [
         (name, state, _local(datetime.fromisoformat(since)) if since else "-", reason or "-")
-        for state, found in (("drained", work.drained), ("paused", work.paused), ("pinned", work.pinned))
-        for name, reason, since in found
+        for state, entries in (("drained", work.drained), ("paused", work.paused), ("pinned", work.pinned))
+        for name, reason, since in entries
     ]
 
 
@@ -145,7 +151,7 @@ def _nodes(data: dict[str, Any], most: int | None) -> list[str]:
 
 
 def _nodes_by_state(data: dict[str, Any]) -> dict[tuple[bool, str], list[str]]:
-    """Group the nodes by whether they are no voters, and by the words for their state."""
+    """Group the node names by whether the node is a non-voter, and by the description of its state."""
     voters = data["electorate"]["voters"]
     answers = {voter["node"]: voter["answers"] for voter in voters if voter["enrolled"]}
     cannot_write = {voter["node"] for voter in voters if voter["disk_fault"]}
@@ -162,10 +168,10 @@ def _nodes_by_state(data: dict[str, Any]) -> dict[tuple[bool, str], list[str]]:
 
 
 def _table(head: _Row, rows: Sequence[_Row], most: int | None) -> list[str]:
-    """Return the lines of a table. Rows that are not well come first, so that they are never cut off."""
+    """Return the lines of a table. Unhealthy rows come first, so that truncation drops healthy ones first."""
     if not rows:
         return []
-    lines = columns([head, *sorted(rows, key=lambda row: row[1] in _WELL)[:most]])
+    lines = columns([head, *sorted(rows, key=lambda row: row[1] in _HEALTHY_STATES)[:most]])
     return lines + _rest(len(rows), most)
 
 

@@ -15,7 +15,7 @@ _CALLERS = {Purpose.ELECT: Caller.CANDIDATE, Purpose.RECALL: Caller.HOLDER}
 
 
 class RoleOutcome(NamedTuple):
-    """The outcome of an operation on a role. `error` explains any outcome other than yes."""
+    """The outcome of an operation on a role. `error` explains any outcome other than success."""
 
     role: str
     outcome: Outcome
@@ -23,7 +23,7 @@ class RoleOutcome(NamedTuple):
     seconds: float
 
     def answer(self, data: Mapping[str, object], text: str = "", note: str = "") -> Answer:
-        """Return the command's answer: `data` amid the keys that json.md lists for all operations."""
+        """Return the command's answer: `data` plus the keys that json.md lists for all operations."""
         outcome = self.outcome
         data = {
             "role": self.role,

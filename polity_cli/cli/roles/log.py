@@ -81,7 +81,7 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
 
 
 class _FoundLog(NamedTuple):
-    """`note` goes to stderr."""
+    """A role's log with its service's events. `note` is printed to stderr."""
 
     log: RoleLog
     events: Sequence[WorkEvent] = ()
@@ -194,7 +194,7 @@ def _details(entry: HistoryEntry, earlier: HistoryEntry | None) -> str:
 
 
 def _slot_text(recorded: str, job: SlotUser | None) -> str:
-    """Describe a slot. Of a job's note, only a cron line that is no digest means something to a reader."""
+    """Describe a slot, including the job's cron schedule unless only a digest of it was recorded."""
     slot, attempt = split_attempt(recorded)
     text = f"for the slot {slot}"
     if attempt > 1:

@@ -138,7 +138,7 @@ def watch(
     if stop_signal.number:
         return 128 + stop_signal.number
     if isinstance(failure, SinkClosed):
-        return 0  # the reader of stdout has read enough
+        return 0  # the reader has closed stdout
     assert failure is not None
     raise failure
 

@@ -80,7 +80,10 @@ def who(role: str, seats: int, cached: bool, quiet: bool, address: bool, options
 def _of_seats(
     invocation: Invocation, role: str, count: int, *, cached: bool, quiet: bool, address: bool
 ) -> Answer:
-    """A line for each held seat. In JSON, the keys beside `seats` describe the first held seat."""
+    """Return an answer with a line for each held seat.
+
+    In JSON, the keys other than `seats` describe the first held seat.
+    """
     try:
         seating, members, waiting = _read_seats(invocation, role, count, cached=cached)
     except NoQuorum as failure:
@@ -199,7 +202,10 @@ def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) ->
 
 
 def _with_waiters(answer: Answer, waiting: Sequence[str] | None, separator: str = "; ") -> Answer:
-    """Add the nodes that stand by. A script may search stdout for a node's name, so a pipe gets none."""
+    """Add the standbys to the answer.
+
+    They go to stderr unless stdout is a terminal, because a script may search stdout for a node's name.
+    """
     if not waiting:
         return answer
     text = f"waiting: {printable(', '.join(waiting))}"
@@ -219,7 +225,7 @@ def _describe(role: str, tenure: Tenure, members: Sequence[Node], *, quiet: bool
         "is_paused": tenure.is_paused,
         "holder_status": holder_status(tenure, members),
     }
-    if tenure.is_paused:  # a script must not take the holder for a node
+    if tenure.is_paused:  # a script must not mistake the pause marker for a node name
         error = RoleUnfilled(f"{sentence(role, tenure)}{caveat}", hint=paused(role, tenure).hint)
         return Answer({**data, "outcome": "vacant", "holder": None}, error=error)
     if tenure.holder is not None:

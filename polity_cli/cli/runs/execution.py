@@ -28,7 +28,7 @@ _FAILURES = (PolityError, Interrupted)
 
 
 def check(job: Job, options: Options) -> None:
-    """Raise the PolityError of a run that cannot succeed, before it wins a role and uses up a slot."""
+    """Raise PolityError if the run cannot succeed, before it acquires a role and uses up a slot."""
     check_seats(job.role, job.seats, job.slot)
     settings = options.location.settings()
     job.bounds.check()
@@ -70,7 +70,7 @@ def execute(
         _report_end(ended, runs, job)
     if report is not None:
         run_report.write(report, _content(job, runs, attempts, code, reason, monotonic() - started))
-    with suppress(Interrupted):  # the exit code stands
+    with suppress(Interrupted):  # a signal no longer changes the exit code
         client.close()
     return code
 
@@ -78,7 +78,7 @@ def execute(
 def _content(
     job: Job, runs: CommandRuns, attempts: Attempts, code: int, reason: str, seconds: float
 ) -> dict[str, object]:
-    """Return the report. It is about the last run that has started the command, or else about the latest."""
+    """Return the report on the last run that started the command, or on the latest run if none did."""
     run = runs.latest
     outcome = RunOutcome.NOT_STARTED
     cause = None
@@ -105,7 +105,7 @@ def _content(
 
 
 def _report_end(ended: Ended, runs: CommandRuns, job: Job) -> None:
-    """Print what the exit code does not tell about the last run."""
+    """Print the details of the last run that its exit code does not convey."""
     if ended.unstarted:
         _say_if_free(runs)
     elif job.retries and ended.has_failed:  # cron mails output, not exit codes
@@ -130,10 +130,11 @@ def _report_failure(
     interruption.defer_signals()  # stops its timer
     is_undone = leaves_work_undone(error)
     code = 128 + number if number else error.exit_code
-    # With retries the exit code tells of undone work too, for wrappers that hide the output of a success.
+    # With --retries, a job that was not completed keeps a nonzero exit code, because some wrappers hide the
+    # output of a successful command.
     if code == LostElection.exit_code and not (is_undone and job.retries):
         code = conflict_code
-    # With --conflict-exit-code 0 a conflict is no error, unless nobody runs the command.
+    # With --conflict-exit-code 0, a conflict is reported only if no node runs the command.
     if code or is_undone:
         terminal.print_error(error)
         is_slot_used = isinstance(error, SlotTaken) and not is_undone
@@ -146,7 +147,7 @@ def _report_failure(
 def _error_to_show(
     error: PolityError | Interrupted, interruption: Interruption, runs: CommandRuns
 ) -> PolityError:
-    """Return the error, or after a signal the error that says how far the run had come."""
+    """Return the error to print. After a signal, it describes how far the run had progressed."""
     if interruption.signal and runs.started is not None:
         return PolityError("interrupted; this node will not make another attempt")
     if isinstance(error, Interrupted):

@@ -48,9 +48,9 @@ class TerminalFrontend(Frontend):
                 try:
                     yield session
                 finally:
-                    # A waiter borrows many sessions, and names each rolled-back voter once.
-                    unnamed = set(session.rolled_back) - self._rolled_back
-                    progress.end(session.undecodable_answers, sorted(unnamed))
+                    # A standby opens many sessions, but should report each rolled-back voter only once.
+                    unreported = set(session.rolled_back) - self._rolled_back
+                    progress.end(session.undecodable_answers, sorted(unreported))
                     self._rolled_back.update(session.rolled_back)
         finally:
             progress.clear()

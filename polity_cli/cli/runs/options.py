@@ -21,7 +21,10 @@ def whole_seconds(_: click.Context, __: click.Parameter, value: float | None) ->
 
 
 def health_options(work: str, consequence: str) -> Callable[[Function], Function]:
-    """Add the options of a health check. The help names the `work`, and the `consequence` of its stop."""
+    """Add the health check options.
+
+    In their help, `work` is what is checked, and `consequence` is what happens after it is stopped.
+    """
     return lambda function: add_options(
         function,
         click.option(
@@ -57,7 +60,7 @@ def health_options(work: str, consequence: str) -> Callable[[Function], Function
 def health_of(
     command: str | None, interval_s: float, timeout_s: float, retries: int, start_period_s: float
 ) -> HealthCheck | None:
-    """The health check that these options ask for. Raises BadInput."""
+    """Return the health check that these options ask for. Raises BadInput."""
     hint = (
         "use a command that succeeds while the service is healthy, such as --health-cmd 'curl -fsS localhost'"
     )

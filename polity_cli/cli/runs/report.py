@@ -39,7 +39,7 @@ def content(
     attempts: Sequence[SlotRun] = (),
     seconds: float = 0.0,
 ) -> dict[str, object]:
-    """The JSON object, as docs/reference/json.md describes it."""
+    """Return the JSON object, as docs/reference/json.md describes it."""
     return {
         "command": "run",
         "role": role,
@@ -76,7 +76,7 @@ def write(path: str, data: dict[str, object]) -> None:
         if stream is None:
             files.replace(os.path.realpath(path), text.encode(), 0o666)
         elif _is_stderr(stream):
-            terminal.write_stderr(text)  # after the messages that still wait
+            terminal.write_stderr(text)  # this keeps it after any queued messages
         elif _is_writable(stream):
             os.write(stream, text.encode())
         else:
@@ -86,21 +86,24 @@ def write(path: str, data: dict[str, object]) -> None:
 
 
 def _stream(path: str) -> int | None:
-    """Open a device, a pipe, or a file that CMD writes to. None for any other file, which is replaced."""
+    """Return a descriptor for a device, a pipe, or a file that CMD writes to.
+
+    Return None for any other file, which the caller replaces.
+    """
     try:
-        there = os.stat(path)
+        target_stat = os.stat(path)
     except FileNotFoundError:
         return None
-    same = [fd for fd, about in _open_files() if os.path.samestat(there, about)]
+    same = [fd for fd, fd_stat in _open_files() if os.path.samestat(target_stat, fd_stat)]
     for fd in same:
         # polity itself inherited every descriptor that is inheritable. CMD has inherited it and may have
         # written to it, so append the report there.
         if os.get_inheritable(fd) and fcntl(fd, F_GETFL) & os.O_ACCMODE != os.O_RDONLY:
             return fd
-    if not stat.S_ISCHR(there.st_mode) and not all(map(os.get_inheritable, same)):
+    if not stat.S_ISCHR(target_stat.st_mode) and not all(map(os.get_inheritable, same)):
         # For example /dev/fd/8, which is polity's lock file because the user opened nothing there.
         raise OSError(errno.EBADF, "polity uses that file itself")
-    if stat.S_ISREG(there.st_mode):
+    if stat.S_ISREG(target_stat.st_mode):
         return None
     # With O_NONBLOCK, opening a pipe that has no reader fails at once.
     fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK | os.O_NOCTTY)

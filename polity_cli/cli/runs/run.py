@@ -32,7 +32,7 @@ from polity_cli.run.slots.cron import slot_of
 
 
 class RunCommand(Command):
-    """Leaves the words of CMD as they are, its options and any `--` included."""
+    """A command that passes the arguments of CMD through unchanged, including its options and any `--`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         return super().parse_args(ctx, _with_dashes(args, self.get_params(ctx)))
@@ -58,7 +58,7 @@ def _with_dashes(args: list[str], params: Iterable[click.Parameter]) -> list[str
 
 
 def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
-    """The number of a signal that is given as INT, SIGINT or 2."""
+    """Return the number of a signal that is given as INT, SIGINT or 2."""
     try:
         word = name.upper().removeprefix("SIG")
         number = signal.Signals(int(word)) if word.isdecimal() else signal.Signals[f"SIG{word}"]
@@ -291,7 +291,7 @@ def run(
 
 
 def bounds_of(lease_s: int) -> Bounds:
-    """The bounds for --lease. Raises BadInput if the user has set one of them too."""
+    """Return the bounds for --lease. Raises BadInput if the user has set one of them too."""
     source_of = click.get_current_context().get_parameter_source
     for name in ("check", "grace", "kill_grace"):
         if source_of(name) is not ParameterSource.DEFAULT:
@@ -303,7 +303,7 @@ def bounds_of(lease_s: int) -> Bounds:
 
 
 def with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s: float | None) -> Job:
-    """The job with the options that say when to start it, and how often. Raises BadInput."""
+    """Return the job with its retry, rerun and start time options applied. Raises BadInput."""
     has_delay = click.get_current_context().get_parameter_source("retry_delay") is not ParameterSource.DEFAULT
     if has_delay and not retries:
         raise BadInput("--retry-delay has no effect without --retries", hint="add --retries N, such as 2")
@@ -314,7 +314,7 @@ def with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s:
         )
     if retries or rerun:
         _check_attempts(job, "--rerun" if rerun else "--retries")
-    if rerun:  # a user has added it to the job's usual line
+    if rerun:  # the user has added --rerun to the job's usual command
         return job._replace(is_rerun=True)
     if retries and not job.takes_over:
         raise BadInput(
@@ -336,7 +336,7 @@ def _check_attempts(job: Job, option: str) -> None:
 
 
 def _linger_s(linger: float, slot: str) -> float:
-    """The time for the processes that the command leaves behind. Raises BadInput."""
+    """Return how long background processes may outlive the command. Raises BadInput."""
     if slot:
         return linger
     if click.get_current_context().get_parameter_source("linger") is not ParameterSource.DEFAULT:
@@ -348,7 +348,7 @@ def _linger_s(linger: float, slot: str) -> float:
 
 
 def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:
-    """The slot that these options ask for, or "". Raises BadInput."""
+    """Return the slot that these options ask for, or "". Raises BadInput."""
     if line is None and slot_id is None:
         return NO_SLOT
     if keep or None not in (line, slot_id):

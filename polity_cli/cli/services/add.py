@@ -174,7 +174,7 @@ def _carry_out(
         if session is not None and not dry_run and health_precheck.is_due(service, command, plan):
             for warning in health_precheck.run(session, service, job, definition, plan):
                 terminal.say(f"warning: {warning}")
-        if session is not None and not dry_run:  # one may have begun during the checks
+        if session is not None and not dry_run:  # an adoption may have begun during the checks
             _await_other_adoptions(session, service, definition, invocation.options.timeout)
         invocation.close()
         changes = layout.plan(service, layout.wanted_files(service, command.command))
@@ -238,7 +238,10 @@ def _await_result(
 
 
 def _announce_undo(warning: str) -> None:
-    """Make sure that this command reports its result. Children such as `systemctl` ignore the signals too."""
+    """Print the warning, and ignore stop signals so that this command can report its result.
+
+    Child processes such as `systemctl` then ignore them too.
+    """
     for number in STOP_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
     terminal.say(f"warning: {warning}")
@@ -251,7 +254,7 @@ def _install(
     files: FileChanges,
     plan: ServicePlan,
 ) -> PendingChange | None:
-    """Put the definition in force, and release what only the previous one used.
+    """Apply the definition, and release what only the previous one used.
 
     Returns the change, if the supervisor may still roll it back. Raises PolityError.
     """
@@ -266,11 +269,11 @@ def _install(
     mirrors.forget_former(before, definition)
     had_fence = before.fence == Fence.DISK
     if definition.fence != Fence.DISK and (
-        news := disk_fence.leave(command, definition, had_fence=had_fence)
+        message := disk_fence.leave(command, definition, had_fence=had_fence)
     ):
-        terminal.say(news)
-    if news := renaming.retire_former_role(former_command, command):
-        terminal.say(news)
+        terminal.say(message)
+    if message := renaming.retire_former_role(former_command, command):
+        terminal.say(message)
     return change
 
 
@@ -308,7 +311,7 @@ def _checked_session(
 
 
 def _effects(plan: ServicePlan, service: ManagedService, definition: Definition, will: str) -> list[str]:
-    """Say what the plan does to running work."""
+    """Return lines that describe the plan's effect on the running service."""
     running = ", ".join(plan.running)
     if plan.way is ApplyMethod.KEEP:
         return []
@@ -331,19 +334,23 @@ def _effects(plan: ServicePlan, service: ManagedService, definition: Definition,
 
 
 def facts_of(definition: Definition) -> dict[str, Any]:
-    """Return the keys of JSON that name the members."""
+    """Return the JSON keys that list the service's resources."""
     units = definition.services or definition.mounts
     return {"unit": units[-1] if units else "", "members": list(definition.members)}
 
 
 def own_program() -> list[str]:
-    """Return the words with which a unit starts this installation of polity."""
+    """Return the command with which a unit starts this installation of polity."""
     script = os.path.abspath(sys.argv[0])
     return [script] if os.path.basename(script) == "polity" else [sys.executable, "-P", "-m", "polity_cli"]
 
 
 def lasting_location(location: Location) -> dict[str, str]:
-    """Return the location for a unit, which gets neither the environment nor the folder of `add`."""
+    """Return the location options to store in a unit.
+
+    Variables and relative paths are resolved, because the unit inherits neither the environment nor the
+    working directory of `add`.
+    """
     values = {}
     for name, given, name_of_variable in zip(Location._fields, location, _VARIABLES, strict=True):
         if value := given or variable(os.environ, str(name_of_variable)):

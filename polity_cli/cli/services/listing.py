@@ -95,7 +95,7 @@ def _own_services() -> list[WorkReport]:
 
 
 def _note(session: Session, entry: _ListedService, deadline: Deadline) -> str:
-    """Return what holds the work back although the node's report does not say so, or ""."""
+    """Return a note if the service is blocked or its node is drained, which its report does not show."""
     node, work, _ = entry
     if work.is_starting and (other := blocking_node(session, work.seat, node, deadline)):
         return f" (waiting for it to stop on {other})"

@@ -26,7 +26,7 @@ from polity_cli.wire.fence import Fence
 _LEASE_S = 10
 """The shortest lease that hooks can renew."""
 _MOST_RESTARTS = 100
-"""Restarts have no pause between them, so a broken service must soon move."""
+"""There is no pause between restarts, so this limit makes a broken service fail over soon."""
 
 dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Show what would change, without changing anything."

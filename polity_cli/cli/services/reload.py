@@ -44,7 +44,7 @@ def reload_services(role: str | None, as_json: bool) -> int:
 
 
 def answer_of(done: list[Reloaded]) -> Answer:
-    """Say which supervisors run the installed version, and why the others do not."""
+    """Return an answer that lists the reloaded supervisors, and why any others were not reloaded."""
     rows = []
     lines = []
     problems = []

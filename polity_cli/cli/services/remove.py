@@ -53,7 +53,7 @@ def remove(unit: str, keep_running: bool, dry_run: bool, as_json: bool) -> int:
     """
     with open_invocation("service remove", Options(as_json=as_json)) as invocation:
         invocation.interruption.end_at_once()
-        uninstall.find(unit, as_root=not dry_run)  # its errors say more than that of the lock
+        uninstall.find(unit, as_root=not dry_run)  # its errors are clearer than the lock's
         with nullcontext() if dry_run else layout.changing():
             answer = _carry_out(invocation, unit, keeps_running=keep_running, dry_run=dry_run)
         return invocation.report(answer)
@@ -80,7 +80,7 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
         state = "running" if keeps_running else "stopped"
         return service_add.preview(data, changes, [f"would leave {definition.text} {state}"])
     uninstall.remove(target, keeps_running=keeps_running)
-    sentences = list(_after_letting_go(definition) if keeps_running else _after_stop(definition))
+    sentences = list(_after_keep_running(definition) if keeps_running else _after_stop(definition))
     if options:  # otherwise only drop-ins were left, and the role is a guess
         if not uninstall.free_locks(target):
             unblock = f"polity service unblock {shell_word(definition.role)}"
@@ -91,10 +91,10 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
             )
         data["retired"], sentence = retire(invocation, definition.role, options)
         sentences.append(sentence)
-        if news := disk_fence.leave(
+        if message := disk_fence.leave(
             target.supervisor_command, definition, had_fence=definition.fence == Fence.DISK
         ):
-            sentences.append(news)
+            sentences.append(message)
     uninstall.delete_tombstone(target.service)
     if keeps_running:
         _check_still_running(definition)
@@ -110,7 +110,7 @@ def _check_still_running(definition: Definition) -> None:
         )
 
 
-def _after_letting_go(definition: Definition) -> Iterator[str]:
+def _after_keep_running(definition: Definition) -> Iterator[str]:
     verbs = "keeps running, and is" if len(definition.members) == 1 else "keep running, and are"
     yield f"{definition.text} {verbs} no longer managed by polity."
     states = inspection.find(definition.units)

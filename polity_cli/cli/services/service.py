@@ -23,7 +23,7 @@ _FUNCTIONS = {
 
 
 class _LazyCommands(GuessingGroup, CommandGroup):
-    """Imports only the command that runs. Each service has a supervisor, which would keep all in memory."""
+    """Imports only the command that runs, so that supervisors do not keep all commands in memory."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(_FUNCTIONS)

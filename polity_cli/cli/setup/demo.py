@@ -34,7 +34,7 @@ from polity_cli.system.threads import start_thread
 _SMALLEST = 3
 _LARGEST = 50
 _WAIT_LIMIT_S = 60
-"""How long the tour waits for the agents to start, or for a line of a service."""
+"""How long the tour waits for the agents to start, or for a line of output from a service."""
 _SERVICE = "run web --wait --lease 3 -- sh -c 'echo serving in term $POLITY_TERM; exec sleep 1d'"
 
 
@@ -63,7 +63,7 @@ def demo(size: int, keep: bool) -> int:
     except Interrupted:
         say("polity: interrupted")
         return 128 + signal.SIGTERM
-    except BrokenPipeError:  # the reader of stdout has read enough
+    except BrokenPipeError:  # the reader has closed stdout
         return 0
 
 
@@ -126,7 +126,7 @@ class BackgroundRun:
             self.lines.put(line.rstrip("\n"))
 
     def kill(self) -> None:
-        """Kill the run, its watchdog and its command, so that none of them gives the role back."""
+        """Kill the run, its watchdog and its command, so that none of them releases the role."""
         family = list(processes.family(self._pid))
         # Stop all first, or the watchdog could react to the death of the run.
         for number in (signal.SIGSTOP, signal.SIGKILL):
@@ -156,7 +156,7 @@ class Tour:
         )
 
     def give(self, cluster: DevCluster) -> None:
-        """Give the whole tour, on a founded polity."""
+        """Run the whole tour on a bootstrapped cluster."""
         first, second, third, *_ = cluster.nodes
         last = cluster.nodes[-1]
 
@@ -172,7 +172,7 @@ class Tour:
             "A job that runs once",
             "Every node has the same crontab entry, but only the first node to ask runs the job.",
         )
-        # The next time of this line is a day away, so all three nodes ask for the same slot.
+        # This schedule is next due in a day, so all three nodes request the same slot.
         slot = f"--slot '0 {datetime.now(cron_zone()).hour} * * *'"
         for node, code in ((first, 0), (second, 3), (third, 3)):
             self.show(node, f"run backup {slot} -- echo backing up", expect=code)

@@ -38,7 +38,7 @@ def export(as_json: bool) -> int:
         text = script(lines, notes)
         if not as_json:
             _say_notes(notes, has_commands=bool(lines))
-        if sys.stdout is not None:  # a shell must get the bytes that the units have
+        if sys.stdout is not None:  # the script must contain the same bytes as the units
             sys.stdout.reconfigure(encoding=sys.getfilesystemencoding())  # type: ignore[union-attr]
         data = {"roles": [line.role for line in lines], "script": text + "\n", "not_carried": notes}
         return invocation.report(Answer(data, text))

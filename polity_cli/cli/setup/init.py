@@ -82,7 +82,9 @@ def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int
         if expect == 1 and is_first_run and not options.dry_run:
             first_run.note_begin(machine)
         answer = set_up(machine, node, changes, options, is_sole_voter=expect == 1)
-        return invocation.report(answer if options.dry_run else _with_invitation(answer, machine, node, keys))
+        return invocation.report(
+            answer if options.dry_run else _with_join_instructions(answer, machine, node, keys)
+        )
 
 
 def _keys(machine: LocalMachine, given: list[str], *, may_create: bool) -> list[str]:
@@ -108,8 +110,8 @@ def _check_sole_voter(machine: LocalMachine, node: NodeSetup, *, is_first_run: b
     """
     if not node.votes:
         raise BadInput("--expect 1 makes this node the only voter", hint="omit --no-vote")
-    is_apart = bool(machine.config.entries("retry_join")) and not machine.peers
-    if (is_apart or not is_first_run) and machine.electorate(node.name) is None:
+    is_isolated = bool(machine.config.entries("retry_join")) and not machine.peers
+    if (is_isolated or not is_first_run) and machine.electorate(node.name) is None:
         raise FoundingRefused(
             "refusing to bootstrap a new cluster: this node was set up before, and may belong to a cluster "
             "that it cannot reach",
@@ -117,7 +119,9 @@ def _check_sole_voter(machine: LocalMachine, node: NodeSetup, *, is_first_run: b
         )
 
 
-def _with_invitation(answer: Answer, machine: LocalMachine, node: NodeSetup, keys: list[str]) -> Answer:
+def _with_join_instructions(
+    answer: Answer, machine: LocalMachine, node: NodeSetup, keys: list[str]
+) -> Answer:
     command = shell_line(["polity", "join", node.address.short])
     if not keys:
         text = f"On each other node run `{command} --no-key`. {_NO_KEY}"

@@ -72,8 +72,8 @@ def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options:
         else:
             attempt = partial(admit, machine, node, target, given, cache(_ask_for_key))
             admission = _admit_when_up(attempt, options.timeout)
-        # Further seeds let the node return while the first seed is down. Serf stops trying as soon as it has
-        # reached one seed, so the node itself must not be among them.
+        # Additional seeds let the node rejoin while the first seed is down. Serf stops trying as soon as it
+        # has reached one seed, so the node itself must not be among them.
         others = [
             GossipAddress(member.addr, member.port)
             for member in admission.members

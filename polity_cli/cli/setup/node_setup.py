@@ -97,7 +97,7 @@ def with_setup_options(function: Function) -> Callable[..., Any]:
 
 
 def this_machine(access: SerfAccess) -> LocalMachine:
-    """Raises Unfit unless this user can set the machine up."""
+    """Inspect this machine. Raises Unfit unless this user can set it up."""
     if os.geteuid() != 0:
         raise Unfit(
             "only root can set up a node",
@@ -251,7 +251,7 @@ def _advice(machine: LocalMachine, node: NodeSetup, progress: BootstrapProgress)
 
 
 def _fault_tolerance_advice(voter_list: VoterList) -> str:
-    """Say how to let more voters fail: by repairing voters, or else by another electorate."""
+    """Return advice on improving fault tolerance, by repairing voters or else changing the voter list."""
     if voter_list.quorum_margin < voter_list.may_fail:
         return advice_on_voters(voter_list)
     return advice(voter_list.electorate)
