@@ -4,6 +4,7 @@ A process of an earlier version may import this file after an upgrade, and pass 
 """
 
 from collections.abc import Iterable
+from contextlib import suppress
 
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.session import Session
@@ -64,7 +65,8 @@ def run_founding(
     """Bootstrap a cluster with `nodes` as its voters. Raises BadInput if the quorum rule is unsafe."""
     voters.start()
     nodes = tuple(nodes)
-    voters.recipients.update(nodes)
+    with suppress(AttributeError):  # a process of 0.4.0 sends to every tagged node anyway
+        voters.recipients.update(nodes)
     first = bootstrap.start(nodes, polity, rule, now_s=voters.clock(), rng=voters.rng)
     try:
         outcome = voters.drive(

@@ -116,7 +116,7 @@ class NodeRetirement:
         voters = electorate.current
         state = f"{self.node} wins no elections until its polity agent is restarted"
         if electorate.is_joint or can_shrink(voters):
-            hint = f"`polity voters` shows whether enough other voters respond; {WAIT_LONGER}. {state}"
+            hint = f"`polity voters` shows which voters are down or drained; {WAIT_LONGER}. {state}"
             return Obstacle(f"{self.node} has not been removed from the voter list yet", hint)
         reason = f"fewer than {FEWEST_VOTERS} voters would remain"
         if voters.n > FEWEST_VOTERS:

@@ -8,7 +8,7 @@ from collections.abc import Collection
 
 from polity_cli.client import own_voter
 from polity_cli.client.departures import has_left
-from polity_cli.client.drains import is_drained, seems_drained
+from polity_cli.client.drains import is_drained, list_drained, seems_drained
 from polity_cli.client.electorate import identify
 from polity_cli.client.founding import is_automatic
 from polity_cli.client.reports import alive_nodes, read_reports
@@ -80,9 +80,11 @@ def verified_change(
 
     `facts` come from `observe`, and `voter_list` shows which voters really respond.
     """
-    responding = {node: voter for node, voter in voter_list.present if node not in voter_list.disk_faults}
+    responding = voter_list.dependable
     unasked = {node: facts.responding[node] for node in voter_list.spares if node in facts.responding}
     facts = _with_reports(session, facts._replace(responding=unasked | responding), deadline)
+    if facts.leaving:
+        facts = facts._replace(drained=facts.drained.union(list_drained(session, deadline)))
     checked: set[str] = set()
     while change := next_change(facts, settings):
         added = {entry.node for entry in change.add} & facts.replaceable

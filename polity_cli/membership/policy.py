@@ -175,10 +175,12 @@ def _remove_permanent(voters: VoterSet, nodes: Iterable[str], may_fail: int) -> 
 
 def _remove_leaving(voters: VoterSet, leaving: Iterable[str], dead: list[str], facts: VoterFacts) -> VoterSet:
     """Remove the leaving voters that the quorum can do without, if necessary together with dead ones."""
+    may_reboot = facts.drained - facts.leaving
+    staying = {node: voter for node, voter in facts.responding.items() if node not in may_reboot}
     for node in leaving:
         if node in nodes_of(voters) and can_shrink(voters):
             smaller = _remove_dead(_without(voters, [node]), dead)
-            if failures_tolerated(smaller, facts.responding) >= 0:
+            if failures_tolerated(smaller, staying) >= 0:
                 voters = smaller
     return voters
 

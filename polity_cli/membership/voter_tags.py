@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 from polity_cli.client.local import stored_electorate
 from polity_cli.config.settings import Settings
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
@@ -36,7 +37,7 @@ class VoterTags:
 
         Raises BadConfiguration if the tags cannot be set.
         """
-        wanted = self._wanted(tags) if self._may_vote else {self._auto_tag: ""}
+        wanted = self._wanted(tags) if self._may_vote else self._left_over(tags)
         changes = {name: value for name, value in wanted.items() if tags.get(name, "") != value}
         additions = {name: value for name, value in changes.items() if value}
         if excess := excess_bytes({**tags, **additions}):
@@ -65,13 +66,28 @@ class VoterTags:
         if self._is_permanent:
             return {}
 
-        path = ledger_path(self._settings.state_dir, namespace, self._node)
-        electorate = stored_electorate(path, self._node)
         if not self.is_leaving:
-            return {namespace: VOTER_TAG, self._auto_tag: cluster_label(electorate)}
+            return {namespace: VOTER_TAG, self._auto_tag: cluster_label(self._electorate())}
         # `polity leave` deletes the voter tag last, when new nodes no longer need it to find the cluster.
         self._has_withdrawn |= not value and self._auto_tag in tags
         return {namespace: "" if self._has_withdrawn else VOTER_TAG, self._auto_tag: LEAVING}
+
+    def _left_over(self, tags: Mapping[str, str]) -> dict[str, str]:
+        """Delete the tags of an earlier agent with --vote. A spare must not become a permanent voter."""
+        if self._auto_tag not in tags:
+            return {}
+        namespace = self._settings.namespace
+        electorate = self._electorate()
+        is_spare = electorate is not None and all(entry.node != self._node for entry in electorate.voters)
+        config = read_serf_config(self._settings.rpc_addr)
+        is_configured = namespace in config.tags() and not config.text("tags_file")
+        if is_spare and not is_configured:
+            return {self._auto_tag: "", namespace: ""}
+        return {self._auto_tag: ""}
+
+    def _electorate(self) -> Electorate | None:
+        path = ledger_path(self._settings.state_dir, self._settings.namespace, self._node)
+        return stored_electorate(path, self._node)
 
     def _may_be_configured(self) -> bool:
         """Return False only if the voter tag was certainly set at run time, as an older agent does."""

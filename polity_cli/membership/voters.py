@@ -78,6 +78,15 @@ class VoterList(NamedTuple):
     def disk_faults(self) -> dict[str, str]:
         return {row.node: row.disk_fault for row in self.voters if row.disk_fault}
 
+    @property
+    def dependable(self) -> dict[str, bytes]:
+        """The voter ID of each node that answered, can write, and has not left Serf.
+
+        After `serf leave`, an agent answers only for as long as its existing connections stay open.
+        """
+        excluded = {row.node for row in self.voters if row.disk_fault or row.status == MemberStatus.LEFT}
+        return {node: voter for node, voter in self.present if node not in excluded}
+
     def with_reports(self, reports: Mapping[str, NodeReport]) -> "VoterList":
         faults = {node: report.disk_fault for node, report in reports.items()}
         rows = (

@@ -9,6 +9,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.membership.rejoin import Rejoiner
+from polity_cli.serf.tags import tags_of
 from polity_cli.voter.address_book import AddressBook
 from polity_cli.voter.replaceable import ReplaceableVoters
 from tests.cluster.autoscaling import (
@@ -75,6 +76,11 @@ def test_spares_get_no_messages_until_one_replaces_a_failed_voter(group):
     assert len(voters_of(n1)) == 6
     assert ask(n7, "elect", "unheard-of").data["round_trips"] > 1, "a new voter reads before it stands"
 
+    with n6.popen("agent"), n6.serf() as serf:
+        wait_for(
+            lambda: "polity" not in tags_of(serf, "n6"), TIMEOUT_S, "the spare to withdraw without --vote"
+        )
+
 
 def test_the_last_three_voters_wait_for_a_spare_before_they_leave(group, tmp_path):
     made = group(3)
@@ -84,6 +90,10 @@ def test_the_last_three_voters_wait_for_a_spare_before_they_leave(group, tmp_pat
         busy = ask(n2, "leave")
         assert (busy.code, "polity drain" in busy.data["hint"]) == (NO, True), busy
     ok(ask(n2, "elect", "other"))
+
+    ok(ask(n3, "drain"))
+    assert "n3 is drained" in ask(n1, "voters", "--ready").data["error"]
+    ok(ask(n3, "undrain"))
 
     stuck = ask(n1, "leave", "--timeout", "2")
     assert stuck.code == NO

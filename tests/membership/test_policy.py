@@ -73,6 +73,7 @@ CASES = {
     "a drained spare is skipped": (facts_of("1234", "123456", drained="5"), "12346"),
     "a drained voter can leave": (facts_of("1234", "1234", drained="4", leaving="4"), "123"),
     "a leaving spare is skipped": (facts_of("12345", "1234567", leaving="16"), "23457"),
+    "a leave allows for reboots": (facts_of("12345", "12345", drained="45", leaving="1"), "12345"),
     "a leave keeps the quorum": (facts_of("12345", "123", permanent="45", leaving="1"), "12345"),
     "a trim keeps permanent voters": (facts_of("1234567", "1234567", permanent="7", trim=True), "12347"),
     "a trim removes dead voters first": (facts_of("1234567", "234567", gone_s=0, trim=True), "23456"),
@@ -147,6 +148,7 @@ def test_the_cluster_is_ready_only_if_any_node_may_be_lost():
     assert why_not_ready(record, facts.responding, ()) == ""
     assert "n3 is leaving" in why_not_ready(record, facts.responding, ["n3"])
     assert "n3 cannot vote" in why_not_ready(record, facts.responding | {"n3": voter_id(9)}, ())
+    assert "n3 is drained" in why_not_ready(record, facts.responding, (), ["n3"])
     assert "changing" in why_not_ready(record.joint_with(voter_set(1, 2, 4)), facts.responding, ())
 
 
