@@ -73,25 +73,53 @@ _PAGES = {
     "metrics": "../operations/http.md#metrics",
     "guard": "../guides/fencing.md",
     "dissolve": "../operations/nodes.md#two-clusters-were-joined",
-    "agent": "../operations/install.md#hook-or-agent",
+    "agent": "../guides/elections.md#setting-up",
     "succeed": "failover.md#nodes-with-hooks",
     "pin": "../operations/maintenance.md#pinning-a-service",
     "job logs": "../guides/jobs.md#checking-results-and-output",
     "upgrade": "../operations/upgrading.md",
+    "leave": "../guides/autoscaling.md#scaling-in",
+    "export": "../operations/nodes.md#adding-a-node",
+    "job remove": "../operations/maintenance.md#retiring-a-role",
+    "service remove": "../operations/maintenance.md#retiring-a-role",
+    "unpin": "../operations/maintenance.md#pinning-a-service",
 }
 # The manual covers the whole help text of these commands, so the page has only its first paragraph.
 _SUMMARY_ONLY = {
+    "export",
     "guard",
     "init",
     "job add",
     "job logs",
+    "leave",
     "pause",
     "pin",
     "run",
+    "service accept-loss",
     "service add",
     "status",
     "upgrade",
     "voters rescue",
+    "watch",
+}
+# The opening words of single paragraphs that the manual covers.
+_COVERED = {
+    "agent": ("Up to five such nodes",),
+    "elect": ("A holder keeps ROLE", "The old holder may"),
+    "job remove": ("If all other nodes confirm",),
+    "service remove": ("If all other nodes confirm",),
+    "drain": ("Use this before", "If a service fails to start"),
+    "rebalance": ("Services that are pinned",),
+    "found": ("With three or more voters",),
+    "dissolve": ("Use this if two",),
+    "unpin": ("Running units are left alone",),
+}
+# Meanings that only reword the general meaning of their exit code.
+_REWORDED = {
+    "outcome unknown: run the command again",
+    "outcome unknown: the quorum was lost during the command",
+    "CMD cannot be started: not enough memory or processes",
+    "CMD cannot be started: not found",
 }
 
 
@@ -153,7 +181,7 @@ def _description(words: str, command: click.Command, described_at: dict[Row, str
     for paragraph in paragraphs[:1] if name in _SUMMARY_ONLY else paragraphs:
         if paragraph.startswith("\b"):  # click's mark for lines that stay as they are
             yield f"```text\n{textwrap.dedent(paragraph[2:])}\n```"
-        else:
+        elif not paragraph.startswith(_COVERED.get(name, ())):
             yield fill(_marked(" ".join(paragraph.split())))
     if name in _SUMMARY_ONLY:
         yield f"Read [the guide]({_PAGES[name]}) or `--help` before you use it."
@@ -167,7 +195,9 @@ def _description(words: str, command: click.Command, described_at: dict[Row, str
         yield _options(own)
     if shared := [row for row in rows if row in described_at]:
         yield fill(f"{'Other options' if own else 'Options'}: {', '.join(_links(shared, described_at))}.")
-    codes = [code for code in command.exits if command.meanings[code] != EXIT_CODES.get(code)]
+    codes = [
+        code for code in command.exits if command.meanings[code] not in {EXIT_CODES.get(code), *_REWORDED}
+    ]
     if codes:
         yield "\n".join(
             fill(f"- Exit code {code}: {_marked(command.meanings[code])}.", "  ") for code in codes
@@ -178,7 +208,12 @@ def _links(rows: list[Row], described_at: dict[Row, str]) -> list[str]:
     """Link to each option's description, with a single link for a complete set of common options."""
     common = [row for row, anchor in described_at.items() if anchor == _COMMON]
     connection = list(dropwhile(lambda row: row.name != "--rpc-addr", common))
-    for title, group in (("all common options", common), ("the connection options", connection)):
+    groups = {
+        "all common options": common,
+        "the remaining common options": [row for row in common if row.name != "--timeout"],
+        "the connection options": connection,
+    }
+    for title, group in groups.items():
         if set(group) <= set(rows):
             return [*_links([row for row in rows if row not in group], described_at), f"[{title}]({_COMMON})"]
     return [f"[`{row.name}`]({described_at[row]})" for row in rows]
