@@ -39,7 +39,9 @@ def test_commands_with_agents_leave_no_error(cluster, monkeypatch):
     logs_no("[ERR]", doctor)
     with node.serf() as serf:
         list(serf.query("control", timeout_s=0.1))
-    wait_for(lambda: "event: query: control" in node.serf_log.read_text(), WAIT_LIMIT_S, "Serf to log a query")
+    wait_for(
+        lambda: "event: query: control" in node.serf_log.read_text(), WAIT_LIMIT_S, "Serf to log a query"
+    )
     logs_no("event: query", doctor)
     for words in (("elect", "web"), ("who", "web"), ("roles",), ("voters",)):
         logs_no("event: query", command, *words)
