@@ -31,7 +31,7 @@ from polity_cli.wire.report import WorkReport
 Warn = Callable[[str], object]
 _SHELL_WORDS = "cd", ".", "source", "export", "umask", "ulimit", "exec", "command", "set", "if", "for"
 """A crontab command that starts with one of these words needs a shell."""
-_CHECKING_SHELLS = "/bin/sh", "/bin/bash", "/usr/bin/bash"
+_SYNTAX_CHECKING_SHELLS = "/bin/sh", "/bin/bash", "/usr/bin/bash"
 """The shells in which -n is known to check the syntax. It could mean anything to another program."""
 
 
@@ -39,20 +39,20 @@ def check_command(job: JobDefinition, warn: Warn) -> None:
     """Raise PolityError if the job's command cannot start. This sets our own PATH to that of a job."""
     program.account_of(job.user)
     name = job.argv[0]
-    in_shell = shutil.which(name)
+    shell_program = shutil.which(name)
     os.environ["PATH"] = program.PATH
-    in_job = shutil.which(name, path=job.variables.get("PATH"))
+    job_program = shutil.which(name, path=job.variables.get("PATH"))
     try:
         program.check_startable(job)
     except PolityError as error:
-        if isinstance(error, NotStarted) and not in_job:
-            error.hint = _not_found_hint(name, in_shell) or error.hint
-        may_be_on_its_disk = os.path.isabs(name) or "PATH" in job.variables or in_job
+        if isinstance(error, NotStarted) and not job_program:
+            error.hint = _not_found_hint(name, shell_program) or error.hint
+        may_be_on_its_disk = os.path.isabs(name) or "PATH" in job.variables or job_program
         if not (job.with_service and may_be_on_its_disk):
             raise
         warn(f"{error}. You can ignore this if it is on a disk that {job.with_service} mounts")
-    if in_shell and in_job and not os.path.samefile(in_shell, in_job):
-        warn(f"the job runs {in_job}, while your shell runs {in_shell}")
+    if shell_program and job_program and not os.path.samefile(shell_program, job_program):
+        warn(f"the job runs {job_program}, while your shell runs {shell_program}")
     if any("\\%" in word for word in job.argv):
         warn(
             "the command contains \\%, which is only needed in a crontab. A job keeps the backslash, so "
@@ -67,7 +67,7 @@ def _syntax_error(job: JobDefinition) -> str:
 
     The error may be a false alarm, for example if the script uses `shopt -s extglob`.
     """
-    if job.script is None or job.argv[0] not in _CHECKING_SHELLS:
+    if job.script is None or job.argv[0] not in _SYNTAX_CHECKING_SHELLS:
         return ""
     try:
         done = subprocess.run(
@@ -82,9 +82,9 @@ def _syntax_error(job: JobDefinition) -> str:
     return " ".join(done.stderr.split()) if done.returncode else ""
 
 
-def _not_found_hint(name: str, in_shell: str | None) -> str:
-    if in_shell:
-        return f"a job does not inherit your PATH: use the full path, {shell_line([in_shell])}"
+def _not_found_hint(name: str, shell_program: str | None) -> str:
+    if shell_program:
+        return f"a job does not inherit your PATH: use the full path, {shell_line([shell_program])}"
     if name in _SHELL_WORDS or " " in name:
         return "only a shell can run that: put the whole command in single quotes after --shell"
     if "=" in name and "/" not in name.partition("=")[0]:
@@ -96,7 +96,7 @@ def check_node(job: JobDefinition, settings: Settings, managed: Container[str], 
     """Raise BadInput if this machine cannot have the job. `managed` are the roles of its services."""
     _check_timer(job.schedule)
     if job.role in managed:
-        raise _is_a_service(job.role)
+        raise _role_is_service_error(job.role)
     old = JobUnits.of(job.role).definition()
     if old is not None and not belongs_to(old, settings):
         raise BadInput(
@@ -126,7 +126,7 @@ def check_cluster(
     role = job.role
     tenure = session.tenure_of(role, deadline=deadline)
     if _is_recorded_as_service(session, role, deadline):
-        raise _is_a_service(role)
+        raise _role_is_service_error(role)
     next_time = job.schedule.next(datetime.now(UTC))
     if tenure.has_had(slot_at(int(next_time.timestamp()))):
         warn(
@@ -137,13 +137,13 @@ def check_cluster(
         warn(f"{role} is paused until `polity resume {shell_word(role)}`")
     reports = read_reports(session, roles=[role])
     if managed_services_by_role(reports):  # the voters have no record of a service that never had a holder
-        raise _is_a_service(role)
-    if _names_new_service(job) and job.with_service not in managed:
+        raise _role_is_service_error(role)
+    if _has_new_with_option(job) and job.with_service not in managed:
         _check_service(session, job, deadline)
     return {node: report.work[0] for node, report in reports.items() if report.work and node != session.node}
 
 
-def _names_new_service(job: JobDefinition) -> bool:
+def _has_new_with_option(job: JobDefinition) -> bool:
     """Return whether the --with value is new on this node. Adding an existing job again must not fail."""
     old = JobUnits.of(job.role).definition()
     return bool(job.with_service) and (old is None or old.with_service != job.with_service)
@@ -169,7 +169,7 @@ def _is_recorded_as_service(session: Session, role: str, deadline: Deadline) -> 
     return use is not None and use.kind is Kind.SERVICE
 
 
-def _is_a_service(role: str) -> BadInput:
+def _role_is_service_error(role: str) -> BadInput:
     return BadInput(
         f"{role} is the role of a service, so a job cannot use that name",
         hint=f"choose another name. If that service no longer exists, run `polity forget {shell_word(role)}`",

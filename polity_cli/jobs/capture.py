@@ -18,14 +18,14 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 
 _PIPE_BYTES = 1 << 20
-"""The most that Linux allows by default. One read of this size empties the pipe."""
-_BACKLOG_BYTES = 32 << 20
+"""The size of the pipe, which is Linux's default maximum. One read of this size empties it."""
+_MAX_BACKLOG_BYTES = 32 << 20
 _WRITE_BYTES = 64 << 10
-_GATHER_S = 0.001
-"""Without this pause, each line of the command would wake two threads."""
+_BATCH_DELAY_S = 0.001
+"""The pause after a small read. Without it, each line of the command would wake two threads."""
 _SAVE_EVERY_S = 2.0
 """The save interval for a running attempt, which limits how much output a power failure can lose."""
-_SAVE_S = 0.5
+_FINAL_SAVE_TIMEOUT_S = 0.5
 """How long to keep the role while waiting for the final save.
 
 This lets an attempt's output be complete by the time it is shown as finished.
@@ -63,7 +63,7 @@ class Capture:
         finally:
             self._new_tail()
             ended.set()
-            saver.join(_SAVE_S)
+            saver.join(_FINAL_SAVE_TIMEOUT_S)
 
     def flush(self) -> None:
         """Wait until all output is saved and passed on, except where a destination has stalled."""
@@ -86,7 +86,7 @@ class Capture:
             if size == 0:
                 return
             if size is not None and size < select.PIPE_BUF:
-                sleep(_GATHER_S)
+                sleep(_BATCH_DELAY_S)
 
     def _read(self) -> int | None:
         """Drain the pipe. Return the number of bytes read, 0 at end of file, or None if there was no data."""
@@ -145,7 +145,7 @@ class _Forwarder:
     def put(self, data: bytes) -> None:
         with self._changed:
             self._backlog += data
-            if len(self._backlog) > _BACKLOG_BYTES:
+            if len(self._backlog) > _MAX_BACKLOG_BYTES:
                 self._dropped += len(self._backlog) - _PIPE_BYTES
                 del self._backlog[:-_PIPE_BYTES]
             self._changed.notify_all()
@@ -158,13 +158,13 @@ class _Forwarder:
 
     def _write_all(self) -> None:
         while True:
-            data = self._take()
+            data = self._next_chunk()
             with suppress(OSError):
                 while data:
                     written = os.write(self._fd, data)
                     data = data[written:]
 
-    def _take(self) -> bytes:
+    def _next_chunk(self) -> bytes:
         """Wait for output, and return the next piece to write."""
         with self._changed:
             self._is_writing = False

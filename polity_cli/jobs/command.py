@@ -1,4 +1,7 @@
-"""Runs one attempt of a job as a supervised command, saves its output, and follows its --with service."""
+"""Runs one attempt of a job as a supervised command, saves its output, and follows its --with service.
+
+`JobDefinition` is what `polity job add` stored. `Job` holds the options for one run of its role.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -17,7 +20,7 @@ from polity_cli.run.work import Ended
 from polity_cli.system.log import logger
 
 _CRASH_REPORT_S = 2.0
-"""This is ample time for a crash to be reported from systemd through the supervisor to the agent."""
+"""How long to wait for a crash of the service to pass from systemd through the supervisor to the agent."""
 
 
 class CapturedCommand(SupervisedCommand):
@@ -38,7 +41,7 @@ class CapturedCommand(SupervisedCommand):
         if self._service is None:
             return
         try:
-            self._service.check_up(session, names_other_nodes=not job.wait)
+            self._service.check_up(session, suggests_other_nodes=not job.wait)
             program.check_startable(self._definition)
         except (CheckFailed, BadInput, NotStarted) as error:
             if job.wait and str(error) != self._why_waiting:

@@ -11,7 +11,8 @@ from polity_cli.jobs.schedule import Schedule
 from polity_cli.run.slots.cron import time_of
 
 LOCATION = "rpc_addr", "rpc_auth_file", "state_dir", "namespace", "config"
-_ENV = "--env="
+"""The options that select the Serf agent, the namespace and the files that a job uses on this node."""
+_ENV_PREFIX = "--env="
 
 
 class JobDefinition(NamedTuple):
@@ -67,7 +68,7 @@ class JobDefinition(NamedTuple):
         """Return the arguments of `polity job supervise`."""
         schedule = {"at": self.schedule.line, "time_zone": self.schedule.zone}
         args = option_args({**schedule, "user": self.user, **self.options, "since": str(self.since)})
-        args += [f"{option}={value}" for option, value in self._surroundings()]
+        args += [f"{option}={value}" for option, value in self._environment_options()]
         if self.has_cron_environment:
             args.append("--cron-environment")
         if self.has_cron_umask:
@@ -81,7 +82,7 @@ class JobDefinition(NamedTuple):
         options = [("--at", self.schedule.line), ("--time-zone", self.schedule.zone)]
         if self.user != "root":
             options.append(("--user", self.user))
-        options += self._surroundings()
+        options += self._environment_options()
         options += [(_option_named(name), value) for name, value in self.options.items()]
         command = list(self.argv)
         if self.script is not None:
@@ -103,7 +104,7 @@ class JobDefinition(NamedTuple):
             args += [f"{option}={value}"] if value.startswith("-") else [option, value]
         return [*args, "--", *command] if command else args
 
-    def _surroundings(self) -> list[tuple[str, str]]:
+    def _environment_options(self) -> list[tuple[str, str]]:
         """Return the options that say where the command runs, and with which variables."""
         options = [("--with", self.with_service), ("--chdir", self.chdir)]
         options += [("--env", assignment) for assignment in self.env]
@@ -131,7 +132,7 @@ class JobDefinition(NamedTuple):
             schedule,
             user=user,
             since=since,
-            env=tuple(arg.removeprefix(_ENV) for arg in args[:dashes] if arg.startswith(_ENV)),
+            env=tuple(arg.removeprefix(_ENV_PREFIX) for arg in args[:dashes] if arg.startswith(_ENV_PREFIX)),
             chdir=given.pop("chdir", ""),
             with_service=given.pop("with", ""),
             is_private=given.pop("private_output", None) is not None,

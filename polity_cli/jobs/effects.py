@@ -60,7 +60,7 @@ def about_other_nodes(job: JobDefinition, others: Mapping[str, WorkReport], now:
         nodes_by_schedule[Schedule(work.line, work.zone)].append(node)
     for schedule, nodes in nodes_by_schedule.items():
         with suppress(BadInput):  # this node may not know that time zone
-            yield from _about_schedule(job.schedule, schedule, nodes, now)
+            yield from _describe_other_schedule(job.schedule, schedule, nodes, now)
 
     command = report_of(job).command
     added = {node: work for node, work in others.items() if work.origin == Origin.TIMER}
@@ -70,7 +70,9 @@ def about_other_nodes(job: JobDefinition, others: Mapping[str, WorkReport], now:
         yield f"the job's --with option differs on {', '.join(nodes)}; each node uses its own definition"
 
 
-def _about_schedule(own: Schedule, theirs: Schedule, nodes: list[str], now: datetime) -> Iterator[str]:
+def _describe_other_schedule(
+    own: Schedule, theirs: Schedule, nodes: list[str], now: datetime
+) -> Iterator[str]:
     if theirs.has_times_of(own):
         return
     yield f"the schedule on {', '.join(nodes)} is {theirs}, and the job runs on both schedules"

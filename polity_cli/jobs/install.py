@@ -67,7 +67,7 @@ def plan(wanted: Mapping[str, str]) -> FileChanges:
 
 def plan_removal(units: JobUnits) -> FileChanges:
     """Return the changes that delete the job's files from this machine."""
-    names = units.timer, units.marker, _copy_of(units), units.manual, units.service
+    names = units.timer, units.marker, _copied_drop_in_path(units), units.manual, units.service
     return FileChanges({}, [path for path in map(path_of, names) if os.path.lexists(path)])
 
 
@@ -98,7 +98,7 @@ def copy_drop_ins(units: JobUnits) -> None:
     for source in _drop_ins_of(units.service):
         if source not in shared:
             text += f"# `polity job run` has copied this from {source}.\n{read(source)}\n\n"
-    path = path_of(_copy_of(units))
+    path = path_of(_copied_drop_in_path(units))
     if text != read(path):
         apply(FileChanges({path: ""}, []))
         os.chmod(path, 0o600)  # the originals may not be readable by other users
@@ -111,7 +111,7 @@ def _drop_ins_of(unit: str) -> list[str]:
     return list(systemd.names_in(state["DropInPaths"]))
 
 
-def _copy_of(units: JobUnits) -> str:
+def _copied_drop_in_path(units: JobUnits) -> str:
     """Return the relative path of the drop-in that `copy_drop_ins` writes."""
     return f"{units.manual}.d/{DROP_IN}"
 

@@ -48,10 +48,10 @@ def belongs_to(job: JobDefinition, settings: Settings) -> bool:
     A machine may have agents of several namespaces, or those of `polity demo`.
     """
     try:
-        of_job = load(**job.location, environ={})
+        job_settings = load(**job.location, environ={})
     except PolityError:  # a broken file must not make the job vanish from the report
         return job.location.get("namespace", settings.namespace) == settings.namespace
-    return of_job.namespace == settings.namespace and _serf_port(of_job) == _serf_port(settings)
+    return job_settings.namespace == settings.namespace and _serf_port(job_settings) == _serf_port(settings)
 
 
 def _serf_port(settings: Settings) -> str:

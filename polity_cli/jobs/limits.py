@@ -146,14 +146,14 @@ def _value_of(item: str, text: str) -> float | None:
     if item not in _ITEMS:
         return None
     if text in ("-1", "unlimited", "infinity"):
-        return _most_open_files() if item == "nofile" else inf
+        return _max_open_files() if item == "nofile" else inf
     if number is None or number < 0:
         return None
     value = number * _ITEMS[item].unit
     return value if value < 2**63 else inf
 
 
-def _most_open_files() -> int:
+def _max_open_files() -> int:
     """Return the kernel's maximum number of open files, because it rejects "unlimited"."""
     return int(read("/proc/sys/fs/nr_open") or 1 << 20)
 

@@ -60,7 +60,7 @@ def list_jobs(session: Session, settings: Settings) -> JobListing:
     all_work = [work for listed in work_by_node.values() for work in listed]
     variants = sorted(_variants_in(work_by_node).items())
     return JobListing(
-        jobs=[_listed(variant, failures, session.node) for variant, failures in variants],
+        jobs=[_listed_job(variant, failures, session.node) for variant, failures in variants],
         services={work.role: work.with_service for work in all_work if work.with_service},
         silent=sorted(members - work_by_node.keys()),
     )
@@ -78,7 +78,7 @@ def _variants_in(work_by_node: Mapping[str, Sequence[WorkReport]]) -> dict[_Vari
     return variants
 
 
-def _listed(variant: _Variant, failures: Mapping[str, str], own_node: str) -> ListedJob:
+def _listed_job(variant: _Variant, failures: Mapping[str, str], own_node: str) -> ListedJob:
     own = None
     if variant.is_added and own_node in failures:
         own = JobUnits.of(variant.role).definition()

@@ -2,6 +2,8 @@
 
 systemd runs the job, so that it has the same environment as a scheduled run and survives the loss of the
 terminal. The unit sends its output back through a named pipe, and writes its result to a file.
+
+A *tenure* is the voters' record of one term of a role or work lock, including its holder.
 """
 
 import fcntl
@@ -33,7 +35,7 @@ from polity_cli.system.threads import run_in_thread
 
 _FOLDER = "/run/polity-job-manual"
 _POLL_S = 0.1
-"""A person does not notice this delay after the job's end, or after Ctrl-C."""
+"""How often to check for the job's end and for Ctrl-C. A person does not notice this delay."""
 
 
 def slot_for(session: Session, role: str, due: str, deadline: Deadline) -> str:
@@ -45,7 +47,7 @@ def slot_for(session: Session, role: str, due: str, deadline: Deadline) -> str:
     tenure = session.tenure_of(session.name_of(role, deadline=deadline), deadline=deadline)
     runs = read_runs(session, role, 1, deadline=deadline)
     if runs and runs[0].fate is SlotOutcome.RUNNING:
-        raise SlotTaken(f"nothing was started: {described(role, runs[0])}", hint=_hint(role))
+        raise SlotTaken(f"nothing was started: {described(role, runs[0])}", hint=_logs_hint(role))
     if not tenure.has_had(due):
         return due
     slot, made = split_attempt(tenure.slot)
@@ -86,7 +88,7 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
     units = JobUnits.of(role)
     report = Path(report_path(role))
     busy = Busy(
-        f"nothing was started: `polity job run` is already running {role} on this node", hint=_hint(role)
+        f"nothing was started: `polity job run` is already running {role} on this node", hint=_logs_hint(role)
     )
     try:
         files.make_private_folder(_FOLDER)
@@ -99,7 +101,7 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
                 raise busy
             copy_drop_ins(units)
             report.unlink(missing_ok=True)
-            _follow(units.manual, pipe.fileno(), show, stop)
+            _start_and_stream_output(units.manual, pipe.fileno(), show, stop)
             return None if stop.is_set() else dict(json.loads(report.read_bytes()))
     except BlockingIOError:
         raise busy from None
@@ -116,7 +118,7 @@ def stop_unit(role: str) -> None:
     systemd.run("systemctl", "stop", "--", JobUnits.of(role).manual, timeout_s=None)
 
 
-def _follow(unit: str, pipe: int, show: Callable[[bytes], object], stop: Stop) -> None:
+def _start_and_stream_output(unit: str, pipe: int, show: Callable[[bytes], object], stop: Stop) -> None:
     """Start the unit, and show what it writes until it is down."""
     running = run_in_thread("job", partial(systemd.run, "systemctl", "start", "--", unit, timeout_s=None))
     while not stop.is_set():
@@ -137,5 +139,5 @@ def _path(role: str, kind: str) -> str:
     return f"{_FOLDER}/{JobUnits.of(role).name}.{kind}"
 
 
-def _hint(role: str) -> str:
+def _logs_hint(role: str) -> str:
     return f"`polity job logs {shell_word(role)}` shows its output so far"

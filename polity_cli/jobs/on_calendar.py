@@ -43,9 +43,9 @@ def on_calendar(schedule: Schedule, now: datetime) -> list[str]:
 
 def _usual_lines(cron: CronSim, zone: str) -> list[str]:
     weekdays = _weekday_names(cast(set[int], cron.weekdays))
-    months = _listed(cron.months, 12)
-    days = _listed(cron.days, 31)
-    time = f"{_listed(cron.hours, 24)}:{_listed(cron.minutes, 60)}:00 {zone}"
+    months = _format_numbers(cron.months, 12)
+    days = _format_numbers(cron.days, 31)
+    time = f"{_format_numbers(cron.hours, 24)}:{_format_numbers(cron.minutes, 60)}:00 {zone}"
     if cron.day_and:
         dates = [f"{weekdays} *-{months}-{days}"]
     else:
@@ -73,9 +73,11 @@ def _lines_for_clock_changes(schedule: Schedule, first_year: int) -> list[str]:
     days_by_rest = defaultdict[tuple[str, str], set[int]](set)
     for hour, minutes in minutes_by_hour.items():
         before_day = f"{_WEEKDAYS[hour.weekday()]} *-{hour:%m}-"
-        after_day = f" {hour:%H}:{_listed(minutes, 60)}:00 UTC"
+        after_day = f" {hour:%H}:{_format_numbers(minutes, 60)}:00 UTC"
         days_by_rest[before_day, after_day].add(hour.day)
-    return sorted(before + _listed(days, 31) + after for (before, after), days in days_by_rest.items())
+    return sorted(
+        before + _format_numbers(days, 31) + after for (before, after), days in days_by_rest.items()
+    )
 
 
 def _times_at_clock_changes(schedule: Schedule, first_year: int) -> Iterator[datetime]:
@@ -95,7 +97,7 @@ def _skipped_or_repeated(zone: tzinfo, first_year: int) -> Iterator[tuple[dateti
     def offset_at(at: int) -> timedelta:
         return datetime.fromtimestamp(at, zone).utcoffset() or timedelta()
 
-    days = range(_start_of(first_year), _start_of(first_year + _YEARS), DAY_S)
+    days = range(_start_of_year(first_year), _start_of_year(first_year + _YEARS), DAY_S)
     for day, next_day in pairwise(days):
         before = offset_at(day)
         after = offset_at(next_day)
@@ -105,18 +107,18 @@ def _skipped_or_repeated(zone: tzinfo, first_year: int) -> Iterator[tuple[dateti
             yield change + min(before, after), change + max(before, after)
 
 
-def _start_of(year: int) -> int:
+def _start_of_year(year: int) -> int:
     return int(datetime(year, 1, 1, tzinfo=UTC).timestamp())
 
 
-def _listed(numbers: Collection[int], possible: int) -> str:
+def _format_numbers(numbers: Collection[int], possible: int) -> str:
     """Write numbers as systemd reads them: `01..05,09`, or `*` for all that are possible."""
     if len(numbers) == possible:
         return "*"
-    rows: list[list[int]] = []
+    ranges: list[list[int]] = []
     for number in sorted(numbers):
-        if rows and rows[-1][-1] == number - 1:
-            rows[-1].append(number)
+        if ranges and ranges[-1][-1] == number - 1:
+            ranges[-1].append(number)
         else:
-            rows.append([number])
-    return ",".join(f"{row[0]:02}..{row[-1]:02}" if len(row) > 1 else f"{row[0]:02}" for row in rows)
+            ranges.append([number])
+    return ",".join(f"{span[0]:02}..{span[-1]:02}" if len(span) > 1 else f"{span[0]:02}" for span in ranges)

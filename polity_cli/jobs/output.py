@@ -22,7 +22,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.questions import Body, Topic, decode, encode
 
 TAIL_BYTES = 32 << 10
-"""The tail is kept small, because it is sent over the same connection as the lease heartbeats."""
+"""How much output is kept per attempt. It is small, because it shares a connection with lease heartbeats."""
 KEPT_ATTEMPTS = 20
 _TOPIC = "output"
 _SLOT = re.compile(r"\d[\w:+-]{0,40}", re.ASCII)

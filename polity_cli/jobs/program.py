@@ -52,12 +52,12 @@ def command_of(job: JobDefinition) -> tuple[str, ...]:
 
 def with_environment(argv: Sequence[str], variables: Mapping[str, str], folder: str) -> tuple[str, ...]:
     """Return the command that runs `argv` with extra variables, and in `folder` unless that is empty."""
-    args = [_tool("env")]
+    args = [_tool_path("env")]
     if folder:
         args.append(f"--chdir={folder}")
     args += ["--", *(f"{name}={value}" for name, value in variables.items())]
     if "=" in argv[0] or argv[0] == "-":  # env(1) would not treat this as a program name
-        args += [_tool("setpriv"), "--"]
+        args += [_tool_path("setpriv"), "--"]
     return *args, *argv
 
 
@@ -71,7 +71,7 @@ def as_user(user: str, argv: Sequence[str]) -> tuple[str, ...]:
     folder = home if os.path.isdir(home) and os.access(home, os.X_OK) else "/"
     variables = f"HOME={home}", f"USER={name}", f"LOGNAME={name}", "SHELL=/bin/sh"
     identity = f"--reuid={account.pw_uid}", f"--regid={account.pw_gid}", "--init-groups"
-    return _tool("env"), f"--chdir={folder}", *variables, _tool("setpriv"), *identity, "--", *argv
+    return _tool_path("env"), f"--chdir={folder}", *variables, _tool_path("setpriv"), *identity, "--", *argv
 
 
 def _limits_prefix(account: pwd.struct_passwd) -> list[str]:
@@ -79,9 +79,9 @@ def _limits_prefix(account: pwd.struct_passwd) -> list[str]:
     limits, priority = limits_of(account)
     args = []
     if limits:
-        args += [_tool("prlimit"), *(_allowed(limit).option for limit in limits), "--"]
+        args += [_tool_path("prlimit"), *(_clamp_to_allowed(limit).option for limit in limits), "--"]
     if priority is not None:
-        args += [_tool("nice"), f"--adjustment={priority - os.nice(0)}", "--"]
+        args += [_tool_path("nice"), f"--adjustment={priority - os.nice(0)}", "--"]
     return args
 
 
@@ -90,15 +90,17 @@ def _umask_prefix(account: pwd.struct_passwd) -> list[str]:
     umask = cron_umask(account.pw_name)
     if umask is None:
         return []
-    return [_tool("sh"), "-c", f'umask {umask:03o} && exec "$@"', "polity"]
+    return [_tool_path("sh"), "-c", f'umask {umask:03o} && exec "$@"', "polity"]
 
 
-def _allowed(limit: Limit) -> Limit:
+def _clamp_to_allowed(limit: Limit) -> Limit:
     """Lower a limit that even root may not set, as in a container. Otherwise the job could not start."""
     own_hard = own_limit(limit.item).hard
     if limit.hard <= own_hard:
         return limit
-    probe = subprocess.run([_tool("prlimit"), limit.option, "--", _tool("true")], capture_output=True)
+    probe = subprocess.run(
+        [_tool_path("prlimit"), limit.option, "--", _tool_path("true")], capture_output=True
+    )
     if probe.returncode == 0:
         return limit
     logger.warning(
@@ -107,7 +109,7 @@ def _allowed(limit: Limit) -> Limit:
     return limit.within(own_hard)
 
 
-def _tool(name: str) -> str:
+def _tool_path(name: str) -> str:
     """Return the path of a program that root runs.
 
     The current PATH is ignored, because a drop-in may have added a directory that the job's user owns.
@@ -148,7 +150,7 @@ def _check_permission(user: str, path: str, verb: str) -> None:
     """Raise BadInput if `user` may not execute a file or enter a folder. Only root can find out."""
     if account_of(user).pw_uid == 0 or os.geteuid() != 0:
         return
-    test = as_user(user, [_tool("test"), "-x", path])
+    test = as_user(user, [_tool_path("test"), "-x", path])
     done = subprocess.run(test, capture_output=True, errors="replace")
     if done.returncode:
         raise BadInput(

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from polity_cli.errors import BadInput
 from polity_cli.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
 
-_COMPARED = 60
+_COMPARED_RUNS = 60
 """How many upcoming run times are checked when two schedules are compared."""
 _PERIODS = (
     (timedelta(days=28, hours=-1), "%Y-%m"),
@@ -53,7 +53,7 @@ class Schedule(NamedTuple):
 
     def first_extra_of(self, other: "Schedule", now: datetime) -> datetime | None:
         """Return the first of the next times of `other` that this schedule lacks."""
-        for time in other.upcoming(now, _COMPARED):
+        for time in other.upcoming(now, _COMPARED_RUNS):
             if self.latest(time) != time:
                 return time
         return None

@@ -20,9 +20,9 @@ from polity_cli.system.unit_files import read
 FOLDER = "/etc/pam.d"
 _SERVICES = ("cron", "crond", "common-session-noninteractive")
 """The PAM services of cron on Debian and Red Hat, and a fallback for Debian without cron installed."""
-_DEFAULT = 0o022
+_DEFAULT_UMASK = 0o022
 """The umask that systemd gives to cron and to a job."""
-_PRIVATE = 0o077
+_PRIVATE_UMASK = 0o077
 _PAM_SILENT = 0x8000
 _INCLUDE = re.compile(r"\s*(?:@include|-?session\s+(?:include|substack))\s+(\S+)")
 _MODULE = re.compile(r"\s*-?session\s.*?(\S*pam_umask\.so.*)")
@@ -31,7 +31,7 @@ _MODULE = re.compile(r"\s*-?session\s.*?(\S*pam_umask\.so.*)")
 def cron_umask(user: str) -> int | None:
     """Return the umask for a job's command; None to keep that of its unit. A drop-in's UMask= wins."""
     service = next((name for name in _SERVICES if os.path.exists(f"{FOLDER}/{name}")), None)
-    if service is None or f"Umask:\t{_DEFAULT:04o}" not in read("/proc/self/status"):
+    if service is None or f"Umask:\t{_DEFAULT_UMASK:04o}" not in read("/proc/self/status"):
         return None
     rules = "".join(_umask_rules(service))
     if not rules:
@@ -41,10 +41,10 @@ def cron_umask(user: str) -> int | None:
     except (Unfit, ValueError) as error:
         logger.warning(
             "the job uses the umask %03o, because cron's umask could not be read from PAM: %s",
-            _PRIVATE,
+            _PRIVATE_UMASK,
             error,
         )
-        return _PRIVATE
+        return _PRIVATE_UMASK
 
 
 def _umask_rules(service: str, including: tuple[str, ...] = ()) -> Iterator[str]:
@@ -72,7 +72,7 @@ def _print_umask(user: str, rules: str) -> None:
         error = error or pam.pam_open_session(handle, _PAM_SILENT)
     if error:
         sys.exit(f"PAM error {error}")
-    sys.stdout.write(str(os.umask(_PRIVATE)))
+    sys.stdout.write(str(os.umask(_PRIVATE_UMASK)))
 
 
 if __name__ == "__main__":

@@ -23,8 +23,8 @@ from polity_cli.system import systemd
 from polity_cli.system.unit_files import args_of, command_line, read
 
 OUTPUT_FOLDER = "/var/log/polity-jobs"
-_HEAD = "# Written by `polity job add`. `polity job remove` deletes it.\n"
-_STOP_S = 90
+_HEADER = "# Written by `polity job add`. `polity job remove` deletes it.\n"
+_STOP_TIMEOUT_S = 90
 """systemd's default stop timeout. --kill-grace is added to it, so that the job is not killed early."""
 _PREFIX = "polity-job@"
 
@@ -120,7 +120,7 @@ class JobUnits(NamedTuple):
         """Return the text of the timer. Raises BadInput."""
         lines = on_calendar(job.schedule, datetime.fromtimestamp(job.since, UTC))
         times = "\n".join(f"OnCalendar={line}" for line in lines)
-        return f"""{_HEAD}[Unit]
+        return f"""{_HEADER}[Unit]
 Description=polity: the schedule of the job {self.name}
 Wants={self.marker}
 
@@ -133,8 +133,8 @@ WantedBy=timers.target
 """
 
     def _service_text(self, job: JobDefinition, program: str, start: str) -> str:
-        stop_s = _STOP_S + float(job.options.get("kill_grace", 0))
-        return f"""{_HEAD}[Unit]
+        stop_s = _STOP_TIMEOUT_S + float(job.options.get("kill_grace", 0))
+        return f"""{_HEADER}[Unit]
 Description=polity: the job {self.name}
 # At a shutdown the role is given back while Serf still runs.
 After=serf.service polity.service
@@ -158,7 +158,7 @@ LogRateLimitBurst=1000000
 """
 
     def _marker_text(self) -> str:
-        return f"""{_HEAD}[Unit]
+        return f"""{_HEADER}[Unit]
 Description=polity: shows the agent that the timer of {self.name} is active
 # Not After= the timer, which may wait for a time server, and would so hold up the agent.
 PartOf={self.timer}

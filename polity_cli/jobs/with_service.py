@@ -2,6 +2,8 @@
 
 Each node asks its own `polity agent` for the state of the service. That only decides which node requests the
 job's role. As with any job, the voters allow each attempt only once.
+
+The *permit* is a file that exists only while this node may run the service's resources.
 """
 
 import os
@@ -28,8 +30,8 @@ from polity_cli.view.progress import progress_of_report
 from polity_cli.wire.report import NodeReport, Phase
 
 _POLL_S = 0.5
-"""The interval is short, because a job that uses the service's disk delays a failover until it is stopped."""
-_STILL_HERE = {Phase.UP, Phase.STARTING}
+"""How often to check the service. A job that uses its disk delays a failover until the job is stopped."""
+_ACTIVE_PHASES = {Phase.UP, Phase.STARTING}
 """A service also reports `STARTING` while a unit restarts locally, or is stopped while the job runs."""
 
 
@@ -44,10 +46,10 @@ class OwnService:
         self._restarts = 0
         """The service's count of recent crash restarts at the last poll. It falls as old restarts expire."""
 
-    def check_up(self, session: Session, *, names_other_nodes: bool) -> None:
+    def check_up(self, session: Session, *, suggests_other_nodes: bool) -> None:
         """Raise CheckFailed unless this node's agent reports the service as up. Raises PolityError."""
         self._role = session.name_of(self._role, deadline=Deadline(QUERY_TIMEOUT_S))
-        report = self._report_here(session)
+        report = self._local_report(session)
         phases = _phases_in(report)
         if _is_up(session.node, report):
             self._restarts = _restarts_in(report)
@@ -60,7 +62,7 @@ class OwnService:
             )
         logger.debug("%s: not starting its job here, because the service's phases are %s", self._role, phases)
         hint = f"the job runs only where {self._role} is up; see `polity status`"
-        if names_other_nodes and (nodes := self._nodes_where_up(session)):
+        if suggests_other_nodes and (nodes := self._nodes_where_up(session)):
             hint = f"run this command on {' or '.join(nodes)}, where {self._role} is up"
         raise check_failed(why, why, hint)
 
@@ -72,11 +74,11 @@ class OwnService:
         if why := self.why_unmounting():
             return why
         with suppress(PolityError), client.session() as session:
-            report = self._report_here(session)
+            report = self._local_report(session)
             phases = _phases_in(report)
             if not phases:
                 return ""
-            if not phases & _STILL_HERE:
+            if not phases & _ACTIVE_PHASES:
                 return f"{self._role} is no longer up on {session.node}"
             if _restarts_in(report) > self._restarts:
                 return f"{self._role} has crashed on {session.node}"
@@ -137,7 +139,7 @@ class OwnService:
         role = composed(self._role)
         return [service for service in ManagedService.all() if composed(service.definition().role) == role]
 
-    def _report_here(self, session: Session) -> NodeReport:
+    def _local_report(self, session: Session) -> NodeReport:
         reports = read_reports(session, [session.node], roles=[self._role], fresh_s=None)
         return reports.get(session.node, NodeReport())
 
