@@ -1,4 +1,7 @@
-"""Defines the resources and options that `polity service add` has assigned to a role."""
+"""Defines the resources and options that `polity service add` has assigned to a role.
+
+A service's *members* are its resources: its units and virtual IPs.
+"""
 
 from math import inf
 from typing import NamedTuple
@@ -7,7 +10,10 @@ from polity_cli.errors import Unfit
 from polity_cli.wire.fence import Fence
 
 SHORTEST_LEASE_S = 3
-"""systemd's timers may be a quarter of a second late, and killing a service needs a shell and `systemctl`."""
+"""The minimum --lease for a service with units.
+
+systemd's timers may be a quarter of a second late, and killing a service needs a shell and `systemctl`.
+"""
 SHUTDOWN_STOP_S = 600.0
 """The stop timeout during a system shutdown, for a unit that has none of its own."""
 FAILED_STOP_S = 60.0
@@ -75,6 +81,7 @@ class Definition(NamedTuple):
 
     @property
     def text(self) -> str:
+        """The resources as a comma-separated list, for messages."""
         return ", ".join(self.members)
 
     @property

@@ -27,21 +27,38 @@ from polity_cli.units.definition import Definition
 
 HEALTH_OPTIONS = ("health_cmd", "health_interval", "health_timeout", "health_retries", "health_start_period")
 """The health check options, in the order of the fields of `HealthCheck`."""
-_SUPERVISOR = "polity-service@"
-_TOMBSTONE = ".polity-gone@"
-"""systemd ignores hidden files."""
-_LONGEST_NAME = 255 - len(f"{_SUPERVISOR}.d")
-_OTHER_TYPES = ("socket", "target", "device", "automount", "swap", "timer", "path", "slice", "scope")
-_HEALTH = HealthCheck("")
+_SUPERVISOR_PREFIX = "polity-service@"
+_TOMBSTONE_PREFIX = ".polity-gone@"
+"""The prefix of a `tombstone` file. It starts with a dot, because systemd ignores hidden files."""
+_MAX_NAME_LENGTH = 255 - len(f"{_SUPERVISOR_PREFIX}.d")
+_UNSUPPORTED_UNIT_TYPES = (
+    "socket",
+    "target",
+    "device",
+    "automount",
+    "swap",
+    "timer",
+    "path",
+    "slice",
+    "scope",
+)
+_DEFAULT_HEALTH_CHECK = HealthCheck("")
 _DEFAULTS = (
     "--max=1",
-    f"--health-interval={_HEALTH.interval_s}",
-    f"--health-timeout={_HEALTH.timeout_s}",
-    f"--health-retries={_HEALTH.retries}",
-    f"--health-start-period={_HEALTH.start_period_s}",
+    f"--health-interval={_DEFAULT_HEALTH_CHECK.interval_s}",
+    f"--health-timeout={_DEFAULT_HEALTH_CHECK.timeout_s}",
+    f"--health-retries={_DEFAULT_HEALTH_CHECK.retries}",
+    f"--health-start-period={_DEFAULT_HEALTH_CHECK.start_period_s}",
 )
 """The default options, which `add` stores even if the user did not specify them."""
-_OF_THE_NODE = ("--interface", "--rpc-addr", "--rpc-auth-file", "--state-dir", "--namespace", "--config")
+_NODE_SPECIFIC_OPTIONS = (
+    "--interface",
+    "--rpc-addr",
+    "--rpc-auth-file",
+    "--state-dir",
+    "--namespace",
+    "--config",
+)
 _SEPARATELY_REPORTED = ("--role", "--ip", "--fence", "--lease", "--max", "--prefer")
 
 
@@ -50,7 +67,7 @@ def _mount_hint(path: str) -> str:
     if not path.startswith("/"):
         path = "/srv/data"
     inner = os.fsencode(os.path.normpath(path).strip("/"))
-    escaped = re.sub(rb"^\.|[^\w:./]", lambda odd: b"\\x%02x" % ord(odd[0]), inner).decode()
+    escaped = re.sub(rb"^\.|[^\w:./]", lambda special: b"\\x%02x" % ord(special[0]), inner).decode()
     unit = f"{escaped.replace('/', '-') or '-'}.mount"
     return f"use the name of the mount unit: for {path!r} that is {shlex.quote(unit)}"
 
@@ -61,9 +78,9 @@ def unit_named(name: str) -> str:
     if not re.fullmatch(r"[\w:.\\-]+(@[\w:.\\@-]*)?\.(service|mount)", unit, re.ASCII):
         hint = _mount_hint(name) if "/" in name else "`systemctl list-unit-files` lists the units"
         raise BadInput(f"{name!r} is not the name of a systemd unit", hint=hint)
-    if len(unit.removesuffix(".service") + ".service") > _LONGEST_NAME:
-        raise BadInput(f"the unit name is longer than {_LONGEST_NAME} characters", hint="rename the unit")
-    if "." in name and name.rpartition(".")[2] in _OTHER_TYPES:
+    if len(unit.removesuffix(".service") + ".service") > _MAX_NAME_LENGTH:
+        raise BadInput(f"the unit name is longer than {_MAX_NAME_LENGTH} characters", hint="rename the unit")
+    if "." in name and name.rpartition(".")[2] in _UNSUPPORTED_UNIT_TYPES:
         raise BadInput(
             f"{name} is neither a service nor a mount",
             hint="specify the service instead: its sockets and the units bound to it move with it",
@@ -134,7 +151,7 @@ class SupervisorCommand(NamedTuple):
         options = {"members": [*sorted(self.values("ip")), *self.units]}
         for option in self.options:
             name, _, value = option.partition("=")
-            if option not in _DEFAULTS and name not in (*_OF_THE_NODE, *_SEPARATELY_REPORTED):
+            if option not in _DEFAULTS and name not in (*_NODE_SPECIFIC_OPTIONS, *_SEPARATELY_REPORTED):
                 options.setdefault(name, []).append(value)
         return options
 
@@ -184,27 +201,28 @@ class ManagedService(NamedTuple):
         number = 1
         while service in taken:
             number += 1
-            ending = f"-{number}.service"
-            service = ManagedService(plain.stem[: _LONGEST_NAME - len(ending)] + ending)
+            suffix = f"-{number}.service"
+            service = ManagedService(plain.stem[: _MAX_NAME_LENGTH - len(suffix)] + suffix)
         return service
 
     @staticmethod
     def all() -> list["ManagedService"]:
         """Return the managed services on this machine."""
-        return _services_with_file(_SUPERVISOR)
+        return _services_with_file(_SUPERVISOR_PREFIX)
 
     @staticmethod
     def partly_removed() -> list["ManagedService"]:
         """Return the services whose removal is incomplete, as shown by their `tombstone` file."""
-        return _services_with_file(_TOMBSTONE)
+        return _services_with_file(_TOMBSTONE_PREFIX)
 
     @property
     def stem(self) -> str:
+        """The name in `unit` without its .service suffix."""
         return self.unit.removesuffix(".service")
 
     @property
     def supervisor(self) -> str:
-        return _SUPERVISOR + self.unit
+        return _SUPERVISOR_PREFIX + self.unit
 
     @property
     def supervisor_file(self) -> str:
@@ -213,7 +231,7 @@ class ManagedService(NamedTuple):
     @property
     def tombstone(self) -> str:
         """The file that keeps the supervisor's command until `polity service remove` has finished."""
-        return f"{FOLDER}/{_TOMBSTONE}{self.unit}"
+        return f"{FOLDER}/{_TOMBSTONE_PREFIX}{self.unit}"
 
     @property
     def runtime_folder(self) -> str:
@@ -222,11 +240,12 @@ class ManagedService(NamedTuple):
         systemd removes it when the supervisor exits.
         """
         # Colons and backslashes have a special meaning in RuntimeDirectory=.
-        name = re.sub(r"^\.|[:\\]", lambda odd: f"+{ord(odd[0]):x}", self.stem)
+        name = re.sub(r"^\.|[:\\]", lambda special: f"+{ord(special[0]):x}", self.stem)
         return f"/run/polity-service/{name}"
 
     @property
     def permit(self) -> str:
+        """The file that exists only while this node may run the resources."""
         return f"{self.runtime_folder}/permit"
 
     def turn(self, number: int) -> str:
@@ -280,6 +299,7 @@ class ManagedService(NamedTuple):
 
     @property
     def condition(self) -> str:
+        """The drop-in line that prevents a unit from starting without the permit."""
         return f"ConditionPathExists={self.permit}\n"
 
 

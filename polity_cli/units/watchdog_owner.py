@@ -29,7 +29,7 @@ from polity_cli.units.fences.watchdog_devices import Candidate, Device, read
 FOLDER = "/run/polity-watchdog"
 SOCKET = f"{FOLDER}/socket"
 _LAST_DEVICE = f"{FOLDER}/device"
-_FEED_S = 0.1
+_FEED_INTERVAL_S = 0.1
 """The interval between feeds. A reset may happen this much earlier than the lease requires."""
 # From sys/mman.h.
 _LOCK_ALL_PAGES = 3
@@ -149,7 +149,7 @@ def serve(open_device: Callable[[], Device] | None = None) -> NoReturn:
             answer = [is_armed, owner.timeout_s, owner.error, path]
             with caller, suppress(OSError):
                 caller.send(json.dumps(answer).encode(), socket.MSG_DONTWAIT)
-        has_caller = select.select([listener], [], [], _FEED_S if current else None)[0]
+        has_caller = select.select([listener], [], [], _FEED_INTERVAL_S if current else None)[0]
         caller = listener.accept()[0] if has_caller else None
 
 

@@ -31,11 +31,11 @@ HINT = (
     "docs/samples/watchdog-driver@.service. A device cannot be shared, so systemd's RuntimeWatchdogSec= "
     "needs a different one"
 )
-_OTHER_DEVICE = (
+_OTHER_DEVICE_HINT = (
     "add another watchdog device (QEMU: i6300esb), or load the softdog module. If a test shows that this "
     "one works, set it as watchdog_device in polity.toml; see `polity service test-fence --help`"
 )
-_SWITCH_DEVICE = "to switch to a better device, drain the node and run `polity service reload` there"
+_SWITCH_DEVICE_HINT = "to switch to a better device, drain the node and run `polity service reload` there"
 _ANSWER_S = 1.0
 """The timeout for a reply from the watchdog owner, which needs no disk and runs at a high priority."""
 
@@ -165,6 +165,7 @@ def _ask() -> _OwnerAnswer:
 
 
 def unusable(why: str) -> Unfit:
+    """Return the error to raise when no watchdog device can be used."""
     return Unfit(f"no usable watchdog device: {why}", hint=HINT)
 
 
@@ -173,7 +174,7 @@ def check_trusted() -> None:
     candidates = watchdog_devices.candidates(configured_device())
     usable = [device for device in candidates if not device.obstacle]
     if usable and usable[0].doubt:
-        raise Unfit(_doubt_of(usable[0]), hint=_OTHER_DEVICE)
+        raise Unfit(_unreliable_device_message(usable[0]), hint=_OTHER_DEVICE_HINT)
 
 
 def problems() -> Iterator[ServiceProblem]:
@@ -188,21 +189,23 @@ def problems() -> Iterator[ServiceProblem]:
     )
     has_better = any(not other.doubt and not other.is_active for other in usable)
     for device in used:
-        if device.doubt and not answer.error and not _is_chosen(device):
+        if device.doubt and not answer.error and not _is_configured(device):
             yield ServiceProblem(
-                Effect.DOUBTFUL, _doubt_of(device), _SWITCH_DEVICE if has_better else _OTHER_DEVICE
+                Effect.DOUBTFUL,
+                _unreliable_device_message(device),
+                _SWITCH_DEVICE_HINT if has_better else _OTHER_DEVICE_HINT,
             )
 
 
-def _is_chosen(device: Candidate) -> bool:
+def _is_configured(device: Candidate) -> bool:
     return configured_device() in (device.path, device.identity)
 
 
-def _doubt_of(device: Candidate) -> str:
+def _unreliable_device_message(device: Candidate) -> str:
     return f"the watchdog {device} may not work as a fence: {device.doubt}"
 
 
-def renew_owner() -> None:
+def restart_outdated_owner() -> None:
     """Restart an outdated owner with the installed version, unless its device is armed. Raises Unfit."""
     if _ask().device is None and not claims():
         systemd.systemctl("kill", "--", UNIT)

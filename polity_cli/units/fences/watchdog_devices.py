@@ -17,7 +17,7 @@ TIMEOUTS_S = range(2, 61)
 """The timeouts to try, shortest first. With 1 s, a restart of the owner could cause a reset."""
 _IPMI = "IPMI"
 _IPMI_TIMEOUT_S = 10
-"""The driver accepts any timeout, but each feeding is a message to a slow controller."""
+"""The timeout for IPMI. Its driver accepts any, but each feeding is a message to a slow controller."""
 _IPMI_FEED_S = 1.0
 # From linux/watchdog.h.
 _GETSUPPORT = 0x80285700
@@ -44,7 +44,7 @@ class Candidate(NamedTuple):
 
 def listed() -> list[Candidate]:
     """Return all devices, in the kernel's order."""
-    devices = [_described(folder) for folder in sorted(glob(f"{SYS}/class/watchdog/*"))]
+    devices = [_read_candidate(folder) for folder in sorted(glob(f"{SYS}/class/watchdog/*"))]
     # The IPMI driver has no entry in /sys/class/watchdog, and provides only the legacy /dev/watchdog.
     parameters = f"{SYS}/module/ipmi_watchdog/parameters"
     if os.path.isdir(parameters):
@@ -63,7 +63,7 @@ def candidates(choice: str) -> list[Candidate]:
     return sorted(listed(), key=lambda device: bool(device.doubt))
 
 
-def _described(folder: str) -> Candidate:
+def _read_candidate(folder: str) -> Candidate:
     device = Candidate(
         path=f"/dev/{os.path.basename(folder)}",
         identity=read(f"{folder}/identity"),

@@ -19,7 +19,7 @@ from polity_cli.units.members.mounts import point_of
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _TIMEOUT_S = 10.0
-"""A busy NFS server may need several seconds to answer."""
+"""The timeout for one probe. A busy NFS server may need several seconds to answer."""
 _READ_ONLY_TYPES = {"cramfs", "erofs", "iso9660", "romfs", "squashfs"}
 _READ_ONLY_OPTIONS = {"ro", "emergency_ro", "shutdown"}
 """After an error, ext4 in recent kernels keeps `rw` and adds one of the last two."""

@@ -2,6 +2,12 @@
 
 It finds anything that would let a unit start without the role, or would prevent this node from taking over.
 `neighbours.py` covers related units that are not part of the service.
+
+A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+only while this node may run the service's resources. A *guard* is the part of a drop-in that makes the
+permit a start condition. A *companion* is a unit that needs the permit along with a member, such as its
+socket or file system check. A *follower* is a unit that moves with a listed unit, such as its socket or a
+unit with BindsTo=.
 """
 
 import os
@@ -88,11 +94,11 @@ def inspect(
                 "during a boot",
                 repeat,
             )
-    yield from problems_of_members(definition, states)
+    yield from resource_problems(definition, states)
     # `add` only warns about a container's restart policy here, so this is not an error either.
     if definition.is_plain:
         for unit, state in states.items():
-            for problem in kind_of(unit, state).revivals(definition, state):
+            for problem in kind_of(unit, state).auto_start_problems(definition, state):
                 yield problem._replace(effect=Effect.DOUBTFUL)
     for unit, state in states.items():
         yield from kind_of(unit, state).blind_spots(definition, state)
@@ -176,26 +182,26 @@ def _missing_files(definition: Definition, states: Mapping[str, State]) -> Itera
             return
 
 
-def problems_of_members(definition: Definition, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
+def resource_problems(definition: Definition, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
     """Yield the problems that polity's drop-ins cannot fix, and that make `add` refuse a service.
 
     Raises Unfit, OSError.
     """
     for unit, state in states.items():
         kind = kind_of(unit, state)
-        if problem := kind.problem_of_file(state):
+        if problem := kind.unit_file_problem(state):
             yield problem
             continue
         yield from kind.problems(states)
         if not definition.is_plain:
-            yield from kind.revivals(definition, state)
+            yield from kind.auto_start_problems(definition, state)
         yield from _later_drop_ins(state)
-        yield from _loose_parts(definition, unit, states)
+        yield from _unguarded_part_problems(definition, unit, states)
         yield from _missing_requirements(definition, unit, state)
-        yield from _sessions_of_followers(definition, state)
+        yield from _follower_session_problems(definition, state)
 
 
-def _sessions_of_followers(definition: Definition, state: State) -> Iterator[ServiceProblem]:
+def _follower_session_problems(definition: Definition, state: State) -> Iterator[ServiceProblem]:
     """Yield a problem for each follower that leaves daemons in login sessions.
 
     Only the drop-in of a listed unit marks such sessions.
@@ -214,20 +220,24 @@ def _later_drop_ins(state: State) -> Iterator[ServiceProblem]:
             yield ServiceProblem(Effect.DOUBTFUL, f"{path} could override polity's drop-in", hint)
 
 
-def _loose_parts(definition: Definition, unit: str, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
+def _unguarded_part_problems(
+    definition: Definition, unit: str, states: Mapping[str, State]
+) -> Iterator[ServiceProblem]:
     guarded = {*definition.units, *(part for state in states.values() for part in parts_of(state))}
     for other in loosely_bound(states[unit]):
         is_companion = other.endswith(".socket") or other.startswith(DISK_WRITERS)
         # A service that a new definition leaves out still has polity's drop-in.
         was_listed = f"\nPartOf={unit}\n" in read(f"{systemd.FOLDER}/{other}.d/{DROP_IN}")
         if not (is_companion or was_listed or other in guarded):
-            hint = _hint_for_loose_part(definition, unit, other, states)
+            hint = _hint_for_unguarded_part(definition, unit, other, states)
             yield ServiceProblem(
                 Effect.DOUBTFUL, f"{other} belongs to {unit}, but could start without it", hint
             )
 
 
-def _hint_for_loose_part(definition: Definition, unit: str, other: str, states: Mapping[str, State]) -> str:
+def _hint_for_unguarded_part(
+    definition: Definition, unit: str, other: str, states: Mapping[str, State]
+) -> str:
     hint = f"if {other} is the actual service, list that unit"
     if Ordering({**states, **look([other])}).can_follow(other, unit, definition):
         return f"{hint}. Otherwise add BindsTo={unit} and After={unit} to it"

@@ -20,16 +20,16 @@ from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import disks
 from polity_cli.wire.managed_services import Disk, Effect, Findings, ServiceProblem
 
-_AT_REST_S = 120.0
+_INSPECTION_INTERVAL_S = 120.0
 """The interval between inspections, unless systemd reloads.
 
 Each one starts about five processes, and more if the service has a disk.
 """
-_WITH_PROBLEM_S = 15.0
+_PROBLEM_INTERVAL_S = 15.0
 """The interval while there is a problem. It is shorter, because not every fix involves a reload."""
 _DISK_CHECK_S = 10.0
 """The interval between checks of the data disks. A check costs two small processes for each mounted disk."""
-_PAUSE_S = 1.0
+_MIN_INTERVAL_S = 1.0
 """The minimum time between inspections. A package upgrade reloads systemd many times."""
 
 
@@ -64,18 +64,18 @@ class ServiceInspector:
                 findings = Findings(self._find_problems(), self._find_disks(), self._find_account_ids())
                 logger.debug("the inspection of %s has found %s", self._service.stem, findings)
                 if findings != self._findings and not ending.is_set():
-                    _log_new(findings.problems, self._findings.problems)
+                    _log_new_problems(findings.problems, self._findings.problems)
                     self._findings = findings
                     self._publish(on_findings)
-                if not ending.wait(_PAUSE_S):
-                    self._wakeup.sleep(_WITH_PROBLEM_S if findings.problems else _AT_REST_S)
+                if not ending.wait(_MIN_INTERVAL_S):
+                    self._wakeup.sleep(_PROBLEM_INTERVAL_S if findings.problems else _INSPECTION_INTERVAL_S)
 
     def _watch_disks(self, on_findings: Callable[[Findings], object], ending: Stop) -> None:
         data_disks = [DataDisk(unit) for unit in self._definition.mounts]
         while not ending.is_set():
             problems = tuple(problem for disk in data_disks if (problem := disk.check()))
             if problems != self._disk_problems and not ending.is_set():
-                _log_new(problems, self._disk_problems)
+                _log_new_problems(problems, self._disk_problems)
                 self._disk_problems = problems
                 self._publish(on_findings)
             ending.wait(_DISK_CHECK_S)
@@ -121,7 +121,7 @@ class ServiceInspector:
             return self._findings.account_ids
 
 
-def _log_new(problems: tuple[ServiceProblem, ...], known: tuple[ServiceProblem, ...]) -> None:
+def _log_new_problems(problems: tuple[ServiceProblem, ...], known: tuple[ServiceProblem, ...]) -> None:
     for problem in problems:
         if problem not in known:
             logger.warning("%s; %s", problem.text, problem.hint)

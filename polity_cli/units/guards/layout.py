@@ -3,6 +3,12 @@
 Each drop-in is installed twice. systemd can read the copy in /etc from the very start of a boot, when
 /usr/local may not be mounted yet. `systemctl revert` deletes that copy, and the one in /usr/local then takes
 effect.
+
+A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+only while this node may run the service's resources. A *guard* is the part of a drop-in that makes the
+permit a start condition. A *companion* is a unit that needs the permit along with a member, such as its
+socket or file system check. A service's *stem* is the name after the @ in its supervisor's unit, without
+.service.
 """
 
 import os
@@ -86,7 +92,7 @@ def _is_read_only(path: str) -> bool:
 def plan(service: ManagedService, wanted: Mapping[str, str]) -> FileChanges:
     """Return the changes that turn the service's installed files into the `wanted` ones."""
     written = {path: text for path, text in wanted.items() if read(path) != text}
-    deleted = [path for path in _present_files(service) if path not in wanted]
+    deleted = [path for path in _installed_files(service) if path not in wanted]
     if wanted:  # a copy in /usr/local that cannot be deleted is hidden by the one in /etc
         deleted = [path for path in deleted if not _is_read_only(path)]
     return FileChanges(written, deleted)
@@ -101,7 +107,7 @@ def drop_ins_of(service: ManagedService) -> list[str]:
     return paths
 
 
-def _present_files(service: ManagedService) -> list[str]:
+def _installed_files(service: ManagedService) -> list[str]:
     paths = [*drop_ins_of(service), service.supervisor_file]
     used_by_others = {other.definition().fence for other in ManagedService.all() if other != service}
     for name, fence in fences_of(service).items():

@@ -1,4 +1,7 @@
-"""Finds the dependencies and dependents of a managed service that would not move with it."""
+"""Finds the dependencies and dependents of a managed service that would not move with it.
+
+A service's *members* are its resources: its units and virtual IPs.
+"""
 
 import re
 import shlex
@@ -20,7 +23,9 @@ from polity_cli.units.members.states import is_task
 
 _NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")
 _NEEDED_BY = ("RequiredBy", "RequisiteOf", "BoundBy")
-_REORDER = "first correct its After= and Before= settings, which conflict with the order of the listed units"
+_REORDER_HINT = (
+    "first correct its After= and Before= settings, which conflict with the order of the listed units"
+)
 _PROPERTIES = (
     *("Type", "RemainAfterExit", "Where", "LoadState", "DefaultDependencies", "ExecStop", "ExecStopPost"),
     "FragmentPath",
@@ -51,21 +56,23 @@ def advice_on_what_stays(
     """
     parts = [part for state in states.values() for part in parts_of(state)]
     moving = systemd.closure({*definition.units, *parts}, ["BoundBy"], _PROPERTIES)
-    yield from _needed_units(definition, moving, options)
-    yield from _dependent_units(definition, moving, parts, options)
-    yield from _layers(definition, states)
+    yield from _advice_on_dependencies(definition, moving, options)
+    yield from _advice_on_dependents(definition, moving, parts, options)
+    yield from _advice_on_layers(definition, states)
     for unit, state in states.items():
-        for problem in kind_of(unit, state).revivals(definition, state):
+        for problem in kind_of(unit, state).auto_start_problems(definition, state):
             yield Advice(problem.text, problem.hint)
 
 
-def _needed_units(
+def _advice_on_dependencies(
     definition: Definition, moving: Mapping[str, State], options: Sequence[str]
 ) -> Iterator[Advice]:
-    for name, state, member in _reached(moving, _NEEDS):
+    for name, state, member in _reachable_units(moving, _NEEDS):
         if is_mount(name):
             units = _units_with(name, definition, is_needed=True)
-            remedy = f"run {_add_command(units, _with_fence(definition, options))}" if units else _REORDER
+            remedy = (
+                f"run {_add_command(units, _with_fence(definition, options))}" if units else _REORDER_HINT
+            )
             yield Advice(
                 f"{member} needs {name}, which stays mounted when the role moves. If the nodes share that "
                 "disk, this can destroy it",
@@ -88,14 +95,14 @@ def _leaves_state(name: str, state: State) -> bool:
     return state["DefaultDependencies"] != "no" or bool(state["ExecStop"] or state["ExecStopPost"])
 
 
-def _dependent_units(
+def _advice_on_dependents(
     definition: Definition, moving: Mapping[str, State], parts: Sequence[str], options: Sequence[str]
 ) -> Iterator[Advice]:
     started = {*definition.units, *parts}
     for state in moving.values():
         started.update(_related(state, _NEEDS))
     only_bound = [_RelatedUnit(name, moving[name], definition.text) for name in moving if name not in started]
-    for name, state, member in (*_reached(moving, _NEEDED_BY), *only_bound):
+    for name, state, member in (*_reachable_units(moving, _NEEDED_BY), *only_bound):
         if DOCKER in definition.units and is_mount(name) and not state["FragmentPath"]:
             continue  # Docker mounts the files of each container by itself
         if is_task(state) and name not in moving:
@@ -104,7 +111,7 @@ def _dependent_units(
             )
         elif not is_task(state) and name.endswith((".service", ".mount")):
             units = _units_with(name, definition, is_needed=False)
-            remedy = f"run {_add_command(units, options)}" if units else _REORDER
+            remedy = f"run {_add_command(units, options)}" if units else _REORDER_HINT
             yield Advice(
                 f"{name} needs {member} and stops with it, but will not start on the new node after a "
                 "failover",
@@ -133,7 +140,7 @@ def _units_with(name: str, definition: Definition, *, is_needed: bool) -> Sequen
     return ()
 
 
-def _layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Advice]:
+def _advice_on_layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Advice]:
     """Yield advice on each storage layer below the mounts that no member's stop command seems to close."""
     stop_commands = " ".join(
         states[unit][key] for unit in definition.before_mounts for key in ("ExecStop", "ExecStopPost")
@@ -167,13 +174,13 @@ def _related(state: State, relations: Sequence[str]) -> list[str]:
     return [name for relation in relations for name in systemd.names_in(state[relation])]
 
 
-def _reached(members: Mapping[str, State], relations: Sequence[str]) -> Iterator[_RelatedUnit]:
+def _reachable_units(members: Mapping[str, State], relations: Sequence[str]) -> Iterator[_RelatedUnit]:
     """Yield each service and mount that is transitively reachable through these relations."""
     seen = set(members)
     pending = list(members.items())
     while pending:
         member, state = pending.pop(0)
-        new = sorted({name for name in _related(state, relations) if _is_searched(name)} - seen)
+        new = sorted({name for name in _related(state, relations) if _should_traverse(name)} - seen)
         seen.update(new)
         for name, other in zip(new, systemd.show(new, _PROPERTIES), strict=True):
             if other["LoadState"] == LoadState.LOADED and not is_of_the_system(other["Where"]):
@@ -181,6 +188,6 @@ def _reached(members: Mapping[str, State], relations: Sequence[str]) -> Iterator
                 yield _RelatedUnit(name, other, member)
 
 
-def _is_searched(unit: str) -> bool:
+def _should_traverse(unit: str) -> bool:
     """Return whether to follow a unit's relations. Targets and supervisors would lead to the whole system."""
     return unit.endswith((".service", ".mount")) and not unit.startswith("polity-service@")

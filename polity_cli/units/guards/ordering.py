@@ -4,6 +4,9 @@ systemd breaks an ordering cycle by dropping an arbitrary job, which during a bo
 the network. A managed service adds a single chain: the supervisor's dependencies, the supervisor, and then
 the units in the listed order. This creates a cycle only if systemd already orders two elements of the chain
 the other way round.
+
+A service's *members* are its resources: its units and virtual IPs. A *follower* is a unit that moves with
+a listed unit, such as its socket or a unit with BindsTo=.
 """
 
 from collections import defaultdict
@@ -29,7 +32,9 @@ class Ordering:
     def __init__(self, states: Mapping[str, State]) -> None:
         self._states = states
         self._after: defaultdict[str, set[str]] = defaultdict(set)
-        for name, state in systemd.closure({*states, *self._before_supervisor(states)}, ["After"]).items():
+        for name, state in systemd.closure(
+            {*states, *self._supervisor_dependencies(states)}, ["After"]
+        ).items():
             self._after[name].update(related(state, "After"))
         # systemd unloads an unused unit, whose Before= then shows in no other unit's After=.
         for name, state in systemd.closure(states, ["Before"]).items():
@@ -44,7 +49,9 @@ class Ordering:
         """Return whether `other` can get After= on a member, or on its follower, without a cycle."""
         units = definition.units
         earlier = units[: units.index(member)] if member in units else units
-        return other not in self._started_before([*self._before_supervisor(units), *earlier, member], units)
+        return other not in self._started_before(
+            [*self._supervisor_dependencies(units), *earlier, member], units
+        )
 
     def _refusals(self, definition: Definition) -> Iterator[BadInput]:
         yield from self._conflicts_with_supervisor(definition)
@@ -53,11 +60,11 @@ class Ordering:
             started_before = self._started_before([unit], units)
             for later in units[position + 1 :]:
                 if later in started_before:
-                    yield self._wrong_order(f"systemd starts {unit} after {later}", unit, later)
+                    yield self._wrong_order_error(f"systemd starts {unit} after {later}", unit, later)
                 elif later in related(self._states[unit], "BindsTo"):
-                    yield self._wrong_order(f"{unit} cannot run before {later} does", unit, later)
+                    yield self._wrong_order_error(f"{unit} cannot run before {later} does", unit, later)
 
-    def _wrong_order(self, problem: str, unit: str, later: str) -> BadInput:
+    def _wrong_order_error(self, problem: str, unit: str, later: str) -> BadInput:
         for part, whole in ((unit, later), (later, unit)):
             if part in parts_of(self._states[whole]):
                 return BadInput(problem, hint=f"leave out {part}, which moves with {whole} anyway")
@@ -68,7 +75,7 @@ class Ordering:
 
     def _conflicts_with_supervisor(self, definition: Definition) -> Iterator[BadInput]:
         units = definition.units
-        needs = self._before_supervisor(units)
+        needs = self._supervisor_dependencies(units)
         needed = {*needs, *self._started_before(needs, units)}
         for unit in definition.services:
             for name in (unit, *parts_of(self._states[unit])):
@@ -84,7 +91,7 @@ class Ordering:
                     hint=f"list {unit} after the mounts, or remove that ordering from its unit file",
                 )
 
-    def _before_supervisor(self, units: Collection[str]) -> list[str]:
+    def _supervisor_dependencies(self, units: Collection[str]) -> list[str]:
         needs = list(_BEFORE_SUPERVISOR)
         for unit in units:
             state = self._states[unit]

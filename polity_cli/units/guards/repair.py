@@ -1,4 +1,7 @@
-"""Restores a service's systemd files to what `polity service add` would write, without stopping it."""
+"""Restores a service's systemd files to what `polity service add` would write, without stopping it.
+
+A unit is *unguarded* if systemd would start it on a node that does not hold the role.
+"""
 
 import os
 from collections.abc import Mapping
@@ -77,15 +80,19 @@ class Repair:
         if not SupervisorCommand.of(self._command).value("lease") or self._service.command() != self._command:
             return FileChanges({}, [])
         planned = layout.plan(self._service, layout.wanted_files(self._service, self._command, states))
-        if self._knows_best(states):
-            own = {path: text for path, text in planned.written.items() if not self._is_foreign(path, text)}
+        if self._may_overwrite(states):
+            own = {
+                path: text
+                for path, text in planned.written.items()
+                if not self._belongs_to_other_service(path, text)
+            }
             return FileChanges(
                 own, [path for path in planned.deleted if path not in shared_files(self._service)]
             )
         missing = {path: text for path, text in planned.written.items() if not read(path)}
         return FileChanges(missing, [])
 
-    def _knows_best(self, states: Mapping[str, State]) -> bool:
+    def _may_overwrite(self, states: Mapping[str, State]) -> bool:
         """Return whether the text that this process generates may replace the content of existing files."""
         if _installed_at() != self._installed_at:  # newer code may have written the file
             return False
@@ -94,7 +101,7 @@ class Repair:
             state["LoadState"] != LoadState.MASKED and state["FragmentPath"] for state in states.values()
         )
 
-    def _is_foreign(self, path: str, wanted: str) -> bool:
+    def _belongs_to_other_service(self, path: str, wanted: str) -> bool:
         """Return whether another supervisor needs the file as it is.
 
         Without this check, the two would keep overwriting each other's changes.

@@ -1,6 +1,10 @@
 """Generates the supervisor unit and the drop-ins of a managed service.
 
 `managed_service.py` explains how they work together, and `layout.py` decides where they are installed.
+
+A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+only while this node may run the service's resources. A *guard* is the part of a drop-in that makes the
+permit a start condition. A *turn* file is a start condition for one unit, which enforces the start order.
 """
 
 from collections.abc import Iterable, Sequence

@@ -27,7 +27,10 @@ from polity_cli.units.members.addresses import Address, NetworkInterfaces, NoInt
 RESTART_S = 15.0
 """How long a network restart may take, including link negotiation and a DHCP request."""
 _SETTLE_S = 0.1
-"""Changes come in bursts, and `ip address flush` fails if an address keeps coming back."""
+"""The delay before reacting to a network change.
+
+Changes come in bursts, and `ip address flush` fails if an address keeps coming back.
+"""
 _ROUNDING_S = 0.5
 """The kernel counts lifetimes in whole seconds, so an address may outlast its deadline by this much.
 
@@ -35,7 +38,7 @@ That is safe: even with a lease of 2 s, the next holder waits 0.6 s beyond the d
 """
 
 
-class _AddressOrder(NamedTuple):
+class _AddressRequest(NamedTuple):
     until_s: float
     may_add: bool
 
@@ -66,8 +69,8 @@ class AddressKeeper:
         self.on_change: Callable[[], object] = lambda: None
         """Called when `is_set` changes."""
         self._addresses = addresses
-        self._order: _AddressOrder | None = None
-        self._obeyed: _AddressOrder | None = None
+        self._request: _AddressRequest | None = None
+        self._applied_request: _AddressRequest | None = None
         self._must_remove = False
         self._changing = threading.Lock()
         self._were_all_set = False
@@ -82,7 +85,7 @@ class AddressKeeper:
     @property
     def is_kept(self) -> bool:
         """Whether each assigned address has the lifetime requested by the latest call of `keep`."""
-        return self._order in (None, self._obeyed)
+        return self._request in (None, self._applied_request)
 
     @property
     def is_set(self) -> bool:
@@ -97,7 +100,7 @@ class AddressKeeper:
         """
         if not self._addresses:
             return
-        self._order = _AddressOrder(boottime_s() + lifetime_s, may_add)
+        self._request = _AddressRequest(boottime_s() + lifetime_s, may_add)
         failure = self._failure
         self._wake()
         if failure is not None and boottime_s() >= failure.counts_at_s:
@@ -106,20 +109,20 @@ class AddressKeeper:
     def drop(self) -> None:
         """Have the thread remove the addresses."""
         if self._addresses:
-            self._order = None
+            self._request = None
             self._must_remove = True
             with suppress(OSError):  # the stop calls `remove` too
                 self._wake()
 
     def remove(self) -> None:
         """Remove the addresses now. Errors are ignored, so use `presence` to check the result."""
-        self._order = None
+        self._request = None
         with self._changing:
             self._remove()
 
     def leave(self) -> None:
         """Make the assigned addresses permanent, and stop renewing them. Raises OSError."""
-        self._order = None
+        self._request = None
         with self._changing:
             network_interfaces = NetworkInterfaces(self._addresses)
             for address in self._addresses:
@@ -157,10 +160,10 @@ class AddressKeeper:
     def _run(self, waker: Waker) -> None:
         while True:
             with closing(interfaces.LinkEvents()) as changes:
-                while self._order is not None or self._must_remove:
+                while self._request is not None or self._must_remove:
                     with self._changing:
                         was_set = self.is_set
-                        due_s = self._obey()
+                        due_s = self._apply_request()
                     if self.is_set != was_set:
                         self.on_change()
                     self._sleep(waker, changes, due_s)
@@ -168,7 +171,7 @@ class AddressKeeper:
 
     def _sleep(self, waker: Waker, changes: interfaces.LinkEvents, due_s: float) -> None:
         """Sleep until `due_s`, a new request, or a change of the network."""
-        while self.is_kept and self._order is not None and not self._must_remove and boottime_s() < due_s:
+        while self.is_kept and self._request is not None and not self._must_remove and boottime_s() < due_s:
             waker.sleep_until(due_s, changes.fileno())
             if changes.read():
                 due_s = min(due_s, boottime_s() + _SETTLE_S)
@@ -183,37 +186,37 @@ class AddressKeeper:
         self._failure = None
         self._were_all_set = False
 
-    def _obey(self) -> float:
+    def _apply_request(self) -> float:
         """Apply the latest request, and return the time at which to apply it again."""
         if self._must_remove:
             self._remove()
-        order = self._order
-        if order is None:
+        request = self._request
+        if request is None:
             return inf
         network_interfaces = NetworkInterfaces(self._addresses)
         failures = []
-        first_end_s = inf
+        first_expiry_s = inf
         for address in self._addresses:
             lifetime_s = self._lifetime_s()
             if not lifetime_s:
-                self._obeyed = order
+                self._applied_request = request
                 return inf
-            first_end_s = min(first_end_s, boottime_s() + lifetime_s)
-            if not order.may_add:
+            first_expiry_s = min(first_expiry_s, boottime_s() + lifetime_s)
+            if not request.may_add:
                 _renew(network_interfaces, address, lifetime_s)
-            elif failure := self._set(network_interfaces, address, lifetime_s):
+            elif failure := self._assign(network_interfaces, address, lifetime_s):
                 failures.append(failure)
-        if order.may_add:
-            self._note(failures)
-        self._obeyed = order
+        if request.may_add:
+            self._record_failures(failures)
+        self._applied_request = request
         # If a lifetime was rounded down, one more renewal is needed to reach `until_s`.
-        return first_end_s - _ROUNDING_S if first_end_s < order.until_s else inf
+        return first_expiry_s - _ROUNDING_S if first_expiry_s < request.until_s else inf
 
     def _lifetime_s(self) -> int:
-        order = self._order
-        return 0 if order is None else lifetime_within(order.until_s - boottime_s())
+        request = self._request
+        return 0 if request is None else lifetime_within(request.until_s - boottime_s())
 
-    def _set(
+    def _assign(
         self, network_interfaces: NetworkInterfaces, address: Address, lifetime_s: int
     ) -> _AddressFailure | None:
         try:
@@ -236,15 +239,15 @@ class AddressKeeper:
         is_restarting = boottime_s() < self._switched_off_s.get(name, -inf) + RESTART_S
         return 0.0 if interfaces.is_unplugged(name) and not is_restarting else RESTART_S
 
-    def _note(self, troubles: list[_AddressFailure]) -> None:
+    def _record_failures(self, new_failures: list[_AddressFailure]) -> None:
         earlier = self._failure
-        if not troubles:
+        if not new_failures:
             self._failure = None
             self._were_all_set = True
             if earlier is not None:
                 logger.info("the network is back, and all virtual IPs are assigned")
             return
-        worst = min(troubles, key=lambda failure: failure.counts_at_s)
+        worst = min(new_failures, key=lambda failure: failure.counts_at_s)
         if earlier is None:
             logger.warning("%s", worst.error)
             logger.debug("waiting %.0f s for the network", max(0, worst.counts_at_s - boottime_s()))

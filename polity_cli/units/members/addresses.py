@@ -15,7 +15,7 @@ from polity_cli.system import interfaces
 from polity_cli.system.ethernet import IP
 from polity_cli.system.interfaces import Assigned
 
-_EXAMPLE = "use a free address, such as 10.0.0.100 or fd00::100/64"
+_ADDRESS_HINT = "use a free address, such as 10.0.0.100 or fd00::100/64"
 _INTERFACE_NAME = re.compile(r"[^\s/:]{1,15}")
 
 
@@ -36,14 +36,14 @@ class Address:
         try:
             self.with_prefix = ip_interface(text)
         except ValueError:
-            raise BadInput(f"{text!r} is not an IP address", hint=_EXAMPLE) from None
+            raise BadInput(f"{text!r} is not an IP address", hint=_ADDRESS_HINT) from None
         self.ip: IP = self.with_prefix.ip
         self.interface_name = interface_name
         subnet = self.with_prefix.network
         is_network_or_broadcast = subnet.num_addresses > 2 and self.ip in (subnet[0], subnet[-1])
         is_special = self.ip.is_loopback or self.ip.is_multicast or self.ip.is_link_local
         if is_network_or_broadcast or is_special or self.ip.is_unspecified or "%" in text:
-            raise BadInput(f"{text} cannot be used as a virtual IP", hint=_EXAMPLE)
+            raise BadInput(f"{text} cannot be used as a virtual IP", hint=_ADDRESS_HINT)
 
     def __str__(self) -> str:
         return str(self.with_prefix)
@@ -122,10 +122,10 @@ class NetworkInterfaces:
     def is_first_of_subnet(self, entry: Assigned) -> bool:
         """Return whether removing this entry would remove a subnet, or its interface's only address."""
         subnet = entry.address.network
-        beside = [own for own in self.own if own.interface == entry.interface and own.is_global]
+        on_same_interface = [own for own in self.own if own.interface == entry.interface and own.is_global]
         if subnet.num_addresses == 1:
-            return not beside
-        for own in beside:
+            return not on_same_interface
+        for own in on_same_interface:
             if own.address.network == subnet:
                 return subnet.version == 4 and self._positions[entry] < self._positions[own]
         return True

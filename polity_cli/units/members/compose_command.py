@@ -13,18 +13,21 @@ from polity_cli.system import systemd
 from polity_cli.system.systemd import State
 from polity_cli.units.members.containers import STARTS_CONTAINER, uses_engine, uses_other_engine
 
-_VALUED = "-f|--file|-p|--project-name|--project-directory|--env-file|--profile"
-_COSMETIC = r"--(?:ansi|progress|parallel|log-level)[= ]\S+|--compatibility|--verbose|--no-ansi"
-_CALL = rf"(?P<program>(?:/\S*/)?docker[ -]compose)(?P<options>(?: (?:(?:{_VALUED})[= ]\S+|{_COSMETIC}))*)"
-_START = re.compile(rf"{_CALL} (?P<verb>up|start)\b(?P<rest>[^;&|<>]*)")
-_END = re.compile(rf"{_CALL} (?:down|stop|kill|rm)(?: [\w.=-]+)*")
-_OPTION = re.compile(rf" ({_VALUED})[= ](\S+)")
+_OPTIONS_WITH_VALUE = "-f|--file|-p|--project-name|--project-directory|--env-file|--profile"
+_COSMETIC_OPTIONS = r"--(?:ansi|progress|parallel|log-level)[= ]\S+|--compatibility|--verbose|--no-ansi"
+_CALL = (
+    r"(?P<program>(?:/\S*/)?docker[ -]compose)"
+    rf"(?P<options>(?: (?:(?:{_OPTIONS_WITH_VALUE})[= ]\S+|{_COSMETIC_OPTIONS}))*)"
+)
+_START_COMMAND = re.compile(rf"{_CALL} (?P<verb>up|start)\b(?P<rest>[^;&|<>]*)")
+_STOP_COMMAND = re.compile(rf"{_CALL} (?:down|stop|kill|rm)(?: [\w.=-]+)*")
+_OPTION = re.compile(rf" ({_OPTIONS_WITH_VALUE})[= ](\S+)")
 _OPTION_OF_UP = re.compile(
     r" (?:-t|--(?:timeout|wait-timeout|pull|scale|exit-code-from|attach|no-attach)) \S+| -\S+| \d$"
 )
 _DETACHES = re.compile(r" (-\w*d\w*|--detach|--wait)\b")
 _CHANGE_OF_FOLDER = re.compile(r" (?:cd|pushd|-C|--chdir)[= ]([^;&|]+)")
-_EXPANDED = re.compile(r"""[$`~*"']""")
+_SHELL_EXPANSION = re.compile(r"""[$`~*"']""")
 _ONE_OFF_STEP = re.compile(r"docker[ -]compose\b.* run(?!.* (-d|--detach) ) ")
 
 
@@ -59,7 +62,7 @@ class ComposeCommand(NamedTuple):
         lines = _starting_lines(state["ExecStartPre" if only_follows else "ExecStart"])
         commands = [_parse(line, state) for line in lines]
         last = commands[-1] if commands else None
-        if last is None or any(other is None or not last._has_stack_of(other) for other in commands):
+        if last is None or any(other is None or not last._is_same_stack(other) for other in commands):
             return None
         named = [other.services for other in commands if other]
         return last._replace(
@@ -67,15 +70,15 @@ class ComposeCommand(NamedTuple):
             starts_dependencies=any(other.starts_dependencies for other in commands if other),
         )
 
-    def _has_stack_of(self, other: "ComposeCommand") -> bool:
+    def _is_same_stack(self, other: "ComposeCommand") -> bool:
         return self.args == other.args and self.working_folder == other.working_folder
 
-    def is_all_that_ends(self, line: str) -> bool:
+    def is_plain_stop_command(self, line: str) -> bool:
         """Return whether a command does nothing but stop this stack."""
         if self.services or self.profiles:  # the command may stop more containers than polity has checked
             return False
         shell = rf"^\S*sh -\w+ (cd {re.escape(self.working_folder)}/? ?(&&|;) )?(exec )?"
-        match = _END.fullmatch(re.sub(shell, "", line))
+        match = _STOP_COMMAND.fullmatch(re.sub(shell, "", line))
         return match is not None and tuple(f"{match['program']}{match['options']}".split()) == self.args
 
     @property
@@ -110,11 +113,11 @@ def _starting_lines(setting: str) -> list[str]:
     lines = [
         command.line for command in systemd.commands_in(setting) if STARTS_CONTAINER.search(command.line)
     ]
-    return [line for line in lines if _START.search(line) or not _ONE_OFF_STEP.search(line)]
+    return [line for line in lines if _START_COMMAND.search(line) or not _ONE_OFF_STEP.search(line)]
 
 
 def _parse(line: str, state: State) -> ComposeCommand | None:
-    match = _START.search(line)
+    match = _START_COMMAND.search(line)
     if match is None:
         return None
     before = line[: match.start()]
@@ -134,11 +137,11 @@ def _parse(line: str, state: State) -> ComposeCommand | None:
     folders = values("--project-directory") or [os.path.dirname(files[0])]
     project_folder = os.path.normpath(os.path.join(working_folder, folders[-1]))
     engine = _client_of(match["program"])
-    if engine is None or _EXPANDED.search(projects[-1] or " ".join([project_folder, *files])):
+    if engine is None or _SHELL_EXPANSION.search(projects[-1] or " ".join([project_folder, *files])):
         return None
     rest = match["rest"]
     user = state["User"] or "root"
-    if _EXPANDED.search(" ".join([rest, *values("--profile")])) or _has_other_engine(user, variables):
+    if _SHELL_EXPANSION.search(" ".join([rest, *values("--profile")])) or _has_other_engine(user, variables):
         return None
     profiles = values("--profile") or variables.get("COMPOSE_PROFILES", "").split(",")
     env_folder = project_folder if values("-f", "--file", "--project-directory") else working_folder
@@ -186,7 +189,9 @@ def _assignments(shell_text: str) -> dict[str, str]:
     """
     matches = re.findall(r"(?<![\w-])(\w+)=([^\s;]+)", shell_text)
     return {
-        name: value for name, value in matches if name.startswith("COMPOSE_") or not _EXPANDED.search(value)
+        name: value
+        for name, value in matches
+        if name.startswith("COMPOSE_") or not _SHELL_EXPANSION.search(value)
     }
 
 

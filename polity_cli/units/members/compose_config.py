@@ -9,14 +9,16 @@ from typing import NamedTuple
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.units.members.compose_command import ComposeCommand, project_name
-from polity_cli.units.members.containers import REVIVING
+from polity_cli.units.members.containers import AUTO_RESTART_POLICIES
 
 ANSWER_S = 20.0
 """The timeout for a client, long enough for a busy machine.
 
 With socket activation, a client would otherwise wait forever for a daemon that has died.
 """
-_RESTART_POLICY = re.compile(rf"^(    restart|        condition): ['\"]?(any|{REVIVING})", re.MULTILINE)
+_RESTART_POLICY = re.compile(
+    rf"^(    restart|        condition): ['\"]?(any|{AUTO_RESTART_POLICIES})", re.MULTILINE
+)
 _VARIABLES_FILE = os.path.join(os.path.dirname(__file__), "compose_variables.yaml")
 
 

@@ -26,9 +26,10 @@ _OPTION = r"( -\S+| (?!--rm |--init |-[it]+ )-[^=\s]+ [^-\s]\S*)"
 _DETACHES = re.compile(rf" run{_OPTION}* (-[it]*d[itP]*p?|--detach(=true)?) ")
 """Matches -d after options with at most one value each. A later -d belongs to the container's command."""
 _ATTACHES = re.compile(r" (-[ai]+|--attach|--interactive)\b")
-REVIVING = "always|unless-stopped|on-failure"
+AUTO_RESTART_POLICIES = "always|unless-stopped|on-failure"
+"""A pattern for the restart policies with which an engine starts a container by itself."""
 DOWN = ("created", "configured", "initialized", "exited", "stopped", "dead")
-_ENDING = ("stopping", "removing")
+_STOPPING_STATUSES = ("stopping", "removing")
 """Podman stays in these states forever if systemd kills the process that cleans up after a container."""
 
 
@@ -61,10 +62,12 @@ class Container(NamedTuple):
             return None
         return Container(match["engine"], match["new"] or match["existing"])
 
-    def is_all_that_ends(self, line: str) -> bool:
+    def is_plain_stop_command(self, line: str) -> bool:
         """Return whether a command does nothing but stop this container."""
-        ends = rf"\S*(docker|podman) (container )?(stop|kill|rm)( -\S+| \d+| /\S+| {re.escape(self.name)})+"
-        return bool(re.fullmatch(ends, line))
+        stop_pattern = (
+            rf"\S*(docker|podman) (container )?(stop|kill|rm)( -\S+| \d+| /\S+| {re.escape(self.name)})+"
+        )
+        return bool(re.fullmatch(stop_pattern, line))
 
     def presence(self) -> str:
         """Return a description of the container's status, or "" if it is not running.
@@ -72,7 +75,7 @@ class Container(NamedTuple):
         Raises Unfit if the status is unknown.
         """
         status = self._inspect("State.Status")
-        if status in _ENDING and self._has_no_process():
+        if status in _STOPPING_STATUSES and self._has_no_process():
             return ""
         return "" if status is None or status in DOWN else f"the container {self.name} is {status}"
 
@@ -93,10 +96,10 @@ class Container(NamedTuple):
     def revival(self, state: State) -> tuple[str, str] | None:
         """Return the problem and a hint, if the engine would start the container by itself."""
         problem = f"the container {self.name} has a restart policy, so its engine may start it on a standby"
-        if re.search(f"--restart[= ]({REVIVING})", state["ExecStart"]):
+        if re.search(f"--restart[= ]({AUTO_RESTART_POLICIES})", state["ExecStart"]):
             return problem, f"remove --restart from {state['Id']}"
         with suppress(Unfit):
-            if re.fullmatch(REVIVING, self._inspect("HostConfig.RestartPolicy.Name") or ""):
+            if re.fullmatch(AUTO_RESTART_POLICIES, self._inspect("HostConfig.RestartPolicy.Name") or ""):
                 update = shlex.join([self.engine, "update", "--restart=no", self.name])
                 return problem, f"run `{update}`, or create the container again without --restart"
         return None
@@ -129,14 +132,14 @@ class ContainerWatch:
 
         While it lives, the engine is not queried.
         """
-        self._tasks: set[Container] = set()
+        self._one_off_containers: set[Container] = set()
         """The one-off containers, which their unit has run to completion."""
 
     def observe(self, state: State) -> ContainerState:
         """Return the state of this unit's container."""
         container = Container.of(state)
-        has_left_it = is_up(state) and state["SubState"] == SubState.EXITED
-        if container is None or container in self._tasks or not has_left_it:
+        has_command_exited = is_up(state) and state["SubState"] == SubState.EXITED
+        if container is None or container in self._one_off_containers or not has_command_exited:
             return ContainerState.NONE
         pid, started = self._processes.get(container, (0, ""))
         if started and start_time(pid) == started:
@@ -156,7 +159,7 @@ class ContainerWatch:
         was_seen_running = container in self._processes
         if was_seen_running or _detaches(state):
             return ContainerState.ENDED
-        self._tasks.add(container)
+        self._one_off_containers.add(container)
         return ContainerState.NONE
 
 

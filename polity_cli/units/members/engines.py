@@ -1,4 +1,8 @@
-"""Reads container state from the files of Docker and Podman, which is cheaper than running a client."""
+"""Uses the runtime files of Docker and Podman to avoid running their clients, which is expensive.
+
+`Throttle` watches those files to decide when a container engine needs to be queried again.
+`docker_processes` uses them to find the processes of containers without Docker's daemon.
+"""
 
 import os
 import re
@@ -17,7 +21,7 @@ _DOCKER_FOLDERS = ("/run/docker/runtime-runc/moby", "/run/containerd/io.containe
 _TRACES = (*_DOCKER_FOLDERS, "/run/crun", "/run/runc", "/run/docker.pid")
 """One of these changes whenever a container or Docker's daemon starts or exits."""
 _CONTAINER_ID = re.compile("[0-9a-f]{64}")
-_LONGEST_VALID_S = 120.0
+_MAX_CACHE_AGE_S = 120.0
 """The maximum age of a cached answer, in case a runtime keeps its files elsewhere or an engine hangs."""
 
 
@@ -28,36 +32,39 @@ class Throttle:
     """
 
     def __init__(self) -> None:
-        self._traces: dict[str, float] = {}
+        self._last_mtimes: dict[str, float] = {}
         self._valid_until_s = -inf
 
     def is_due(self) -> bool:
         """Return whether a query is due. It remains due until `note_answer` is called."""
-        traces = _modification_times()
-        if traces != self._traces:
-            self._traces = traces
+        mtimes = _modification_times()
+        if mtimes != self._last_mtimes:
+            self._last_mtimes = mtimes
             self.expire()
         return monotonic() >= self._valid_until_s
 
     def note_answer(self) -> None:
-        ages_s = [abs(time.time() - changed_s) for changed_s in self._traces.values()]
-        self._valid_until_s = monotonic() + min([*ages_s, _LONGEST_VALID_S])
+        """Cache the engine's answer for as long as its runtime files have been unchanged, up to a limit."""
+        ages_s = [abs(time.time() - changed_s) for changed_s in self._last_mtimes.values()]
+        self._valid_until_s = monotonic() + min([*ages_s, _MAX_CACHE_AGE_S])
 
     def expire(self) -> None:
+        """Make the next query due immediately."""
         self._valid_until_s = -inf
 
-    def presence(self, ask: Callable[[], str], *, is_thorough: bool) -> str:
-        """Return the result of `ask`.
+    def presence(self, query_engine: Callable[[], str], *, is_thorough: bool) -> str:
+        """Return a description of the containers that are still running, or "" if there are none.
 
-        Only an empty result is cached, and a thorough check ignores the cache.
+        `query_engine` provides that description. Only an empty one is cached, and a thorough check
+        ignores the cache.
         """
         if not self.is_due() and not is_thorough:
             return ""
         self.expire()
-        left = ask()
-        if not left:
+        remaining = query_engine()
+        if not remaining:
             self.note_answer()
-        return left
+        return remaining
 
 
 def _modification_times() -> dict[str, float]:

@@ -1,4 +1,8 @@
-"""Defines the requests that a supervisor sends to its `Group`, and the observations that it gets back."""
+"""Defines the requests that a supervisor sends to its `Group`, and the observations that it gets back.
+
+The *permit* is a file that exists only while this node may run the service's resources. A *stray* is a
+resource that is active on a node that does not hold the role.
+"""
 
 from collections.abc import Mapping
 from enum import Enum, auto
@@ -57,7 +61,11 @@ class ResourceRequest(NamedTuple):
 
 
 class StopFacts(NamedTuple):
-    """The progress of a `Removal`."""
+    """The progress of a `Removal`.
+
+    `is_gone` means that all resources have stopped. Otherwise `left` describes one that is still active,
+    or whose state could not be read if `is_unchecked` is set.
+    """
 
     is_gone: bool = False
     left: str = ""
@@ -67,6 +75,8 @@ class StopFacts(NamedTuple):
 
 
 class MemberFacts(NamedTuple):
+    """What a `Group` has observed about the service's resources."""
+
     goal: ResourceGoal
     now_s: float
     """The current time by `time.monotonic`, which is also systemd's clock."""

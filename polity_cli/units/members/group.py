@@ -2,6 +2,11 @@
 
 This module makes no decisions. Calls to systemd may hang, so one background thread performs all starts and
 snapshots, and each `Removal` has its own threads.
+
+A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+only while this node may run the service's resources. A *turn* file is a start condition for one unit,
+which enforces the start order. A *stray* is a resource that is active on a node that does not hold the
+role.
 """
 
 import os
@@ -32,16 +37,16 @@ from polity_cli.units.members.snapshot import StandbySnapshot, UnitSnapshot, tri
 from polity_cli.units.members.snapshot_reader import SnapshotReader
 from polity_cli.units.members.unit_watcher import UnitWatcher
 
-_REFUSED_S = 1.0
+_START_RETRY_DELAY_S = 1.0
 """The delay before retrying a start that systemd has refused. Each attempt costs three processes."""
-_SILENT_S = 30.0
+_SNAPSHOT_OVERDUE_S = 30.0
 """When a snapshot counts as overdue.
 
 systemd does not respond during a reload, which can take many seconds on a slow machine.
 """
 
 
-class _MemberFinding(NamedTuple):
+class _ResourceFinding(NamedTuple):
     """What the background thread observed after `refresh` was created."""
 
     refresh: Stop | None = None
@@ -63,7 +68,7 @@ class _ResourceGoalPeriod:
         self.blocks_starts: bool | None = None
         """None until the permit has been set up."""
         self.refusals: dict[str, str] = {}
-        self.finding = _MemberFinding()
+        self.finding = _ResourceFinding()
         self.asked_s = monotonic()
         """When the wait for the pending snapshot began."""
         self.removal: Removal | None = None
@@ -87,7 +92,7 @@ class Group:
         self._restarts = Restarts(f"{service.runtime_folder}/restarts")
         self._wake = wake
         self._period = _ResourceGoalPeriod(ResourceRequest())
-        self._starting = threading.Lock()
+        self._start_lock = threading.Lock()
         """Ensures that no unit is started after the final snapshot of a stop."""
         self._thread: Future[None] = run_in_thread("polity units", self._serve)
         self._thread.add_done_callback(wake)
@@ -106,7 +111,7 @@ class Group:
             self._thread.result()
         period = self._period
         # Read this first, so that a finished stop is never reported without its snapshot.
-        stop = _facts_of(period.removal)
+        stop = _stop_facts(period.removal)
         finding = period.finding
         now_s = monotonic()
         return MemberFacts(
@@ -116,7 +121,7 @@ class Group:
             standby_snapshot=finding.standby_snapshot,
             stop=stop,
             is_current=finding.snapshot is not None and finding.refresh is period.refresh,
-            is_silent=now_s > period.asked_s + _SILENT_S,
+            is_silent=now_s > period.asked_s + _SNAPSHOT_OVERDUE_S,
             are_addresses_set=self.addresses.is_set,
             cleared=finding.cleared,
             refusals=period.refusals,
@@ -160,7 +165,7 @@ class Group:
         units = self._members.definition.units
         return [unit for number, unit in enumerate(units) if os.path.exists(self._service.turn(number))]
 
-    def noted_stop_s(self) -> float:
+    def recorded_stop_s(self) -> float:
         """Return the time that this or an earlier supervisor recorded with `note_stop`, or 0."""
         return float(read(self._service.stopped_file) or 0)
 
@@ -189,7 +194,7 @@ class Group:
 
     def _begin_stop(self, period: _ResourceGoalPeriod, since_s: float) -> None:
         def note_last_states(states: Mapping[str, systemd.State]) -> None:
-            period.finding = _MemberFinding(snapshot=self._snapshots.last_snapshot(states, since_s))
+            period.finding = _ResourceFinding(snapshot=self._snapshots.last_snapshot(states, since_s))
             self._wake()
 
         ends_term = os.path.exists(self._service.permit)
@@ -209,7 +214,7 @@ class Group:
         members = self._members
         if not os.path.exists(self._service.permit):  # otherwise this process has inherited a term
             members.begin_term()
-            members.list_for_last_resort()
+            members.write_kill_list()
             self._restarts.clear()
             for unit in members.definition.units:
                 members.set_turn(unit, may_start=False)
@@ -241,7 +246,7 @@ class Group:
             period.turns = turns
 
     def _wait_for_starts(self) -> None:
-        with self._starting:
+        with self._start_lock:
             pass
 
     # The thread
@@ -251,14 +256,14 @@ class Group:
             period = self._period
             if period.request.goal is ResourceGoal.RUN:
                 self._snapshots = SnapshotReader(self._members, self._watcher)
-                self._keep_looking(period, partial(self._look_at_work, period))
+                self._poll_until_over(period, partial(self._observe_running, period))
             elif period.request.goal is ResourceGoal.MONITOR:
                 self._members.reset_failed()
-                self._keep_looking(period, partial(self._monitor, period))
+                self._poll_until_over(period, partial(self._observe_standby, period))
             else:
                 period.over.wait()
 
-    def _keep_looking(self, period: _ResourceGoalPeriod, read: Callable[[], _MemberFinding]) -> None:
+    def _poll_until_over(self, period: _ResourceGoalPeriod, read: Callable[[], _ResourceFinding]) -> None:
         while not period.over.is_set():
             refresh = period.refresh
             period.asked_s = min(period.asked_s, monotonic())
@@ -282,25 +287,29 @@ class Group:
     def _start(self, period: _ResourceGoalPeriod, start: Start) -> None:
         logger.debug("%s: asking systemd for a %s", start.unit, start.args[0])
         if period.refusals.pop(start.unit, None):
-            period.over.wait(_REFUSED_S)
+            period.over.wait(_START_RETRY_DELAY_S)
         try:
             self._members.prepare_start(start.unit)
             args = self._members.start_args(start.unit, start.args)
-            with self._starting:
+            with self._start_lock:
                 if not period.over.is_set():
                     systemd.systemctl(*args, "--no-block", "--", start.unit)
         except (Unfit, OSError) as error:
             logger.warning("%s cannot be started: %s", start.unit, error)
             period.refusals[start.unit] = str(error)
 
-    def _look_at_work(self, period: _ResourceGoalPeriod) -> _MemberFinding:
+    def _observe_running(self, period: _ResourceGoalPeriod) -> _ResourceFinding:
         snapshot = self._snapshots.look(period.request.since_s)
         unit = period.request.remains
-        if unit and snapshot.has_crashed(unit) and self._members.end_remains(unit, snapshot.states[unit]):
-            return _MemberFinding(snapshot=snapshot, cleared=unit)
-        return _MemberFinding(snapshot=snapshot)
+        if (
+            unit
+            and snapshot.has_crashed(unit)
+            and self._members.stop_crash_leftovers(unit, snapshot.states[unit])
+        ):
+            return _ResourceFinding(snapshot=snapshot, cleared=unit)
+        return _ResourceFinding(snapshot=snapshot)
 
-    def _monitor(self, period: _ResourceGoalPeriod) -> _MemberFinding:
+    def _observe_standby(self, period: _ResourceGoalPeriod) -> _ResourceFinding:
         standby_snapshot = StandbySnapshot()
         with suppress(Unfit, OSError):
             states = self._watcher.look()
@@ -309,9 +318,9 @@ class Group:
             )
         is_new = period.finding.standby_snapshot is None or not period.finding.standby_snapshot.stray
         if standby_snapshot.stray and is_new and not period.over.is_set():
-            self._note_stray(standby_snapshot.stray)
+            self._report_stray(standby_snapshot.stray)
         self.on_standby_snapshot()
-        return _MemberFinding(standby_snapshot=standby_snapshot)
+        return _ResourceFinding(standby_snapshot=standby_snapshot)
 
     def _find_stray(self, states: Mapping[str, systemd.State], over: Stop) -> str:
         for name, state in states.items():
@@ -321,14 +330,14 @@ class Group:
                 return presence
         return self.addresses.presence()
 
-    def _note_stray(self, presence: str) -> None:
+    def _report_stray(self, presence: str) -> None:
         text = f"{presence}, although this node does not hold {self._members.definition.role}"
         logger.error("%s. Stopping it", text)
         with suppress(OSError):
             files.replace(self._service.stray_file, text.encode(errors="replace"), 0o644)
 
 
-def _facts_of(removal: Removal | None) -> StopFacts:
+def _stop_facts(removal: Removal | None) -> StopFacts:
     if removal is None:
         return StopFacts()
     left = removal.left

@@ -133,7 +133,7 @@ def unproven_processes(state: State) -> set[int]:
         for session in _candidates(state)
         if _opened_at_start(session, state, _BACKGROUND_S)
         and not _recorded_mark(session)
-        and not _descends(session, state)
+        and not _descends_from_service(session, state)
         and not session.has_terminal
         and session.leader not in _processes_in([session])
     ]
@@ -175,16 +175,16 @@ def _candidates(state: State) -> Iterator[LoginSession]:
     if not state["Id"].endswith(".service"):
         return
     for session in logind.sessions():
-        is_of_pam_name = bool(state["PAMName"]) and session.pam_service == state["PAMName"]
-        is_of_su = session.pam_service in _SU_SERVICES and not session.has_terminal
-        if is_of_pam_name or is_of_su:
+        matches_pam_name = bool(state["PAMName"]) and session.pam_service == state["PAMName"]
+        is_su_session = session.pam_service in _SU_SERVICES and not session.has_terminal
+        if matches_pam_name or is_su_session:
             yield session
 
 
 def _belongs_to(session: LoginSession, state: State) -> bool:
     if mark := _recorded_mark(session):
         return mark == _mark_of(state["Id"])
-    return _descends(session, state)
+    return _descends_from_service(session, state)
 
 
 def _recorded_mark(session: LoginSession) -> str:
@@ -197,7 +197,7 @@ def _recorded_mark(session: LoginSession) -> str:
     return ""
 
 
-def _descends(session: LoginSession, state: State) -> bool:
+def _descends_from_service(session: LoginSession, state: State) -> bool:
     """Return whether the running processes prove that the service has opened this session."""
     main_pid = int(state["MainPID"] or 0)
     inside = _processes_in([session]) - {0}

@@ -3,6 +3,8 @@
 A *follower* moves with a listed unit: a socket, a part (`parts.py`), or a unit with BindsTo=. Any call to
 `systemctl` may hang while systemd is busy, so the thread that enforces the deadlines must not use the methods
 that make such calls.
+
+The *permit* is a file that exists only while this node may run the service's resources.
 """
 
 import os
@@ -42,6 +44,8 @@ _PROPERTIES = (
 
 
 class Members:
+    """Reads the state of one service's resources, and remembers what a stop will have to check."""
+
     def __init__(self, service: ManagedService, definition: Definition) -> None:
         self.service = service
         self.definition = definition
@@ -130,9 +134,9 @@ class Members:
             return args
         return *args, *self.kind(name, self.states[name]).restart_options
 
-    def end_remains(self, name: str, state: State) -> bool:
+    def stop_crash_leftovers(self, name: str, state: State) -> bool:
         """Stop whatever a crashed unit has left behind. Return whether it can start again. Raises Unfit."""
-        return self.kind(name, state).end_remains(self, state)
+        return self.kind(name, state).stop_crash_leftovers(self, state)
 
     def has_hidden_files(self, service: str, mount: str) -> bool:
         """Return whether a service uses a file or folder that the mount now hides. Raises Unfit, OSError."""
@@ -184,7 +188,7 @@ class Members:
         elif not os.path.exists(path):
             files.replace(path, b"", 0o644)
 
-    def list_for_last_resort(self) -> None:
+    def write_kill_list(self) -> None:
         """Write the list of units that the supervisor's ExecStopPost= must kill. Raises OSError."""
         early = self.definition.before_mounts
         names = (name for name in self.names if not is_mount(name) and name not in early)

@@ -124,7 +124,7 @@ def hidden_at(point: str, entries: list[MountEntry]) -> MountLocation | None:
     return None if is_bound_to_itself else hidden
 
 
-def places_in_use(pid: int, folder: str) -> list[MountLocation]:
+def locations_in_use(pid: int, folder: str) -> list[MountLocation]:
     """Return the open files and the working folder that a process has within a folder, unless deleted."""
     try:
         with open(f"/proc/{pid}/mountinfo", errors="surrogateescape") as file:

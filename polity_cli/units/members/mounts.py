@@ -14,7 +14,9 @@ from polity_cli.system.log import logger
 from polity_cli.units.members import cgroup, disks, mount_table
 from polity_cli.units.members.mount_table import MountEntry, Namespace, is_within
 
-_SYSTEM = re.compile(r"/(usr(/local)?|etc|run|tmp|var(/lib|/log|/tmp)?|(boot|efi|proc|sys|dev)(/.*)?)?")
+_SYSTEM_MOUNT_POINTS = re.compile(
+    r"/(usr(/local)?|etc|run|tmp|var(/lib|/log|/tmp)?|(boot|efi|proc|sys|dev)(/.*)?)?"
+)
 _NO_DEVICE = (errno.ENOENT, errno.ENXIO, errno.ENODEV, errno.ENOMEDIUM)
 _REFUSED_BY_DRBD = (errno.EMEDIUMTYPE, errno.EROFS, errno.ENODATA, errno.EAGAIN)
 """See `drbd_open`. Linux answers EBUSY for a mounted device before it asks the driver."""
@@ -56,7 +58,7 @@ class Mount:
         return bool(self.device) or (self.source.startswith("/") and not self.source.startswith("//"))
 
     def points_of_device(self) -> list[str]:
-        numbers = _numbers_of([self.device])
+        numbers = _device_numbers([self.device])
         return [entry.point for entry in mount_table.own_entries() if _is_on(entry, numbers)]
 
     def shares_device_with(self, other: "Mount") -> bool:
@@ -96,7 +98,7 @@ class Mount:
         hidden = mount_table.hidden_at(self.point, mount_table.own_entries())
         if hidden is None:
             return False
-        used = (place for pid in pids for place in mount_table.places_in_use(pid, self.point))
+        used = (place for pid in pids for place in mount_table.locations_in_use(pid, self.point))
         return any(place.number == hidden.number and is_within(place.path, hidden.path) for place in used)
 
     def evict(self, signal_number: int | None) -> None:
@@ -131,7 +133,7 @@ class Mount:
 
     def _copies_in(self, namespace: Namespace) -> list[str]:
         """Return the points at which a namespace has this file system."""
-        numbers = _numbers_of(self._devices())
+        numbers = _device_numbers(self._devices())
         return [
             entry.point
             for entry in namespace.entries
@@ -156,7 +158,8 @@ def point_of(unit: str) -> str:
 
 
 def is_of_the_system(point: str) -> bool:
-    return bool(_SYSTEM.fullmatch(point))
+    """Return whether a mount point belongs to the operating system, such as /, /usr or /var."""
+    return bool(_SYSTEM_MOUNT_POINTS.fullmatch(point))
 
 
 def _is_busy(device: str) -> bool:
@@ -173,10 +176,10 @@ def _is_busy(device: str) -> bool:
 
 def _is_on(entry: MountEntry, numbers: set[str]) -> bool:
     """Return whether a mount is on one of these devices. btrfs has its own numbers, so sources count too."""
-    return entry.number in numbers or not numbers.isdisjoint(_numbers_of([entry.source]))
+    return entry.number in numbers or not numbers.isdisjoint(_device_numbers([entry.source]))
 
 
-def _numbers_of(paths: list[str]) -> set[str]:
+def _device_numbers(paths: list[str]) -> set[str]:
     """Return major:minor for those of the paths that are block devices."""
     numbers = set()
     for path in paths:

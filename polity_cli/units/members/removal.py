@@ -1,6 +1,10 @@
 """Stops the resources of a service in reverse order, and retries until each is confirmed to have stopped.
 
 One thread polls their state and chooses the next step. Each potentially slow command runs in its own thread.
+
+The *permit* is a file that exists only while this node may run the service's resources. A *follower* is a
+unit that moves with a listed unit, such as its socket or a unit with BindsTo=. A *stage* is a listed unit
+together with its followers.
 """
 
 import os
@@ -26,7 +30,7 @@ from polity_cli.units.members.states import (
     was_killed_in_earlier_stop,
 )
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
-from polity_cli.units.members.unit_watcher import pause_since
+from polity_cli.units.members.unit_watcher import poll_interval_since
 
 BLOCKED_S = 5.0
 """A stop that takes longer is reported as blocked, unless systemd is still working on it."""
@@ -71,10 +75,10 @@ class Removal:
         self._last_stopping_s = monotonic()
         """When any of the units was last seen to be shutting down."""
         self._is_busy = True
-        self._most_down = 0
-        self._advanced_s = -inf
+        self._max_stopped_count = 0
+        self._last_progress_s = -inf
         self._changed_s = monotonic()
-        self._within_time: set[str] = set()
+        self._seen_without_timeout: set[str] = set()
         """The units that were seen without a timeout result, so that a later timeout belongs to this stop."""
         self._has_systemd_killed = False
         self._waits_for_job = False
@@ -86,7 +90,7 @@ class Removal:
     @property
     def is_stopping(self) -> bool:
         """Whether a stop is under way, so that waiting may help."""
-        return self._is_busy or monotonic() < self._advanced_s + _BETWEEN_STEPS_S
+        return self._is_busy or monotonic() < self._last_progress_s + _BETWEEN_STEPS_S
 
     @property
     def is_stuck(self) -> bool:
@@ -141,7 +145,7 @@ class Removal:
 
         Everything that polity can observe is still checked.
         """
-        self._steps.is_forgiven = True
+        self._steps.skips_stop_commands = True
         self._wakeup.wake()
 
     def close(self) -> None:
@@ -152,9 +156,9 @@ class Removal:
         while not self._closed.is_set():
             with suppress(FileNotFoundError):
                 os.unlink(self._members.service.unblock_file)
-                self._steps.is_forgiven = True
+                self._steps.skips_stop_commands = True
             try:
-                left = self._sweep(self._look())
+                left = self._sweep(self._read_states())
             except (Unfit, OSError) as error:
                 left = f"{UNCHECKED} the units: {error}"
                 self._is_busy = False
@@ -164,11 +168,11 @@ class Removal:
                 logger.debug("%s: still stopping, because %s", self._role, left)
                 self._changed_s = monotonic()
                 self.left = left
-            pause_s = pause_since(self._changed_s)
+            pause_s = poll_interval_since(self._changed_s)
             self._wakeup.sleep(pause_s if self.is_stuck else min(pause_s, _BUSY_POLL_S))
         return False
 
-    def _look(self) -> dict[str, State]:
+    def _read_states(self) -> dict[str, State]:
         states = self._members.look()
         if self._on_first_states is not None:
             with suppress(Unfit):  # the stop matters more
@@ -179,15 +183,15 @@ class Removal:
     def _sweep(self, states: dict[str, State]) -> str:
         """Take the next step for each resource that is due to stop. Return what is still active."""
         members = self._members
-        self._note_timeouts(states)
+        self._detect_systemd_kills(states)
         self._kill_overdue(states)
         if self._steps.is_killed:
             self._steps.killed.update(members.kill())
         left = self._remove_units(states)
         down = sum(map(is_down, states.values()))
-        if down > self._most_down:
-            self._most_down = down
-            self._advanced_s = monotonic()
+        if down > self._max_stopped_count:
+            self._max_stopped_count = down
+            self._last_progress_s = monotonic()
         self._is_busy = self._waits_for_job or self._is_under_way(states)
         if left:
             return left[0]
@@ -207,7 +211,7 @@ class Removal:
                 return [*left, f"the job {jobs[0]} is still running"]
             if self._steps.is_killed and unit in self._members.definition.before_mounts:
                 self._steps.killed.update(self._members.kill(stage))
-            answers = [self._remove(name, states[name]) for name in self._due_in(stage, states)]
+            answers = [self._remove(name, states[name]) for name in self._stoppable_units(stage, states)]
             left += [answer for answer in answers if answer]
             if is_mount(unit) and any(answers):
                 break
@@ -220,7 +224,7 @@ class Removal:
             return []
         return sorted(disk_jobs.running(self._members.service))
 
-    def _due_in(self, stage: list[str], states: dict[str, State]) -> list[str]:
+    def _stoppable_units(self, stage: list[str], states: dict[str, State]) -> list[str]:
         """Return the units of a stage that may stop now. A service may need its parts until it is down."""
         names = [name for name in reversed(stage) if name in states]
         leader = states[stage[0]]
@@ -262,11 +266,11 @@ class Removal:
             self._steps.unordered.add(name)
         return self._members.kind(name, state).remove(self._members, state, self._steps)
 
-    def _note_timeouts(self, states: dict[str, State]) -> None:
+    def _detect_systemd_kills(self, states: dict[str, State]) -> None:
         for name, state in states.items():
-            if name not in self._within_time and was_killed_in_earlier_stop(state):
+            if name not in self._seen_without_timeout and was_killed_in_earlier_stop(state):
                 self._has_systemd_killed = True
             if state["Result"] != UnitResult.TIMEOUT:
-                self._within_time.add(name)
-            elif name in self._within_time and was_killed_after_timeout(state):
+                self._seen_without_timeout.add(name)
+            elif name in self._seen_without_timeout and was_killed_after_timeout(state):
                 self._has_systemd_killed = True

@@ -1,4 +1,8 @@
-"""Defines a snapshot of a service's units, and pure functions that interpret a single snapshot."""
+"""Defines a snapshot of a service's units, and pure functions that interpret a single snapshot.
+
+A *follower* is a unit that moves with a listed unit, such as its socket or a unit with BindsTo=. That
+listed unit is its `leader`.
+"""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -70,7 +74,7 @@ class UnitSnapshot(NamedTuple):
         if not is_down(self.states[mount]):
             return []
         later = [unit for unit in self.definition.services if mount in self.definition.mounts_before(unit)]
-        return [unit for unit in later if not self._is_at_rest(unit)]
+        return [unit for unit in later if not self._is_down_or_awaiting_restart(unit)]
 
     @property
     def without_mount(self) -> tuple[str, ...]:
@@ -105,7 +109,9 @@ class UnitSnapshot(NamedTuple):
     @property
     def running_service(self) -> str:
         """The first service after the mounts that is neither down nor awaiting a restart, or ""."""
-        return next((unit for unit in self.definition.servers if not self._is_at_rest(unit)), "")
+        return next(
+            (unit for unit in self.definition.servers if not self._is_down_or_awaiting_restart(unit)), ""
+        )
 
     @property
     def is_stopped(self) -> bool:
@@ -129,17 +135,17 @@ class UnitSnapshot(NamedTuple):
         """Return when any of these events last happened to a long-running unit."""
         names = list(self.definition.units)
         for unit in self.definition.units:
-            names += [name for name in self.followers_of(unit) if not _recurs(self.states[name])]
+            names += [name for name in self.followers_of(unit) if not _restarts_by_itself(self.states[name])]
         states = [self.states[name] for name in names]
         # A start that systemd skipped does not count.
         started = [state for state in states if is_running(state) or state["ConditionResult"] != "no"]
         return max((time_of(state, event) for state in started for event in events), default=0.0)
 
-    def _is_at_rest(self, service: str) -> bool:
+    def _is_down_or_awaiting_restart(self, service: str) -> bool:
         return is_down(self.states[service]) or awaits_restart(self.states[service])
 
 
-def _recurs(follower: State) -> bool:
+def _restarts_by_itself(follower: State) -> bool:
     """Return whether a follower starts again by itself, which must not keep resetting the health checks."""
     return is_task(follower) or int(follower["NRestarts"] or 0) > 0
 

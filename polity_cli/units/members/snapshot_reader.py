@@ -30,12 +30,14 @@ _DEPENDENCY_PROPERTIES = (
 
 
 class SnapshotReader:
+    """Builds each `UnitSnapshot` from systemd's state and from what earlier snapshots showed."""
+
     def __init__(self, members: Members, watcher: UnitWatcher) -> None:
         self._members = members
         self._definition = members.definition
         self._watcher = watcher
         self._latest: UnitSnapshot | None = None
-        self._well_s: dict[str, float] = {}
+        self._last_up_s: dict[str, float] = {}
         """When each service was last seen to be up."""
         self._listed: list[str] = []
         self._job_until_s = 0.0
@@ -45,15 +47,17 @@ class SnapshotReader:
     def look(self, since_s: float) -> UnitSnapshot:
         """Return a snapshot of the units. For `since_s`, see `ResourceRequest`. Raises Unfit, OSError."""
         began_s = monotonic()
-        job_before_s = self._look_for_job()
+        job_before_s = self._poll_job_lock()
         states = self._watcher.look()
-        job_until_s = max(job_before_s, self._look_for_job())
-        self._list_for_last_resort()
+        job_until_s = max(job_before_s, self._poll_job_lock())
+        self._update_kill_list()
         if self._latest is None or states is not self._latest.states:
-            self._well_s |= {unit: began_s for unit in self._definition.services if is_up(states[unit])}
-            jobs = self._jobs(states)
-            needs = self._failed_needs(states, jobs, since_s)
-            self._latest = UnitSnapshot(self._definition, states, {}, jobs, needs, self._hidden(states))
+            self._last_up_s |= {unit: began_s for unit in self._definition.services if is_up(states[unit])}
+            jobs = self._queued_jobs(states)
+            needs = self._failed_dependencies(states, jobs, since_s)
+            self._latest = UnitSnapshot(
+                self._definition, states, {}, jobs, needs, self._find_hiding_mount(states)
+            )
         observations = {name: self._members.observe(name, state) for name, state in states.items()}
         has_leftovers = self._leftovers.stop(states.values())
         self_stopped = frozenset(
@@ -75,11 +79,11 @@ class SnapshotReader:
         observations = dict.fromkeys(states, ResourceObservation())
         latest = self._latest
         if latest is None or latest.states != states:
-            jobs = self._jobs(states)
+            jobs = self._queued_jobs(states)
             latest = UnitSnapshot(
-                self._definition, states, {}, jobs, self._failed_needs(states, jobs, since_s), ()
+                self._definition, states, {}, jobs, self._failed_dependencies(states, jobs, since_s), ()
             )
-        return latest._replace(observations=observations, job_until_s=self._look_for_job())
+        return latest._replace(observations=observations, job_until_s=self._poll_job_lock())
 
     def _latest_kill_s(self, states: Mapping[str, State]) -> float:
         """Return `killed_s`. A kill that a unit's state still shows is left for `Removal` to report."""
@@ -91,7 +95,7 @@ class SnapshotReader:
                 latest_s = max(latest_s, self._killed_s.get(name, 0.0))
         return latest_s
 
-    def _look_for_job(self) -> float:
+    def _poll_job_lock(self) -> float:
         """Return `job_until_s`. A killed job records no finish time, so it counts as finishing now."""
         until_s = job_lock.held_until_s(self._members.service)
         if until_s < self._job_until_s == inf:
@@ -100,13 +104,13 @@ class SnapshotReader:
         self._job_until_s = max(self._job_until_s, until_s)
         return self._job_until_s
 
-    def _list_for_last_resort(self) -> None:
+    def _update_kill_list(self) -> None:
         if self._members.names != self._listed:
             with suppress(OSError):  # the next snapshot tries again
-                self._members.list_for_last_resort()
+                self._members.write_kill_list()
                 self._listed = self._members.names
 
-    def _jobs(self, states: Mapping[str, State]) -> dict[str, str]:
+    def _queued_jobs(self, states: Mapping[str, State]) -> dict[str, str]:
         """Return the types of the queued jobs. Ordinary starts are skipped, as each query costs a process."""
         jobs = {}
         for unit in self._definition.services:
@@ -116,36 +120,38 @@ class SnapshotReader:
                 jobs[unit] = systemd.job_type(unit)
         return jobs
 
-    def _failed_needs(
+    def _failed_dependencies(
         self, states: Mapping[str, State], jobs: Mapping[str, str], since_s: float
     ) -> dict[str, str]:
         result = {}
         for unit in self._definition.services:
             state = states[unit]
             has_gone_down = is_down(state) and not state["Job"] and time_of(state, "InactiveEnter") > since_s
-            if (has_gone_down or jobs.get(unit) == "stop") and (needed := self._failed_need(unit, state)):
+            if (has_gone_down or jobs.get(unit) == "stop") and (
+                needed := self._failed_dependency(unit, state)
+            ):
                 result[unit] = needed
         return result
 
-    def _failed_need(self, unit: str, state: State) -> str:
+    def _failed_dependency(self, unit: str, state: State) -> str:
         """Return a dependency that stopped before this unit or failed to restart, or "".
 
         If an operator stops a dependency, it stops after this unit instead.
         """
-        last_up_s = max(self._well_s.get(unit, 0.0), time_of(state, "Condition"))
-        left_s = stop_began_s(state)
+        last_up_s = max(self._last_up_s.get(unit, 0.0), time_of(state, "Condition"))
+        stopping_since_s = stop_began_s(state)
         needs = systemd.closure([unit], _NEEDS, _DEPENDENCY_PROPERTIES)
         for name, other in needs.items():
-            has_ended_first = last_up_s < time_of(other, "ActiveExit") <= left_s and _propagates_exit(
-                name, needs
-            )
+            has_ended_first = last_up_s < time_of(
+                other, "ActiveExit"
+            ) <= stopping_since_s and _propagates_exit(name, needs)
             has_failed = other["ActiveState"] == ActiveState.FAILED or awaits_restart(other)
-            has_failed_later = has_failed and time_of(other, "InactiveExit") > left_s
+            has_failed_later = has_failed and time_of(other, "InactiveExit") > stopping_since_s
             if name != unit and (has_ended_first or has_failed_later):
                 return name
         return ""
 
-    def _hidden(self, states: Mapping[str, State]) -> tuple[str, ...]:
+    def _find_hiding_mount(self, states: Mapping[str, State]) -> tuple[str, ...]:
         for service in self._definition.services:
             for mount in self._definition.mounts_before(service):
                 both_run = is_running(states[service]) and is_running(states[mount])

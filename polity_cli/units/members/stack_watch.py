@@ -23,9 +23,9 @@ class StackWatch:
 
     def __init__(self) -> None:
         self._throttle = Throttle()
-        self._forget()
+        self._reset()
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         self._invocation = ""
         self._latest = ResourceObservation()
         self._lost_since_s = inf
@@ -40,13 +40,13 @@ class StackWatch:
     def observe(self, stack: Stack, state: State) -> ResourceObservation:
         """Return an observation of the unit's containers. Raises Unfit."""
         if not is_up(state):  # also during a reload, which may change the set of services
-            self._forget()
+            self._reset()
             return ResourceObservation()
         if state["InvocationID"] != self._invocation:
-            self._forget()
+            self._reset()
             self._invocation = state["InvocationID"]
         if self._throttle.is_due() or not self._are_all_alive():
-            self._latest = self._ask(stack, state)
+            self._latest = self._query_engine(stack, state)
         if not self._latest.lost:
             self._lost_since_s = inf
             return self._latest
@@ -58,7 +58,7 @@ class StackWatch:
     def _are_all_alive(self) -> bool:
         return all(started and start_time(pid) == started for pid, started in self._processes.items())
 
-    def _ask(self, stack: Stack, state: State) -> ResourceObservation:
+    def _query_engine(self, stack: Stack, state: State) -> ResourceObservation:
         self._throttle.expire()
         try:
             observation = self.evaluate(stack, state)
@@ -84,7 +84,7 @@ class StackWatch:
             return ResourceObservation(doubt=f"polity cannot find any container of {unit}")
         doubt = ""
         for container in containers:
-            if container in running or not self._is_of_this_start(container, state):
+            if container in running or not self._belongs_to_current_start(container, state):
                 continue
             subject = f"the container {container.name} of {unit}"
             if container.status in ("created", "paused"):
@@ -102,7 +102,7 @@ class StackWatch:
             else ResourceObservation(doubt=idle)
         )
 
-    def _is_of_this_start(self, container: StackContainer, state: State) -> bool:
+    def _belongs_to_current_start(self, container: StackContainer, state: State) -> bool:
         """Return False for leftovers of earlier starts, such as a service since removed from the file."""
         if container.service in self._expected or not container.is_down:
             return True

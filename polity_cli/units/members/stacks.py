@@ -100,17 +100,17 @@ class Stack:
             return False
         period = (f"--since={container.started_s:.6f}", f"--until={time.time():.6f}")
         filters = (f"--filter=container={container.name}", "--filter=event=kill")
-        names = self._ask("events", *period, *filters, "--format={{.Actor.Attributes.name}}")
+        names = self._run_client("events", *period, *filters, "--format={{.Actor.Attributes.name}}")
         return container.name in names.split()  # the filter also matches longer names
 
-    def _ask(self, *args: str) -> str:
+    def _run_client(self, *args: str) -> str:
         return systemd.run(self.engine, *args, timeout_s=ANSWER_S)
 
     def _inspect(self) -> list[Any]:
         ids = self._ids()
         while ids:
             try:
-                return list(json.loads(self._ask("container", "inspect", *ids)))
+                return list(json.loads(self._run_client("container", "inspect", *ids)))
             except Unfit:
                 earlier_ids, ids = ids, self._ids()  # one may have been removed meanwhile
                 if ids == earlier_ids:
@@ -120,19 +120,21 @@ class Stack:
     def _ids(self) -> list[str]:
         command = self.command
         options = ("--all", f"--filter=label={LABEL}oneoff=False", f"--format={_LIST_FORMAT}")
-        rows = [_ContainerRow(*line.split("\t")) for line in self._ask("ps", *options).splitlines()]
+        rows = [_ContainerRow(*line.split("\t")) for line in self._run_client("ps", *options).splitlines()]
         key = (command.args, command.working_folder, command.project, command.services, command.profiles)
         earlier = _VERDICTS.get(key, {})
-        verdicts = {row.id: earlier[row.id] for row in rows if row.id in earlier}
-        new = [row for row in rows if row.id not in verdicts and self._is_candidate(row)]
+        is_in_stack = {row.id: earlier[row.id] for row in rows if row.id in earlier}
+        new = [row for row in rows if row.id not in is_in_stack and self._is_candidate(row)]
         if new and (config := ComposeConfig.of(command)):
             for row in rows:
-                verdicts.setdefault(row.id, row.project == config.project and row.service in config.services)
+                is_in_stack.setdefault(
+                    row.id, row.project == config.project and row.service in config.services
+                )
             new = []
-        _VERDICTS[key] = verdicts
-        evident = [row for row in new if self._is_evident(row)]
-        self.uncertain = sorted(f"{row.project}/{row.service}" for row in new if row not in evident)
-        return [row.id for row in rows if verdicts.get(row.id) or row in evident]
+        _VERDICTS[key] = is_in_stack
+        matching = [row for row in new if self._matches_command(row)]
+        self.uncertain = sorted(f"{row.project}/{row.service}" for row in new if row not in matching)
+        return [row.id for row in rows if is_in_stack.get(row.id) or row in matching]
 
     def _is_candidate(self, row: _ContainerRow) -> bool:
         command = self.command
@@ -141,7 +143,7 @@ class Stack:
         folders = (command.project_folder, os.path.realpath(command.project_folder))
         return os.path.normpath(row.folder) in folders and self._shares_file_with(row)
 
-    def _is_evident(self, row: _ContainerRow) -> bool:
+    def _matches_command(self, row: _ContainerRow) -> bool:
         """Return whether the unit's command alone shows that it starts this container."""
         command = self.command
         if row.project != (command.project or command.default_project):

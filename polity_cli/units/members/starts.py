@@ -10,6 +10,10 @@
 
 All state is in `StartProgress`. A first start, an adoption, a supervisor reload and an unpin therefore use
 the same rules, and differ only in what they observe. All times use systemd's clock.
+
+A unit's *mark* (`StartMark`) is its start stage and the time at which it entered that stage. A *turn*
+file is a start condition for one unit, which enforces the start order. A *follower* is a unit that moves
+with a listed unit, such as its socket or a unit with BindsTo=.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -42,9 +46,9 @@ from polity_cli.units.members.unit_verdicts import (
 _RESTART = ("restart",)
 CANCEL = ("stop", "--job-mode=ignore-dependencies")
 """For a unit that is down, this replaces its queued start and affects no other unit."""
-_INSTANT_S = 5e-7
-"""systemd counts microseconds."""
-_MOST_OWN_RESTARTS = 2
+_HALF_MICROSECOND_S = 5e-7
+"""An offset that places a time just after an event in systemd, which counts microseconds."""
+_MAX_OWN_RESTARTS = 2
 """How often a follower may use its own Restart= without running steadily in between."""
 _STEADY_S = 60.0
 """A follower that has run this long is out of its restart loop. `polity status` treats services alike."""
@@ -103,7 +107,7 @@ class StartStep(NamedTuple):
 
 def next_step(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts) -> StartStep:
     """Return what to do after a current snapshot, without a pin."""
-    step = _accept(_end_deferrals(progress, snapshot), snapshot)
+    step = _accept_running_units(_end_deferrals(progress, snapshot), snapshot)
     if not step.request.starts:
         step = _evaluate(step.progress, snapshot, facts)
     due = [unit for unit in step.progress.with_stage(Stage.DUE) if is_down(snapshot.states[unit])]
@@ -118,7 +122,7 @@ def stopped_s(progress: StartProgress, snapshot: UnitSnapshot) -> float:
     """
     if all(map(is_up, snapshot.states.values())):  # a holder asks this at each renewal
         return 0.0
-    stopped = _stopped_services(_accept(progress, snapshot).progress, snapshot)
+    stopped = _stopped_services(_accept_running_units(progress, snapshot).progress, snapshot)
     if stopped and all(stop_began_s(snapshot.states[unit]) > snapshot.job_until_s for unit in stopped):
         return tried_s(snapshot.definition, snapshot.states)
     return 0.0
@@ -147,11 +151,11 @@ def _stopped_services(progress: StartProgress, snapshot: UnitSnapshot) -> list[s
 
 
 def _with_turns(step: StartStep, snapshot: UnitSnapshot, but: Iterable[str] = ()) -> StartStep:
-    harmless = frozenset(unit for unit in snapshot.definition.units if not snapshot.services_below(unit))
-    return step._replace(request=step.request._replace(turns=harmless.difference(but)))
+    safe_to_start = frozenset(unit for unit in snapshot.definition.units if not snapshot.services_below(unit))
+    return step._replace(request=step.request._replace(turns=safe_to_start.difference(but)))
 
 
-def _starting(progress: StartProgress, start: Start, since_s: float) -> StartStep:
+def _step_with_start(progress: StartProgress, start: Start, since_s: float) -> StartStep:
     return StartStep(
         progress.marked(start.unit, Stage.STARTED, since_s),
         ResourceRequest(ResourceGoal.RUN, starts=(start,)),
@@ -176,7 +180,7 @@ def _end_deferrals(progress: StartProgress, snapshot: UnitSnapshot) -> StartProg
     return progress
 
 
-def _accept(progress: StartProgress, snapshot: UnitSnapshot) -> StartStep:
+def _accept_running_units(progress: StartProgress, snapshot: UnitSnapshot) -> StartStep:
     """Mark units as started if they are running, or have run, without polity having started them."""
     starts: list[Start] = []
     for unit, mark in progress.marks.items():
@@ -204,10 +208,10 @@ def _missing_followers(leader: str, snapshot: UnitSnapshot) -> Iterator[Start]:
         state = snapshot.states[name]
         is_missing = state["ActiveState"] == ActiveState.FAILED or not (is_running(state) or is_task(state))
         if is_missing or snapshot.observations[name].lost:
-            yield _start_of(name, snapshot)
+            yield _start_or_restart(name, snapshot)
 
 
-def _start_of(name: str, snapshot: UnitSnapshot) -> Start:
+def _start_or_restart(name: str, snapshot: UnitSnapshot) -> Start:
     return Start(name, _RESTART) if snapshot.has_crashed(name) else Start(name)
 
 
@@ -216,12 +220,12 @@ def _evaluate(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFact
     verdicts = list(_verdicts(progress, snapshot, facts.refusals))
     failures = [verdict for verdict in verdicts if verdict.ending is not UnitEnding.STOPPED]
     if failures:
-        return _after(failures[0], progress, snapshot, facts)
+        return _handle_failure(failures[0], progress, snapshot, facts)
     if verdicts and not is_stopped_for_job(progress, snapshot):
         return StartStep(progress, end=verdicts[0])
     progress, verdict = _evaluate_followers(progress, snapshot, facts.now_s)
     if verdict is not None:
-        return _after(verdict, progress._replace(suspects=frozenset()), snapshot, facts)
+        return _handle_failure(verdict, progress._replace(suspects=frozenset()), snapshot, facts)
     if progress.suspects:
         return StartStep(progress, ResourceRequest(ResourceGoal.RUN, looks_again=True))
     if not facts.are_addresses_set or _stopped_services(progress, snapshot):
@@ -259,12 +263,12 @@ def _evaluate_followers(
             count = int(state["NRestarts"] or 0)
             is_steady = is_up(state) and now_s > time_of(state, "ActiveEnter") + _STEADY_S
             own_restarts[name] = count if is_steady else min(count, own_restarts.get(name, count))
-            if count > own_restarts[name] + _MOST_OWN_RESTARTS:
+            if count > own_restarts[name] + _MAX_OWN_RESTARTS:
                 return progress, UnitVerdict(UnitEnding.FAILED, name, f"{name} restarts again and again")
     return progress._replace(suspects=frozenset(suspects), own_restarts=own_restarts), None
 
 
-def _after(
+def _handle_failure(
     verdict: UnitVerdict, progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFacts
 ) -> StartStep:
     """Plan a restart in place if `--restarts` allows another and it may help. Otherwise end the term."""
@@ -276,7 +280,7 @@ def _after(
     count = facts.restarts.get(unit, 0)
     limit = snapshot.definition.restarts or 0
     if count >= limit:
-        return StartStep(progress, end=_with_count(verdict, count))
+        return StartStep(progress, end=_with_restart_count(verdict, count))
     warning = f"{verdict.why}. Starting it again on this node (restart {count + 1} of {limit} in ten minutes)"
     request = ResourceRequest(ResourceGoal.RUN, crashed=unit, looks_again=True)
     if unit not in progress.marks:
@@ -287,7 +291,7 @@ def _after(
     return StartStep(progress.marked(unit, stage, facts.now_s), request, warning=warning)
 
 
-def _with_count(verdict: UnitVerdict, count: int) -> UnitVerdict:
+def _with_restart_count(verdict: UnitVerdict, count: int) -> UnitVerdict:
     if not count:
         return verdict
     restarts = "1 restart" if count == 1 else f"{count} restarts"
@@ -308,7 +312,7 @@ def _start_next(progress: StartProgress, snapshot: UnitSnapshot, facts: MemberFa
         elif snapshot.has_crashed(unit) or (is_down(state) and not snapshot.services_below(unit)):
             # Any start after the snapshot counts, because a socket or an operator may get there first.
             seen_s = max(time_of(state, event) for event in ("Condition", "ActiveEnter", "InactiveEnter"))
-            return _starting(progress, _start_of(unit, snapshot), seen_s + _INSTANT_S)
+            return _step_with_start(progress, _start_or_restart(unit, snapshot), seen_s + _HALF_MICROSECOND_S)
         break
     return StartStep(progress)
 
@@ -375,7 +379,7 @@ def _start_wanted(progress: StartProgress, snapshot: UnitSnapshot, now_s: float)
             and is_down(snapshot.states[unit])
             and not snapshot.services_below(unit)
         ):
-            return _starting(progress, Start(unit), now_s)
+            return _step_with_start(progress, Start(unit), now_s)
         progress = progress.marked(unit, Stage.DUE, progress.marks[unit].since_s)
     return StartStep(progress)
 
@@ -403,5 +407,5 @@ def _complete_start(unit: str, progress: StartProgress, snapshot: UnitSnapshot, 
         if was_attempted or snapshot.services_below(needed) or snapshot.has_trigger(unit):
             warning = f"{unit} cannot start, because {needed} is not up"
             return StartStep(progress.marked(unit, Stage.DUE, asked_s), warning=warning)
-        return _starting(progress, _start_of(needed, snapshot), now_s)
-    return _starting(progress, Start(unit), now_s)
+        return _step_with_start(progress, _start_or_restart(needed, snapshot), now_s)
+    return _step_with_start(progress, Start(unit), now_s)

@@ -20,7 +20,7 @@ PROPERTIES = (
     *("Type", "RemainAfterExit", "Result", "ExecStop", "ExecStopPost", "TimeoutStopUSec", "ExecMainCode"),
     *("ExecMainStatus", *(f"{event}ExitTimestampMonotonic" for event in ("ExecMain", "Active", "Inactive"))),
 )
-_DAEMONS = (ServiceType.FORKING, ServiceType.NOTIFY, ServiceType.NOTIFY_RELOAD, ServiceType.DBUS)
+_DAEMON_TYPES = (ServiceType.FORKING, ServiceType.NOTIFY, ServiceType.NOTIFY_RELOAD, ServiceType.DBUS)
 """With these types, the main process is the server itself."""
 _STOP_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM)
 _NOT_COPIED = re.compile(
@@ -47,28 +47,28 @@ def pending_commands_of(
     if state["Result"] == UnitResult.SUCCESS or is_task(state):
         return None
     container = Container.of(state) or ComposeCommand.of(state)
-    keys = tuple(key for key in ("ExecStop", "ExecStopPost") if not _are_settled(state[key], container))
+    keys = tuple(key for key in ("ExecStop", "ExecStopPost") if not _need_no_retry(state[key], container))
     if not keys:
         return None
     is_unobservable = state["Type"] == ServiceType.ONESHOT or (uses_engine(state) and container is None)
     if is_unobservable:
         return PendingStopCommands(keys, must_succeed=True)
     is_dead = _has_crashed(state) or was_main_killed(state)
-    if is_dead and state["Type"] in _DAEMONS:
+    if is_dead and state["Type"] in _DAEMON_TYPES:
         return None
     # ExecStopPost= always runs after the daemon has exited, so a dead daemon does not explain its failure.
-    if keys == ("ExecStop",) and state["Type"] in _DAEMONS and _has_main_failed(state):
+    if keys == ("ExecStop",) and state["Type"] in _DAEMON_TYPES and _has_main_failed(state):
         return PendingStopCommands(keys, must_succeed=False)
     return PendingStopCommands(keys, must_succeed=not (is_dead or was_killed or is_unhealthy))
 
 
-def _are_settled(commands: str, container: Container | ComposeCommand | None) -> bool:
+def _need_no_retry(commands: str, container: Container | ComposeCommand | None) -> bool:
     """Return whether none of these commands needs another try."""
     failed = [command for command in systemd.commands_in(commands) if not command.has_succeeded]
     if container is None:
         return not failed
     # The engine has confirmed that the container is gone, so `docker stop` is expected to fail.
-    return all(container.is_all_that_ends(command.line) for command in failed)
+    return all(container.is_plain_stop_command(command.line) for command in failed)
 
 
 def _has_crashed(state: State) -> bool:
@@ -86,13 +86,13 @@ def _has_main_failed(state: State) -> bool:
     return status not in _STOP_SIGNALS
 
 
-def helper_of(unit: str) -> str:
+def stop_helper_unit(unit: str) -> str:
     return f"polity-stop-{unit}"
 
 
 def run(state: State, pending: PendingStopCommands) -> None:
     """Run the commands as a copy of the unit, which has its user and environment. Raises Unfit, OSError."""
-    helper = helper_of(state["Id"])
+    helper = stop_helper_unit(state["Id"])
     path = f"{systemd.unit_folder('/run/systemd/system')}/{helper}"
     files.replace(path, os.fsencode(_helper_text(state, pending)), 0o644)
     try:

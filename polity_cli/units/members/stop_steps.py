@@ -18,7 +18,7 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.members import stop_commands
 
 _FIRST_RETRY_S = 0.1
-"""Killed processes need a moment to release a mount."""
+"""The first retry delay. Killed processes need a moment to release a mount."""
 LONGEST_RETRY_S = 5.0
 """The maximum retry delay. It is short, so that a blocked role recovers soon after the cause is fixed."""
 
@@ -43,12 +43,12 @@ class StopSteps:
         self.is_unhealthy = is_unhealthy
         self.is_hurried = False
         self.is_killed = False
-        self.is_forgiven = False
+        self.skips_stop_commands = False
         self.attempts: dict[tuple[str, str], StopAttempt] = {}
         """The latest attempt for each unit and action."""
         self.pending_commands: dict[str, stop_commands.PendingStopCommands] = {}
         """The stop commands to retry, kept here so that `systemctl reset-failed` cannot hide them."""
-        self.termed_s: dict[str, float] = {}
+        self.sigterm_sent_s: dict[str, float] = {}
         """When polity first sent TERM for each unit."""
         self.mounted: set[str] = set()
         """The listed mounts whose disks this stop has found mounted."""

@@ -1,4 +1,8 @@
-"""Determines whether a unit of a running service has crashed, failed or been stopped. The rules are pure."""
+"""Determines whether a unit of a running service has crashed, failed or been stopped. The rules are pure.
+
+A service's *members* are its resources: its units and virtual IPs. A *follower* is a unit that moves with
+a listed unit, such as its socket or a unit with BindsTo=.
+"""
 
 from enum import Enum, auto
 from typing import NamedTuple

@@ -16,7 +16,7 @@ _LONGEST_PAUSE_S = 2.0
 
 systemd sends no signals about addresses, containers, or the use of a disk in another namespace.
 """
-_BACKSTOP_S = 120.0
+_MAX_CACHE_AGE_S = 120.0
 """The age at which states are read again, in case a signal was lost."""
 
 
@@ -30,18 +30,18 @@ class UnitWatcher:
     def __init__(self, members: Members, listener: Listener) -> None:
         self._members = members
         self._listener = listener
-        self._looking = threading.Lock()
+        self._read_lock = threading.Lock()
         self._states: dict[str, State] = {}
         self._valid_until_s = -inf
         self._changed_s = monotonic()
         self._woken = Stop()
-        self._heard: dict[tuple[str, SignalKind], Signal] = {}
+        self._last_signals: dict[tuple[str, SignalKind], Signal] = {}
         self._self_stop_s: dict[str, float] = {}
         listener.subscribe(self._on_systemd_signal)
 
     def look(self) -> dict[str, State]:
         """Return the state of each unit. Raises Unfit."""
-        with self._looking:
+        with self._read_lock:
             is_valid = self._listener.is_connected and monotonic() < self._valid_until_s
             if self._woken.is_set() or not is_valid:
                 self._read()
@@ -57,7 +57,7 @@ class UnitWatcher:
 
     def wait(self, stop: Stop) -> None:
         """Sleep until a member may have changed since the last poll, or until `stop` is set."""
-        pause_s = _LONGEST_PAUSE_S if self._listener.is_connected else pause_since(self._changed_s)
+        pause_s = _LONGEST_PAUSE_S if self._listener.is_connected else poll_interval_since(self._changed_s)
         Stop(stop, self._woken).wait(pause_s)
 
     def wake(self) -> None:
@@ -67,7 +67,7 @@ class UnitWatcher:
     def _read(self) -> None:
         # These come first, so that a signal during the call leads to another call.
         self._woken = Stop()
-        self._valid_until_s = monotonic() + _BACKSTOP_S
+        self._valid_until_s = monotonic() + _MAX_CACHE_AGE_S
         try:
             states = self._members.look()
         except BaseException:
@@ -86,16 +86,16 @@ class UnitWatcher:
             return
         # A daemon that updates its status line causes signals without any change of state.
         subject = (signal.unit, signal.kind)
-        previous = self._heard.get(subject)
+        previous = self._last_signals.get(subject)
         if previous != signal:
-            self._heard[subject] = signal
+            self._last_signals[subject] = signal
             begins_stop = signal.is_deactivating and not (previous and previous.is_deactivating)
             if begins_stop and signal.has_no_job:
                 self._self_stop_s[signal.unit] = monotonic()
             self.wake()
 
 
-def pause_since(changed_s: float) -> float:
+def poll_interval_since(changed_s: float) -> float:
     """Return the polling interval, which is short after a change and grows while nothing changes."""
     quiet_s = monotonic() - changed_s
     return min(max(_SHORTEST_PAUSE_S, quiet_s / 10), _LONGEST_PAUSE_S)

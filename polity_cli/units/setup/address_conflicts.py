@@ -1,4 +1,7 @@
-"""Prevents `polity service add` from taking an IP address that is in use. A failover skips this check."""
+"""Prevents `polity service add` from taking an IP address that is in use. A failover skips this check.
+
+A service's *members* are its resources: its units and virtual IPs.
+"""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -18,7 +21,7 @@ from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.addresses import Address, NetworkInterfaces, addresses_of
 
-_MOST_REPORTED = 64
+_MAX_REPORTED_RESOURCES = 64
 """A status report truncates the list of members to this length."""
 
 
@@ -41,9 +44,9 @@ def check_here(definition: Definition) -> None:
     for address in addresses:
         if any(
             network_interfaces.is_first_of_subnet(entry)
-            for entry in _set_by_others(network_interfaces, address)
+            for entry in _unmanaged_entries(network_interfaces, address)
         ):
-            raise _fixed(address)
+            raise _static_address_error(address)
         for own in network_interfaces.near(address):
             # Validate the address with the subnet's prefix length, to detect a broadcast address.
             Address(f"{address.ip}/{own.address.network.prefixlen}")
@@ -60,8 +63,8 @@ def check_network(session: Session, definition: Definition, timeout_s: float) ->
     for address in addresses:
         for node, ip in node_ips.items():
             if ip == address.ip:
-                raise _fixed(address, node)
-        if _set_by_others(network_interfaces, address):
+                raise _static_address_error(address, node)
+        if _unmanaged_entries(network_interfaces, address):
             warnings.append(
                 f"{address.ip} is already assigned to this node, and polity will manage it from now on. "
                 "Remove it from the network configuration, and from any other program that assigns it"
@@ -121,7 +124,7 @@ def _other_holder(session: Session, role: str, deadline: Deadline) -> _OtherHold
         return None
     report = read_reports(session, [node], roles=[role], fresh_s=None, deadline=deadline).get(node)
     members = report.work[0].members if report is not None and report.work else ()
-    is_complete = 0 < len(members) < _MOST_REPORTED
+    is_complete = 0 < len(members) < _MAX_REPORTED_RESOURCES
     return _OtherHolder(_node_ips(session).get(node), members if is_complete else None)
 
 
@@ -130,11 +133,11 @@ def _node_ips(session: Session) -> dict[str, IP]:
     return {node.name: ip_address(node.address.rpartition(":")[0].strip("[]")) for node in alive}
 
 
-def _set_by_others(network_interfaces: NetworkInterfaces, address: Address) -> list[Assigned]:
+def _unmanaged_entries(network_interfaces: NetworkInterfaces, address: Address) -> list[Assigned]:
     """Return the entries that no supervisor has assigned. Earlier versions did not tag theirs as virtual."""
     entries = network_interfaces.entries_of(address)
     return [entry for entry in entries if not entry.is_virtual_ip and (entry.is_permanent or entry.has_route)]
 
 
-def _fixed(address: Address, machine: str = "this machine") -> BadInput:
+def _static_address_error(address: Address, machine: str = "this machine") -> BadInput:
     return BadInput(f"{address.ip} is a static address of {machine}", hint="choose a free address")

@@ -1,4 +1,8 @@
-"""Validates a definition for `polity service add`: on its own, against this node, and against the cluster."""
+"""Validates a definition for `polity service add`: on its own, against this node, and against the cluster.
+
+A service's *members* are its resources: its units and virtual IPs. A *tenure* is the voters' record of
+one term of a role or work lock, including its holder.
+"""
 
 import shutil
 from collections.abc import Collection, Mapping
@@ -28,7 +32,7 @@ from polity_cli.units.members.addresses import addresses_of
 from polity_cli.units.members.kinds.registry import kind_of
 from polity_cli.units.members.parts import parts_of
 from polity_cli.units.setup import address_conflicts, disk_fence, role_conflicts
-from polity_cli.units.setup.supervisor_state import commands_in_force
+from polity_cli.units.setup.supervisor_state import running_supervisor_commands
 from polity_cli.wire.fence import Fence
 
 _POLL_S = 0.1
@@ -89,7 +93,7 @@ def check_node(definition: Definition, states: Mapping[str, State], state_dir: s
         kind_of(unit, states[unit]).check(states[unit], state_dir)
     if states and (refusal := Ordering(states).refusal(definition)):
         raise refusal
-    for problem in inspection.problems_of_members(definition, states):
+    for problem in inspection.resource_problems(definition, states):
         raise BadInput(problem.text, hint=problem.hint)
     for unit, state in states.items():
         kind_of(unit, state).check_in_definition(definition, state)
@@ -140,18 +144,18 @@ def choose_service(
         definition = definition._replace(
             role=ManagedService.named_after(definition).stem.removesuffix(".mount")
         )
-    known = services_with(*definition.members)
-    of_role = service_of_role(definition.role)
-    if of_role is not None and of_role not in known:
-        if known or not _replaces_all(of_role.definition(), definition, dropped):
-            raise _taken(of_role)
-        known = [of_role]
-    if not known:
+    overlapping = services_with(*definition.members)
+    role_owner = service_of_role(definition.role)
+    if role_owner is not None and role_owner not in overlapping:
+        if overlapping or not _replaces_all(role_owner.definition(), definition, dropped):
+            raise _already_managed_error(role_owner)
+        overlapping = [role_owner]
+    if not overlapping:
         return ManagedService.new_for(definition), definition
-    service = of_role or known[0]
-    for other in known:
+    service = role_owner or overlapping[0]
+    for other in overlapping:
         if other != service:
-            raise _taken(other)
+            raise _already_managed_error(other)
     _check_no_unit_forgotten(service.definition(), definition, dropped)
     _check_role_kept(service.definition(), definition, has_default_role=has_default_role)
     return service, definition
@@ -167,7 +171,7 @@ def _replaces_all(before: Definition, after: Definition, dropped: Collection[str
 def _check_no_unfinished_drop(service: ManagedService, definition: Definition) -> None:
     """Raise BadInput if another supervisor still manages a member that its unit file no longer lists."""
     others = [other for other in ManagedService.all() if other != service]
-    for other, command in commands_in_force(others).items():
+    for other, command in running_supervisor_commands(others).items():
         running = command.definition(default_role=other.stem)
         if running.has_any_of(*definition.members):
             raise BadInput(
@@ -177,7 +181,7 @@ def _check_no_unfinished_drop(service: ManagedService, definition: Definition) -
             )
 
 
-def _taken(other: ManagedService) -> BadInput:
+def _already_managed_error(other: ManagedService) -> BadInput:
     definition = other.definition()
     return BadInput(
         f"{definition.text} already belongs to the role {definition.role}",
@@ -191,13 +195,13 @@ def _check_no_unit_forgotten(before: Definition, after: Definition, dropped: Col
     if not forgotten:
         return
     if any(map(is_mount, forgotten)):
-        way_out = "Or pause the role, and run `polity service remove` on all nodes first"
+        alternative = "Or pause the role, and run `polity service remove` on all nodes first"
     else:
-        way_out = "To remove a unit from the group, use --drop"
+        alternative = "To remove a unit from the group, use --drop"
     raise BadInput(
         f"refusing the change: this command omits {', '.join(forgotten)} from the role {before.role}, which "
         "would allow it to start on every node",
-        hint=f"list all of the role's units again. {way_out}",
+        hint=f"list all of the role's units again. {alternative}",
     )
 
 
@@ -265,7 +269,7 @@ def _changed_lasting_members(service: ManagedService, definition: Definition) ->
         return []
     changed = set(service.definition().units) ^ set(definition.units)
     states = inspection.look(sorted(changed))
-    return [unit for unit, state in states.items() if kind_of(unit, state).is_lasting(state)]
+    return [unit for unit, state in states.items() if kind_of(unit, state).stays_active_if_omitted(state)]
 
 
 def _check_holder_has_lock(session: Session, role: str, interruption: Stop, timeout_s: float) -> None:

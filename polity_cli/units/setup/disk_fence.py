@@ -16,7 +16,7 @@ from polity_cli.units.setup.supervisor_state import session_for, state_of
 from polity_cli.units.storage.registry import storage_of
 from polity_cli.wire.fence import Fence
 
-_BY_HAND = f'See "Freeing a disk" in {manual_page("guides/disk-fence.md")}.'
+_MANUAL_UNFENCE_HINT = f'See "Freeing a disk" in {manual_page("guides/disk-fence.md")}.'
 
 
 def admit(node: str, before: Definition, after: Definition) -> list[str]:
@@ -61,14 +61,14 @@ def leave(command: SupervisorCommand, definition: Definition, *, had_fence: bool
         if not storage.is_fenced():
             return ""
     except (PolityError, OSError) as error:
-        return f"{disk} may still refuse writes: {error}. {_BY_HAND}" if had_fence else ""
+        return f"{disk} may still refuse writes: {error}. {_MANUAL_UNFENCE_HINT}" if had_fence else ""
     try:
         with session_for(command) as session:
             if why := _why_keep(session, definition.role):
                 return f"{disk} stays fenced, and may refuse writes from this node: {why}"
             storage.unfence(session)
     except (PolityError, OSError) as error:
-        return f"{disk} {storage.left_over_risk}: {error}. {_BY_HAND}"
+        return f"{disk} {storage.left_over_risk}: {error}. {_MANUAL_UNFENCE_HINT}"
     return f"{disk} is no longer fenced, because no node uses --fence disk for it."
 
 
@@ -86,14 +86,14 @@ def _why_keep(session: Session, role: str) -> str:
     if users:
         return f"--fence disk is still set up on {', '.join(users)}."
     if silent := silent_nodes(session, reports, deadline):
-        return f"{', '.join(silent)} did not answer, and may still have --fence disk. {_BY_HAND}"
+        return f"{', '.join(silent)} did not answer, and may still have --fence disk. {_MANUAL_UNFENCE_HINT}"
     return ""
 
 
 def prove_refusal(node: str) -> list[str]:
     """Raise PolityError unless the storage rejects this node for every role for which it is a standby."""
     services = [service for service in ManagedService.all() if service.definition().fence == Fence.DISK]
-    standing_by = [service for service in services if not state_of(service).may_have_work]
+    standing_by = [service for service in services if not state_of(service).may_have_active_resources]
     if not standing_by:
         raise StillWorking(
             f"the fence was not tested: {node} is not a standby for any service with --fence disk",

@@ -3,6 +3,8 @@
 An undo leaves resources running without a work lock, which the operator must know about. It therefore runs
 only inside the `polity service add` that began the adoption. Until that command exits, the node reports the
 service as provisional.
+
+An *adoption* puts resources that are already running under polity's control without restarting them.
 """
 
 from collections.abc import Callable
@@ -26,7 +28,7 @@ from polity_cli.units.setup.supervisor_state import session_for
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import WorkReport
 
-_JOIN_S = 5.0
+_LATE_STANDBY_WAIT_S = 5.0
 """A standby whose `add` came just too early to see the adoption has this long to become visible."""
 _UNDO_S = 30.0
 """How much longer than its --timeout an `add` normally needs to undo an adoption."""
@@ -75,7 +77,7 @@ def _prepare(service: ManagedService, change: PendingChange) -> None:
     _check_still_pending(service, change)
     if change.previous_command:
         return
-    joined = Deadline(_JOIN_S)
+    joined = Deadline(_LATE_STANDBY_WAIT_S)
     rollback.stop_added_units(service, change)
     sleep(joined.left_s())
     target = uninstall.Target.of(service)

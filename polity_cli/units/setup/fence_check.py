@@ -22,7 +22,7 @@ def check_node_is_idle(session: Session, deadline: Deadline) -> None:
     tenures = session.holders(deadline=deadline).values()
     has_run = any(tenure.holder == session.node and tenure.is_leased for tenure in tenures)
     supervisors = map(state_of, ManagedService.all())
-    if has_run or watchdog_owner.claims() or any(state.may_have_work for state in supervisors):
+    if has_run or watchdog_owner.claims() or any(state.may_have_active_resources for state in supervisors):
         raise StillWorking(
             f"the fence was not tested: {session.node} is still running services or jobs", hint=hint
         )

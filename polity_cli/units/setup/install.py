@@ -26,9 +26,9 @@ from polity_cli.units.supervisor.control import ControlCommand
 def add(service: ManagedService, definition: Definition, changes: FileChanges, plan: ServicePlan) -> None:
     """Put the resources under polity's control, and start the supervisor. Raises Pinned, Unfit."""
     needrestart.exempt_units()
-    undo = _undoing(changes)
+    undo = _inverse_changes(changes)
     if plan.way is ApplyMethod.ADOPT:
-        _start_adopter(service, definition, changes)
+        _start_adopting_supervisor(service, definition, changes)
         drop_ins = {path: text for path, text in changes.written.items() if path.endswith(".conf")}
         changes = changes._replace(written=drop_ins)
     elif plan.way in (ApplyMethod.RENEW, ApplyMethod.START):
@@ -40,13 +40,13 @@ def add(service: ManagedService, definition: Definition, changes: FileChanges, p
     stopping.stop_unused_fences(service)
     (supervisor,) = systemd.show([service.supervisor], ["ActiveState"])
     if systemd.is_down(supervisor):
-        stopping.end_members(Members(service, definition))  # the supervisor reports what is left
+        stopping.stop_resources(Members(service, definition))  # the supervisor reports what is left
     # A start would wait for a `systemctl reload`, which waits for the end of this command.
     if supervisor["ActiveState"] not in (ActiveState.ACTIVE, ActiveState.RELOADING):
         systemd.systemctl("start", "--", service.supervisor)
 
 
-def _undoing(changes: FileChanges) -> FileChanges:
+def _inverse_changes(changes: FileChanges) -> FileChanges:
     """Return the changes that would undo `changes`, restoring the files to their current state."""
     present = {path: read(path) for path in changes.paths if os.path.exists(path)}
     return FileChanges(present, [path for path in changes.written if path not in present])
@@ -56,16 +56,16 @@ def _prepare_start(service: ManagedService, definition: Definition) -> None:
     if os.path.exists(service.supervisor_file):
         stopping.stop_supervisor(service, reasons.CHANGED)
     else:
-        _forget_failures(service, definition)
+        _reset_failed_units(service, definition)
     stopping.clear_runtime_files(service)
 
 
-def _start_adopter(service: ManagedService, definition: Definition, changes: FileChanges) -> None:
+def _start_adopting_supervisor(service: ManagedService, definition: Definition, changes: FileChanges) -> None:
     """Start the supervisor before any drop-in: systemd stops a service that is bound to an inactive unit."""
     own = FileChanges(
         {path: text for path, text in changes.written.items() if not path.endswith(".conf")}, []
     )
-    undo = _undoing(own)
+    undo = _inverse_changes(own)
     stopping.clear_runtime_files(service)
     adoption.request(service)
     apply(own)
@@ -73,7 +73,7 @@ def _start_adopter(service: ManagedService, definition: Definition, changes: Fil
     try:
         _start_fence(service, definition)
         fence_of(service, definition).timeout_s()  # raises Unfit if the fence is unusable
-        _forget_failures(service, definition)
+        _reset_failed_units(service, definition)
         systemd.systemctl("start", "--", service.supervisor)
         if not state_of(service).is_active:  # this waits until it has read the request
             journal = f"`journalctl -u {shell_word(service.supervisor)}`"
@@ -90,7 +90,7 @@ def _start_fence(service: ManagedService, definition: Definition) -> None:
         systemd.systemctl("start", "--", unit)
 
 
-def _forget_failures(service: ManagedService, definition: Definition) -> None:
+def _reset_failed_units(service: ManagedService, definition: Definition) -> None:
     """Reset failed units, so that a failure from before `add` is not mistaken for a failed stop."""
     for name, state in Members(service, definition).look().items():
         if state["ActiveState"] == ActiveState.FAILED:
@@ -106,12 +106,12 @@ def _reload(service: ManagedService, definition: Definition, plan: ServicePlan, 
     except Unfit as failure:
         error = str(failure)
     except TimeoutError:  # the request remains pending
-        raise _not_in_force(f"the supervisor is busy: {state_of(service).record.text}") from None
+        raise _not_in_effect_error(f"the supervisor is busy: {state_of(service).record.text}") from None
     if not error:
         return
     supervisor = state_of(service)
     if not supervisor.is_active or supervisor.supervisor_command != earlier_command:
-        raise _not_in_force(error)
+        raise _not_in_effect_error(error)
     apply(undo)
     systemd.systemctl("daemon-reload")
     stopping.stop_unused_fences(service)
@@ -120,7 +120,7 @@ def _reload(service: ManagedService, definition: Definition, plan: ServicePlan, 
     raise Unfit(f"the definition was not changed: {error}", hint="fix the cause, and run this command again")
 
 
-def _not_in_force(why: str) -> Unfit:
+def _not_in_effect_error(why: str) -> Unfit:
     return Unfit(
         f"the new definition was saved, but may not be in effect: {why}",
         hint="check `polity status`, and run `polity service add` again with the new or the previous "

@@ -1,4 +1,8 @@
-"""Checks a DRBD node for `polity service add`, and implements `polity service accept-loss`."""
+"""Checks a DRBD node for `polity service add`, and implements `polity service accept-loss`.
+
+The *mark* is the voters' record of which DRBD replicas are up to date. A replica is *proven* if its DRBD
+state UpToDate can be trusted.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -47,8 +51,8 @@ def check_name(role: str, resource: str, services: Mapping[str, Mapping[str, Wor
 
     The mark is stored under the resource's name, so all nodes must agree.
     """
-    for other_role, works in services.items():
-        for node, work in works.items():
+    for other_role, reports_by_node in services.items():
+        for node, work in reports_by_node.items():
             if has_mirror(work) and (other_role == role) != (work.mirror == resource):
                 raise BadInput(
                     f"{other_role} uses the DRBD resource {work.mirror} on {node}, but {role} uses "
@@ -118,10 +122,10 @@ def find_loss(session: Session, role: str, resource: Resource, deadline: Deadlin
     if rules.may_promote(mark.seen_by(copy), replica):
         return None
     lock = lock_of(session.name_of(role, deadline=deadline))
-    worker = node_with_work(session, lock, session.tenure_of(lock, deadline=deadline), deadline)
-    if worker not in (None, session.node):
+    active_node = node_with_work(session, lock, session.tenure_of(lock, deadline=deadline), deadline)
+    if active_node not in (None, session.node):
         raise StillWorking(
-            f"nothing was changed: {worker} may still be running {role}",
+            f"nothing was changed: {active_node} may still be running {role}",
             hint="if that node is down, wait for its lease to expire, or see `polity service unblock "
             f"{shell_word(role)}`",
         )

@@ -24,7 +24,7 @@ from polity_cli.view.progress import ProgressState
 from polity_cli.wire.report import STEADY_S
 
 _POLL_S = 0.2
-"""Each poll starts a `systemctl` process."""
+"""How often to read the supervisor's state. Each poll starts a `systemctl` process."""
 
 
 class AddOutcome(StrEnum):

@@ -1,4 +1,7 @@
-"""Chooses how `polity service add` applies a definition. `install.py` carries out the plan."""
+"""Chooses how `polity service add` applies a definition. `install.py` carries out the plan.
+
+A service's *members* are its resources: its units and virtual IPs.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
@@ -51,11 +54,11 @@ def plan_for(
 ) -> ServicePlan:
     """Return the least disruptive plan. Raises PolityError."""
     supervisor_command = SupervisorCommand.of(command)
-    running = _running(supervisor_command.values("ip"), states)
+    running = _running_resources(supervisor_command.values("ip"), states)
     supervisor = state_of(service)
     if supervisor.is_active and not supervisor.has_let_go:
         return _plan_change(service, supervisor, supervisor_command, running)
-    if definition_change.new_identity(
+    if definition_change.identity_change(
         supervisor.supervisor_command, supervisor_command
     ) or definition_change.restart_cause(supervisor.supervisor_command, supervisor_command):
         supervisor.check_unpinned()
@@ -64,7 +67,7 @@ def plan_for(
     is_complete = not any(map(is_down, states.values()))
     if layout.drop_ins_of(service) and not is_complete:
         return ServicePlan(ApplyMethod.START, running, "it was left running by a previous supervisor")
-    cause = adoption.gap_in(states) or obstacle_to_adoption()
+    cause = adoption.describe_start_order_gap(states) or obstacle_to_adoption()
     return ServicePlan(ApplyMethod.START if cause else ApplyMethod.ADOPT, running, cause)
 
 
@@ -72,10 +75,10 @@ def runs_unguarded(service: ManagedService, definition: Definition) -> bool:
     """Return whether members run without drop-ins, as during an adoption or `remove --keep-running`."""
     if layout.drop_ins_of(service):
         return False
-    return bool(_running(definition.addresses, inspection.look(definition.units)))
+    return bool(_running_resources(definition.addresses, inspection.look(definition.units)))
 
 
-def _running(addresses: Sequence[str], states: Mapping[str, State]) -> list[str]:
+def _running_resources(addresses: Sequence[str], states: Mapping[str, State]) -> list[str]:
     present = [str(address) for address in map(Address, addresses) if address.present()]
     return present + [unit for unit, state in states.items() if not is_down(state)]
 
@@ -87,11 +90,11 @@ def _plan_change(
     if old == command == SupervisorCommand.of(service.command()):
         return ServicePlan(ApplyMethod.KEEP, running, holds=supervisor.holds)
     supervisor.check_unblocked()
-    if cause := _why_renew(supervisor, command):
+    if cause := _why_new_supervisor(supervisor, command):
         method = ApplyMethod.RENEW
     else:
         method = ApplyMethod.RELOAD
-        cause = definition_change.restart_cause(old, command) or definition_change.lost_seat(
+        cause = definition_change.restart_cause(old, command) or definition_change.why_seat_is_lost(
             supervisor.seat, command
         )
     if cause:
@@ -99,8 +102,8 @@ def _plan_change(
     return ServicePlan(method, running, cause, supervisor.holds)
 
 
-def _why_renew(supervisor: SupervisorState, new: SupervisorCommand) -> str:
+def _why_new_supervisor(supervisor: SupervisorState, new: SupervisorCommand) -> str:
     """Return why the supervisor cannot replace itself for the new definition, or ""."""
-    if cause := definition_change.new_identity(supervisor.supervisor_command, new):
+    if cause := definition_change.identity_change(supervisor.supervisor_command, new):
         return cause
     return "" if supervisor.takes_orders else "its supervisor is running an older version"

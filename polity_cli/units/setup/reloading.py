@@ -42,7 +42,7 @@ def reload_all() -> Iterator[Reloaded]:
         needrestart.exempt_units()
         precedence_units.install()
         systemd.systemctl("daemon-reload")  # an interrupted run may have written files
-        watchdog.renew_owner()
+        watchdog.restart_outdated_owner()
         for service in ManagedService.all():
             try:
                 _refresh_files(service)
@@ -65,7 +65,7 @@ def reload_one(service: ManagedService) -> Reloaded:
         return _reload(service, may_restart_idle=False)
 
 
-def _replace(service: ManagedService) -> str:
+def _request_reload(service: ManagedService) -> str:
     """Make a supervisor execute the command in its unit file. Return an error message, or ""."""
     try:
         return control.order(service, ControlCommand.RELOAD, Deadline(LIMIT_S))
@@ -82,12 +82,12 @@ def _refresh_files(service: ManagedService) -> None:
         systemd.systemctl("daemon-reload")
 
 
-def _why_work_would_stop(service: ManagedService, supervisor: SupervisorState) -> str:
+def _why_service_would_stop(service: ManagedService, supervisor: SupervisorState) -> str:
     written = SupervisorCommand.of(service.command())
     if not (supervisor.holds and written.program):
         return ""
     cause = definition_change.restart_cause(supervisor.supervisor_command, written)
-    return cause or definition_change.lost_seat(supervisor.seat, written)
+    return cause or definition_change.why_seat_is_lost(supervisor.seat, written)
 
 
 def _reload(service: ManagedService, *, may_restart_idle: bool) -> Reloaded:
@@ -96,14 +96,14 @@ def _reload(service: ManagedService, *, may_restart_idle: bool) -> Reloaded:
         return Reloaded(service, ReloadResult.NOT_RUNNING)
     if supervisor.left:
         return Reloaded(service, ReloadResult.FAILED, f"it is blocked: {supervisor.left}")
-    if cause := _why_work_would_stop(service, supervisor):
+    if cause := _why_service_would_stop(service, supervisor):
         why = (
             f"a `polity service add` has not finished, and requires a restart, because {cause}. "
             "Run that command again"
         )
         return Reloaded(service, ReloadResult.FAILED, why)
     if supervisor.takes_orders:
-        error = _replace(service)
+        error = _request_reload(service)
         return Reloaded(service, ReloadResult.FAILED if error else ReloadResult.REPLACED, error)
     if not (may_restart_idle and supervisor.is_idle):
         return Reloaded(service, ReloadResult.TOO_OLD, "its version is too old to reload in place")

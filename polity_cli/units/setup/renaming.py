@@ -25,7 +25,7 @@ def retire_former_role(former: SupervisorCommand, new: SupervisorCommand) -> str
                 return ""
             return _retire(session, role, int(former.value("max") or 1), deadline)
     except PolityError as error:
-        return _not_retired(role, str(error))
+        return _not_retired_message(role, str(error))
 
 
 def _retire(session: Session, role: str, seats: int, deadline: Deadline) -> str:
@@ -36,12 +36,12 @@ def _retire(session: Session, role: str, seats: int, deadline: Deadline) -> str:
         return f"the role is still called {role} on {', '.join(result.nodes)}; run this command there too"
     is_paused = session.tenure_of(role, deadline=deadline).is_paused
     if not (is_paused and other_users(session, role, deadline).is_retired):
-        return _not_retired(role, result.obstacle)
+        return _not_retired_message(role, result.obstacle)
     # The pause stays, because the operator's `polity resume` would fail for a forgotten role.
     uses.retire(session, role, deadline)
     return f"no node uses the former role {role} any more. To finish, run `polity resume {shell_word(role)}`"
 
 
-def _not_retired(role: str, why: str) -> str:
+def _not_retired_message(role: str, why: str) -> str:
     forget = f"polity forget {shell_word(role)}"
     return f"the former role {role} was not retired: {why}. Once no node uses it, run `{forget}`"

@@ -1,4 +1,8 @@
-"""Checks that no job uses the role of a new service, and that no other role uses its disk or address."""
+"""Checks that no job uses the role of a new service, and that no other role uses its disk or address.
+
+A service's *members* are its resources: its units and virtual IPs. A `WorkReport` is one node's status
+report on one service or job.
+"""
 
 import os
 from collections.abc import Collection, Iterator, Mapping
@@ -104,10 +108,10 @@ def members_so_far(service: ManagedService) -> set[str]:
 def _check_old_role_idle(session: Session, role: str, nodes: Collection[str], deadline: Deadline) -> None:
     """Raise BadInput if these nodes, or a holder, could run the service under its former role."""
     tenure = session.tenure_of(role, deadline=deadline)
-    workers = {session.tenure_of(lock_of(role), deadline=deadline).holder}
+    possible_holders = {session.tenure_of(lock_of(role), deadline=deadline).holder}
     if not tenure.is_paused:
-        workers |= {tenure.holder, *nodes}
-    others = sorted(node for node in workers if node and node != session.node)
+        possible_holders |= {tenure.holder, *nodes}
+    others = sorted(node for node in possible_holders if node and node != session.node)
     if others:
         raise BadInput(
             f"refusing the new name: the role is still called {role} on {', '.join(others)}, so the service "
@@ -143,24 +147,24 @@ def check_members(
 ) -> Iterator[str]:
     """Raise BadInput if another role has a member of `own` that is not `known` here. Yields warnings."""
     partners = services.get(own.role, {})
-    holdings = RoleResources.of([own, *partners.values()])
+    own_resources = RoleResources.of([own, *partners.values()])
     for role, works in services.items():
         if role == own.role:
             continue
-        theirs = RoleResources.of(works.values())
-        logger.debug("comparing %s with %s of the role %s", holdings, theirs, role)
-        for overlap in holdings.overlaps(theirs):
+        other_resources = RoleResources.of(works.values())
+        logger.debug("comparing %s with %s of the role %s", own_resources, other_resources, role)
+        for overlap in own_resources.overlaps(other_resources):
             verb = "has" if overlap.match is Match.SAME else "may have"
             text = f"the role {role} on {', '.join(works)} {verb} {overlap.text} too"
             if overlap.is_conflict and overlap.member not in known:
                 raise BadInput(
                     f"{text}. Adding it to {own.role} would let two nodes use it at once",
-                    hint=_hint(overlap, role, works),
+                    hint=_conflict_hint(overlap, role, works),
                 )
             yield f"{text}, and nothing prevents the two roles from using it at once"
 
 
-def _hint(overlap: Overlap, role: str, works: Mapping[str, WorkReport]) -> str:
+def _conflict_hint(overlap: Overlap, role: str, works: Mapping[str, WorkReport]) -> str:
     hint = f"if this is the same service, use {shell_option('--role', role)}"
     if not any(work.is_running for work in works.values()):
         hint += ". If that role was removed from all nodes, retire it with `polity forget`"

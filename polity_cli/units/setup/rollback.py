@@ -24,7 +24,7 @@ from polity_cli.units.supervisor import definition_change
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.wire.fence import Fence
 
-_STOP_S = 10.0
+_STOP_TIMEOUT_S = 10.0
 """An added unit is killed after this time, because the supervisor only waits so long for a rollback."""
 
 
@@ -114,15 +114,15 @@ def stop_added_units(service: ManagedService, change: PendingChange) -> None:
             units.append(unit)
     if not units:
         return
-    added = Definition(service.definition().role, tuple(units), stop_timeout_s=_STOP_S)
-    if left := stopping.end_members(Members(service, added)):
+    added = Definition(service.definition().role, tuple(units), stop_timeout_s=_STOP_TIMEOUT_S)
+    if remaining := stopping.stop_resources(Members(service, added)):
         if added.mounts:
-            raise Unfit(left)
+            raise Unfit(remaining)
         # A broken unit often has a broken stop command too, which is no reason to stop the healthy units.
-        logger.warning("%s did not stop cleanly: %s", added.text, left)
+        logger.warning("%s did not stop cleanly: %s", added.text, remaining)
 
 
 def leave_disk_fence(command: SupervisorCommand, definition: Definition) -> None:
     """Remove the disk fence that a failed change has set up."""
-    if news := disk_fence.leave(command, definition, had_fence=True):
-        logger.warning("%s", news)
+    if message := disk_fence.leave(command, definition, had_fence=True):
+        logger.warning("%s", message)

@@ -20,18 +20,18 @@ def stop_times(
     """Describe the time limits for a planned stop, a stop after a failure, and a stop without a quorum."""
     if not states:
         return []
-    times = ", and ".join(_own_time(unit, state) for unit, state in states.items())
+    times = ", and ".join(_describe_stop_timeout(unit, state) for unit, state in states.items())
     planned = f"in a planned stop, polity waits {times}"
     if definition.wait_limit_s < inf:
         planned += f", but at most {definition.wait_limit_s:g} s in total"
     return [
         planned,
-        *_after_failure(definition, states),
+        *_describe_limits_after_failure(definition, states),
         f"without a quorum, {fence_of(service, definition).stop_without_quorum(bounds)}",
     ]
 
 
-def _after_failure(definition: Definition, states: Mapping[str, State]) -> Iterator[str]:
+def _describe_limits_after_failure(definition: Definition, states: Mapping[str, State]) -> Iterator[str]:
     if definition.is_plain or definition.stop_timeout_s is not None:  # the lease or the option is the limit
         return
     for unit, state in states.items():
@@ -48,6 +48,6 @@ def _after_failure(definition: Definition, states: Mapping[str, State]) -> Itera
             )
 
 
-def _own_time(unit: str, state: State) -> str:
+def _describe_stop_timeout(unit: str, state: State) -> str:
     limit = state["TimeoutStopUSec"] or state["TimeoutUSec"]
     return f"as long as {unit} needs to stop" if limit == "infinity" else f"up to {limit} for {unit}"

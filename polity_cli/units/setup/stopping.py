@@ -1,4 +1,8 @@
-"""Stops a supervisor, its resources and its fence for `add` and `remove`, and deletes their runtime files."""
+"""Stops a supervisor, its resources and its fence for `add` and `remove`, and deletes their runtime files.
+
+A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+only while this node may run the service's resources.
+"""
 
 import os
 import shutil
@@ -21,8 +25,8 @@ from polity_cli.units.setup.supervisor_state import SupervisorState, blocked_err
 from polity_cli.units.supervisor import control
 from polity_cli.units.supervisor.rules import request_rules
 
-_RETURN_S = 30.0
-"""Enough for a new supervisor to win its role and to mount the disks."""
+_RESTART_TIMEOUT_S = 30.0
+"""How long a new supervisor gets to win its role and to mount the disks."""
 _RETRY_S = 0.5
 
 
@@ -50,10 +54,10 @@ def stop_supervisor(service: ManagedService, cause: str) -> None:
         members.look()
         members.kill()
     stopping.result()
-    just_left = state_of(service).left if before.is_active else ""  # an earlier block may be over
-    if left := just_left or end_members(members):
+    reported_remaining = state_of(service).left if before.is_active else ""  # an earlier block may be over
+    if remaining := reported_remaining or stop_resources(members):
         systemd.systemctl("start", "--", service.supervisor)
-        raise blocked_error(left)
+        raise blocked_error(remaining)
     for fence in fences_of(service).values():  # a supervisor that was killed has left its fence armed
         fence.disarm()
     if before.is_active:
@@ -87,7 +91,7 @@ def _honour_late_pin(service: ManagedService, supervisor: SupervisorState, stopp
 
 def _start_again(units: list[str]) -> bool:
     """Start pinned units, which the supervisor would not start. Return whether all of them are running."""
-    deadline = Deadline(_RETURN_S)
+    deadline = Deadline(_RESTART_TIMEOUT_S)
     with suppress(Unfit):
         while deadline.left_s():
             systemd.systemctl("start", "--", *units)  # does nothing until the unit's turn file exists
@@ -110,7 +114,7 @@ def _stop_unit(service: ManagedService) -> None:
     )
 
 
-def end_members(members: Members) -> str:
+def stop_resources(members: Members) -> str:
     """Stop the resources while no supervisor is running. Return what is still active, or ""."""
     deadline = Deadline(members.definition.wait_limit_s)
     with closing(Removal(members)) as removal:

@@ -31,7 +31,7 @@ _PROPERTIES = ("ActiveState", "SubState", "StatusText", "MainPID", "ExecMainStat
 _START_S = 60.0
 """How long to wait for a supervisor to respond. This is enough for Python to start even under emulation."""
 _POLL_S = 0.1
-"""Each poll starts a `systemctl` process."""
+"""How often to retry while a supervisor cannot respond. Each poll starts a `systemctl` process."""
 
 
 class SupervisorState(NamedTuple):
@@ -47,10 +47,11 @@ class SupervisorState(NamedTuple):
 
     @property
     def holds(self) -> bool:
+        """Whether this node holds both the role and the work lock, and so runs the service."""
         return self.record.mode in (Mode.RUNNING, Mode.PINNED)
 
     @property
-    def may_have_work(self) -> bool:
+    def may_have_active_resources(self) -> bool:
         return self.holds or self.record.mode in (Mode.ADOPTING, Mode.STOPPING, Mode.BLOCKED, Mode.LET_GO)
 
     @property
@@ -60,6 +61,7 @@ class SupervisorState(NamedTuple):
 
     @property
     def has_let_go(self) -> bool:
+        """Whether the supervisor has left its resources running unmanaged, as for `remove --keep-running`."""
         return self.record.mode is Mode.LET_GO
 
     @property
@@ -132,24 +134,26 @@ def look_at(service: ManagedService) -> SupervisorState | None:
     (unit,) = systemd.show([service.supervisor], _PROPERTIES)
     command = _command_of(service, unit)
     if is_down(unit) or unit["SubState"].startswith(SubState.AUTO_RESTART):
-        return SupervisorState(False, _record_after_end(service, unit), command)
+        return SupervisorState(False, _record_after_exit(service, unit), command)
     if unit["MainPID"] == "0":
         return None
     takes_orders = control.takes_orders(service)  # first, because a supervisor opens that socket last
     try:
         return SupervisorState(True, control.ask(service), command, takes_orders=True)
     except FileNotFoundError:
-        is_earlier = takes_orders or bool(unit["StatusText"])
+        is_older_version = takes_orders or bool(unit["StatusText"])
     except ConnectionRefusedError:  # the program has just replaced itself, perhaps by an earlier release
-        is_earlier = takes_orders and control.takes_orders(service)
+        is_older_version = takes_orders and control.takes_orders(service)
     except (OSError, ValueError):
         return None
-    if is_earlier and (record := earlier_supervisors.record_in(unit["StatusText"], command.value("role"))):
+    if is_older_version and (
+        record := earlier_supervisors.record_in(unit["StatusText"], command.value("role"))
+    ):
         return SupervisorState(True, record, command, takes_orders)
     return None
 
 
-def _record_after_end(service: ManagedService, unit: State) -> Record:
+def _record_after_exit(service: ManagedService, unit: State) -> Record:
     if unit["ExecMainStatus"] != "0":
         last = control.last_block(service) or earlier_supervisors.record_in(unit["StatusText"], None)
         if last is not None and last.left:
@@ -157,7 +161,9 @@ def _record_after_end(service: ManagedService, unit: State) -> Record:
     return Record(Mode.ENDED)
 
 
-def commands_in_force(services: Sequence[ManagedService]) -> dict[ManagedService, SupervisorCommand]:
+def running_supervisor_commands(
+    services: Sequence[ManagedService],
+) -> dict[ManagedService, SupervisorCommand]:
     """Return the command that each supervisor is running, without waiting for any. Raises Unfit."""
     units = systemd.show([service.supervisor for service in services], ["MainPID"])
     return {service: _command_of(service, unit) for service, unit in zip(services, units, strict=True)}

@@ -1,6 +1,8 @@
 """Implements `polity service unblock`, with which an operator confirms that a blocked service has stopped.
 
 It releases the work lock, and informs the local supervisor if that is the one that is blocked.
+
+A *tenure* is the voters' record of one term of a role or work lock, including its holder.
 """
 
 from contextlib import suppress
@@ -72,7 +74,7 @@ def _restore_pause(session: Session, role: str, deadline: Deadline) -> None:
         )
 
 
-def _free_lock(session: Session, role: str, block: BlockedWork, deadline: Deadline) -> bool:
+def _release_lock(session: Session, role: str, block: BlockedWork, deadline: Deadline) -> bool:
     """Release the work lock, and return whether that succeeded.
 
     This retries if the lock gets a new term on the same node, for example from a concurrent `unpin`.
@@ -92,7 +94,7 @@ def lift(session: Session, role: str, block: BlockedWork, deadline: Deadline) ->
 
     Return whether either was done. Raises PolityError.
     """
-    is_done = _free_lock(session, role, block, deadline)
+    is_done = _release_lock(session, role, block, deadline)
     if block.service is None or block.node != session.node:
         return is_done
     inspection.check_systemd(as_root=not is_done)

@@ -55,13 +55,13 @@ def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
     """Return the service with this role or member, and the canonical form of `name`. Raises PolityError."""
     services = dict.fromkeys([*ManagedService.all(), *ManagedService.partly_removed()])
     targets = [Target.of(service) for service in services]
-    target = _meant_by(name, targets)
+    target = _match_target(name, targets)
     if target is None:
         name = unit_named(name)
     inspection.check_systemd(as_root=as_root)
     if target is None:
         (name,) = inspection.find([name])  # it may be an alias
-        target = _meant_by(name, targets)
+        target = _match_target(name, targets)
     if (
         target is None
         and ManagedService.of(name) not in services
@@ -71,7 +71,7 @@ def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
     return target, name
 
 
-def _meant_by(name: str, targets: list[Target]) -> Target | None:
+def _match_target(name: str, targets: list[Target]) -> Target | None:
     result = []
     for target in targets:
         definition = target.definition
@@ -142,9 +142,9 @@ def remove(target: Target, *, keeps_running: bool) -> None:
         apply(FileChanges({service.tombstone: command_line(service.command())}, []))
     _delete(service)
     if not (keeps_running or has_file) and (
-        left := stopping.end_members(Members(service, target.definition))
+        remaining := stopping.stop_resources(Members(service, target.definition))
     ):
-        raise blocked_error(left)
+        raise blocked_error(remaining)
 
 
 def let_go(service: ManagedService) -> None:
@@ -177,8 +177,8 @@ def remove_service(service: ManagedService, changes: FileChanges) -> None:
     # It may be in LET_GO mode, or the start of a member may have pulled it in.
     if stopping.is_active(service.supervisor):
         systemd.systemctl("stop", "--", service.supervisor)
-        if left := state_of(service).left:
-            raise blocked_error(left)
+        if remaining := state_of(service).left:
+            raise blocked_error(remaining)
     with suppress(Unfit):  # systemd has forgotten the unit, unless it had failed
         systemd.systemctl("reset-failed", "--", service.supervisor)
     stopping.clear_runtime_files(service)

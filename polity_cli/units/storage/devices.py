@@ -19,7 +19,7 @@ ANSWER_S = 10.0
 """How long a program may wait for a disk."""
 OTHER_FENCES = "add the service with --fence manual, or with --fence watchdog if the machine is never paused"
 _VOLUME = re.compile(r"/dev/(?!mapper/)([^/]+)/[^/]+")
-_OF_A_LAYER = re.compile(r"/dev/([^/]+/|disk/by-(uuid/|label/|id/dm-))[^/]+")
+_LAYER_DEVICE_PATH = re.compile(r"/dev/([^/]+/|disk/by-(uuid/|label/|id/dm-))[^/]+")
 
 
 def sources_of(definition: Definition) -> list[str]:
@@ -52,13 +52,13 @@ def disks_below(definition: Definition, sources: Sequence[str]) -> list[str]:
     for layer in layers:
         result += _devices_of(layer)
         if not result:
-            raise _missing(f"the {layer.kind.title} {layer.name}")
+            raise _missing_device_error(f"the {layer.kind.title} {layer.name}")
     for source in sources:
         if name := kernel_name(source):
             result.append(name)
-        elif not (layers and _OF_A_LAYER.fullmatch(source)):
-            result += _below_inactive(source)
-    return sorted({disk for name in result for disk in _lowest(name)})
+        elif not (layers and _LAYER_DEVICE_PATH.fullmatch(source)):
+            result += _devices_below_inactive(source)
+    return sorted({disk for name in result for disk in _lowest_devices(name)})
 
 
 def _layers_of(definition: Definition) -> list[Layer]:
@@ -68,7 +68,7 @@ def _layers_of(definition: Definition) -> list[Layer]:
     return [Layer(kinds[template], instance) for template, _, instance in names if template in kinds]
 
 
-def _below_inactive(source: str) -> list[str]:
+def _devices_below_inactive(source: str) -> list[str]:
     """Return the devices of a volume that some other unit opens, by the volume's name."""
     result = []
     if source.startswith("/dev/mapper/"):
@@ -76,23 +76,23 @@ def _below_inactive(source: str) -> list[str]:
     if not result and (volume := _VOLUME.fullmatch(disks.common_name(source))):
         result = _devices_of(Layer(LVM, volume[1]))
     if not result:
-        raise _missing(source)
+        raise _missing_device_error(source)
     return result
 
 
 def _devices_of(layer: Layer) -> list[str]:
     if layer.kind is LUKS:
-        name = kernel_name(f"/dev/mapper/{layer.name}") or _with_label(layer.name)
+        name = kernel_name(f"/dev/mapper/{layer.name}") or _find_by_label(layer.name)
         return [name] if name else []
     options = ("--readonly", "--noheadings", "--options=pv_name", f"--select=vg_name={layer.name}")
     paths = systemd.run(program("pvs", "lvm2"), *options, timeout_s=ANSWER_S).split()
     names = [kernel_name(path) for path in paths]
     if not all(names):
-        raise _missing(f"a disk of the {layer.kind.title} {layer.name}")
+        raise _missing_device_error(f"a disk of the {layer.kind.title} {layer.name}")
     return names
 
 
-def _with_label(label: str) -> str:
+def _find_by_label(label: str) -> str:
     """Find a device as the sample unit does. udev misses a label that another node has written."""
     try:
         path = systemd.run(program("findfs", "util-linux"), f"LABEL={label}", timeout_s=ANSWER_S)
@@ -101,26 +101,26 @@ def _with_label(label: str) -> str:
     return kernel_name(path.strip())
 
 
-def _missing(what: str) -> Unfit:
+def _missing_device_error(what: str) -> Unfit:
     return Unfit(
         f"this node cannot find {what}",
         hint="attach the disk. For LVM or LUKS, list volume-group@NAME or luks-volume@NAME before the mount",
     )
 
 
-def _lowest(name: str) -> Iterator[str]:
+def _lowest_devices(name: str) -> Iterator[str]:
     folder = _folder(name)
     if _has_btrfs_siblings(name):
         raise Unfit(
             f"--fence disk cannot protect the multi-device btrfs file system on {name}", hint=OTHER_FENCES
         )
     if os.path.exists(f"{folder}/partition"):
-        yield from _lowest(os.path.basename(os.path.dirname(os.path.realpath(folder))))
+        yield from _lowest_devices(os.path.basename(os.path.dirname(os.path.realpath(folder))))
     elif name.startswith("dm-") and not is_multipath(name):
         for lower in parts_of(name):
-            yield from _lowest(lower)
+            yield from _lowest_devices(lower)
     else:
-        yield next(filter(is_multipath, _listed(name, "holders")), name)
+        yield next(filter(is_multipath, _related_devices(name, "holders")), name)
 
 
 def _has_btrfs_siblings(name: str) -> bool:
@@ -130,7 +130,7 @@ def _has_btrfs_siblings(name: str) -> bool:
 
 def uses_of(disk: str) -> Iterator[tuple[str, str]]:
     """Yield each device on a disk that this node uses, with its mount point or "swap". Raises OSError."""
-    above = set(_above(disk))
+    above = set(_devices_above(disk))
     by_number = {read(f"{_folder(name)}/dev").strip(): name for name in above}
     for entry in mount_table.own_entries():
         name = by_number.get(entry.number) or kernel_name(entry.source)
@@ -142,11 +142,11 @@ def uses_of(disk: str) -> Iterator[tuple[str, str]]:
             yield name, "swap"
 
 
-def _above(name: str) -> Iterator[str]:
+def _devices_above(name: str) -> Iterator[str]:
     yield name
     partitions = map(os.path.dirname, glob("*/partition", root_dir=_folder(name)))
-    for upper in (*partitions, *_listed(name, "holders")):
-        yield from _above(upper)
+    for upper in (*partitions, *_related_devices(name, "holders")):
+        yield from _devices_above(upper)
 
 
 def kernel_name(path: str) -> str:
@@ -168,7 +168,7 @@ def is_multipath(name: str) -> bool:
 
 def parts_of(name: str) -> list[str]:
     """Return the devices directly below a mapped one."""
-    return _listed(name, "slaves")
+    return _related_devices(name, "slaves")
 
 
 def program(name: str, package: str) -> str:
@@ -179,7 +179,7 @@ def program(name: str, package: str) -> str:
     return path
 
 
-def _listed(name: str, relation: str) -> list[str]:
+def _related_devices(name: str, relation: str) -> list[str]:
     return sorted(glob("*", root_dir=f"{_folder(name)}/{relation}"))
 
 

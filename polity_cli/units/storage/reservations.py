@@ -25,7 +25,7 @@ from polity_cli.system.manual import manual_page
 from polity_cli.units.storage.interface import Access
 from polity_cli.units.storage.scsi import Conflict, Reservation, ScsiDisk
 
-_ROUNDS = 5
+_MAX_ATTEMPTS = 5
 """The maximum number of attempts. Each former holder that resumes during an attempt may require another."""
 
 
@@ -159,7 +159,7 @@ def restore_blocked_paths(disk: ScsiDisk, key: Key, access: Access) -> None:
 
 def shut_out_others(disk: ScsiDisk, key: Key, access: Access) -> None:
     """Remove the keys of earlier holders, and reserve the disk: steps 2 to 5 above."""
-    for _ in range(_ROUNDS):
+    for _ in range(_MAX_ATTEMPTS):
         others = confirmed_competitors(disk, key, access)
         with suppress(Conflict):  # a key has gone meanwhile, perhaps this node's
             for other in in_removal_order(disk, others):

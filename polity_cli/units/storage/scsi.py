@@ -19,8 +19,8 @@ _NOT_READY = (2, 12, 13)
 _UNSUPPORTED = (5, 9, 19)
 _UNIT_ATTENTION = 6
 _CONFLICT = 24
-_ATTEMPTS = 8
-"""A disk reports each event, such as a reset or a lost key, by failing one command."""
+_MAX_ATTEMPTS = 8
+"""How often to send a command. A disk reports each event, such as a reset, by failing one command."""
 _EMPTY_MODE_SELECT = ("--send=4 --infile=/dev/zero", "15 10 00 00 04 00")
 _HARMLESS_WRITES = (
     ("", "2a 00 00 00 00 00 00 00 00 00"),  # WRITE of no blocks, which QEMU answers by itself
@@ -94,7 +94,7 @@ class ScsiDisk:
     def keys(self) -> set[int]:
         output = self._send("--in", "--read-keys")
         if "registered reservation key" not in output:
-            raise self._garbled(output)
+            raise self._unexpected_output_error(output)
         return {int(key, 16) for key in re.findall(r"^\s+(0x[0-9a-f]+)$", output, re.MULTILINE)}
 
     def reservation(self) -> Reservation | None:
@@ -102,7 +102,7 @@ class ScsiDisk:
         if match := re.search(r"Key=(0x[0-9a-f]+)", output):
             return Reservation(int(match[1], 16), _TYPE_NAME in output)
         if "NO reservation held" not in output:
-            raise self._garbled(output)
+            raise self._unexpected_output_error(output)
         return None
 
     def register(self, key: int) -> None:
@@ -200,21 +200,21 @@ class ScsiDisk:
 
     def _replace_key(self, path: str, old: int, new: int) -> None:
         keys = (f"--param-rk={old:#x}", f"--param-sark={new:#x}")
-        _persist(path, "--out", "--register", *keys, *self._persistence)
+        _run_sg_persist(path, "--out", "--register", *keys, *self._persistence)
 
     def _send(self, *options: str) -> str:
         """Send a command over the first path that answers."""
         *others, last = self.paths()
         for path in others:
             try:
-                return _persist(path, *options)
+                return _run_sg_persist(path, *options)
             except (Conflict, Unsupported):
                 raise
             except Unfit as error:
                 logger.debug("trying the next path, because %s", error)
-        return _persist(last, *options)
+        return _run_sg_persist(last, *options)
 
-    def _garbled(self, output: str) -> Unfit:
+    def _unexpected_output_error(self, output: str) -> Unfit:
         return Unfit(
             f"unexpected output from sg_persist for {self.path}: {output!r}",
             hint="report this as a bug in polity",
@@ -246,7 +246,7 @@ class MultipathDisk(ScsiDisk):
 
     def _register_paths(self, *options: str) -> None:
         """Register through mpathpersist, which also tells multipathd the key."""
-        _output(self.path, run("mpathpersist", *options, self.path))
+        _checked_output(self.path, run("mpathpersist", *options, self.path))
 
     def _ask_daemon(self, *args: str) -> str:
         done = run("multipathd", *args)
@@ -289,13 +289,13 @@ def _send_raw(path: str, options: str, command: str) -> None:
     _command(path, "sg_raw", "--readonly", *options.split(), path, *command.split())
 
 
-def _persist(path: str, *options: str) -> str:
+def _run_sg_persist(path: str, *options: str) -> str:
     # udev probes a disk again whenever a program has had it open for writing.
     return _command(path, "sg_persist", "--no-inquiry", "--readonly", *options, path)
 
 
 def _command(path: str, *args: str) -> str:
-    for _ in range(_ATTEMPTS):
+    for _ in range(_MAX_ATTEMPTS):
         done = run(*args)
         if done.returncode != _UNIT_ATTENTION:
             break
@@ -307,10 +307,10 @@ def _command(path: str, *args: str) -> str:
         raise Unsupported(f"{path} does not support SCSI persistent reservations", hint=devices.OTHER_FENCES)
     if done.returncode in _NOT_READY:
         raise NotReady(f"{path} reports that it is not ready", hint=UNREACHABLE_HINT)
-    return _output(path, done)
+    return _checked_output(path, done)
 
 
-def _output(path: str, done: subprocess.CompletedProcess[str]) -> str:
+def _checked_output(path: str, done: subprocess.CompletedProcess[str]) -> str:
     if done.returncode:
         why = " ".join((done.stderr or done.stdout).split())
         raise Unfit(f"a SCSI command to {path} failed: {why}", hint=UNREACHABLE_HINT)

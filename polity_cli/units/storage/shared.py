@@ -19,7 +19,7 @@ from polity_cli.units.storage.reservations import Key, ReservationTaken
 from polity_cli.units.storage.scsi import ScsiDisk
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
-_SEARCH_S = 60.0
+_SEARCH_INTERVAL_S = 60.0
 """The interval between searches for the disks while they are healthy. A volume group may gain disks."""
 _WHOLE_DISK_HINT = (
     f"a reservation covers the whole disk, so use a dedicated disk for this role; or {devices.OTHER_FENCES}"
@@ -31,6 +31,8 @@ _OWN_SESSION_HINT = (
 
 
 class SharedDisks(Storage):
+    """The SCSI disks below a service's mounts, which are fenced with persistent reservations."""
+
     def __init__(self, definition: Definition) -> None:
         self._definition = definition
         self._role_key = Key.of(definition.role)
@@ -41,7 +43,7 @@ class SharedDisks(Storage):
     # For commands and the inspection
 
     def admit(self, node: str) -> list[str]:
-        disks = self._search()
+        disks = self._find_disks()
         for problem in self._other_uses(disks):
             raise BadInput(problem.text, hint=problem.hint)
         key = Key.of(self._definition.role, node)
@@ -66,14 +68,14 @@ class SharedDisks(Storage):
 
     def problems(self) -> Iterator[ServiceProblem]:
         try:
-            disks = self._search()
+            disks = self._find_disks()
         except Unfit:  # the supervisor's checks report this, and notice a recovery sooner
             return
         yield from self._other_uses(disks)
 
     def prove_refusal(self, node: str) -> list[str]:
         seen = []
-        for disk in self._search():
+        for disk in self._find_disks():
             reservation = reservations.reservation_of_role(disk, self._role_key)
             if reservation and Key.of(self._definition.role, node).shares_node(reservation):
                 raise StillWorking(
@@ -98,11 +100,11 @@ class SharedDisks(Storage):
         return seen
 
     def is_fenced(self) -> bool:
-        return any(map(self._is_reserved, self._search()))
+        return any(map(self._is_reserved, self._find_disks()))
 
     def unfence(self, session: Session) -> None:
         key = Key.of(self._definition.role, session.node)
-        for disk in filter(self._is_reserved, self._search()):
+        for disk in filter(self._is_reserved, self._find_disks()):
             disk.register(key.number)
             disk.clear(key.number)
 
@@ -128,7 +130,7 @@ class SharedDisks(Storage):
     def check_standby(self, client: Client) -> Condition:
         try:
             if boottime_s() >= self._search_at_s:
-                for disk in self._search():
+                for disk in self._find_disks():
                     disk.check_support()
             for disk in self._disks:
                 reservations.reservation_of_role(disk, self._role_key)
@@ -139,7 +141,7 @@ class SharedDisks(Storage):
 
     def take(self, access: Access, *, is_in_use: bool) -> None:
         take = reservations.take_in_use if is_in_use else reservations.take
-        for disk in self._search():
+        for disk in self._find_disks():
             take(disk, self._key(access), access)
             logger.info("%s has reserved %s", access.node, disk.path)
 
@@ -150,16 +152,16 @@ class SharedDisks(Storage):
             if is_recent and all(reservations.is_held(disk, key) for disk in self._disks):
                 return Condition()
         try:
-            disks = self._search(is_mounted=True)  # another disk may have got the name of a lost one
+            disks = self._find_disks(is_mounted=True)  # another disk may have got the name of a lost one
             lost = [disk for disk in disks if not reservations.is_held(disk, key)]
         except ReservationTaken:
             raise
         except (Unfit, OSError) as error:
             text = f"polity cannot check the reservation: {error}"
             return Condition((ServiceProblem(Effect.DOUBTFUL, text, scsi.UNREACHABLE_HINT),))
-        return Condition(tuple(problem for disk in lost for problem in self._take_again(disk, access)))
+        return Condition(tuple(problem for disk in lost for problem in self._reserve_again(disk, access)))
 
-    def _take_again(self, disk: ScsiDisk, access: Access) -> Iterator[ServiceProblem]:
+    def _reserve_again(self, disk: ScsiDisk, access: Access) -> Iterator[ServiceProblem]:
         try:
             reservations.take_in_use(disk, self._key(access), access)
         except ReservationTaken:
@@ -179,7 +181,7 @@ class SharedDisks(Storage):
     def _key(self, access: Access) -> Key:
         return Key.of(self._definition.role, access.node, access.term)
 
-    def _search(self, *, is_mounted: bool = False) -> list[ScsiDisk]:
+    def _find_disks(self, *, is_mounted: bool = False) -> list[ScsiDisk]:
         """Find the disks again. If `is_mounted`, keep the known sources, since fstab may have been edited."""
         self._search_at_s = -inf
         if not (is_mounted and self._sources):
@@ -190,7 +192,7 @@ class SharedDisks(Storage):
                 f"--fence disk cannot find a disk for {self._definition.text}", hint=devices.OTHER_FENCES
             )
         self._disks = [scsi.disk_named(name) for name in names]
-        self._search_at_s = boottime_s() + _SEARCH_S
+        self._search_at_s = boottime_s() + _SEARCH_INTERVAL_S
         return self._disks
 
 

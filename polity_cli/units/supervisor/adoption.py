@@ -4,6 +4,8 @@ Only `polity service add` requests an adoption, and the request is valid once, b
 no way to know what the resources have missed. A service is adopted only if it ran nowhere else in the
 meantime. If another node has used the disk, this node's caches are stale, so the resources are stopped as on
 any standby.
+
+A *tenure* is the voters' record of one term of a role or work lock, including its holder.
 """
 
 import os
@@ -28,7 +30,10 @@ from polity_cli.units.supervisor.rules.decision import RETRY_S
 from polity_cli.units.supervisor.rules.facts import AdoptionFacts, LeaseFacts
 
 LIMIT_S = 30.0
-"""Allows for two elections with slow hook voters. Until then the resources keep running without a lease."""
+"""The timeout for an adoption, which allows for two elections with slow hook voters.
+
+Until then the resources keep running without a lease.
+"""
 
 
 class Adoption:
@@ -67,9 +72,9 @@ class Adoption:
     def obstacle(self, session: Session) -> str:
         """Return why this node cannot have the role without waiting, or "". Raises PolityError."""
         job = self._job
-        if not session.tenure_of(mark_of(session.node), deadline=_soon()).is_vacant:
+        if not session.tenure_of(mark_of(session.node), deadline=_query_deadline()).is_vacant:
             return f"{session.node} is drained"
-        seats = seat_names(session, job.role, job.seats, _soon())
+        seats = seat_names(session, job.role, job.seats, _query_deadline())
         obstacles = [self._obstacle_of(session, seat) for seat in seats]
         return obstacles[0] if all(obstacles) else ""
 
@@ -83,19 +88,19 @@ class Adoption:
 
     def _obstacle_of(self, session: Session, seat: str) -> str:
         for name in (seat, lock_of(seat)):
-            tenure = session.tenure_of(name, deadline=_soon())
+            tenure = session.tenure_of(name, deadline=_query_deadline())
             if tenure.is_paused:
                 return f"{seat} is paused"
             if tenure.holder not in (None, session.node):
                 return f"{tenure.holder} holds {seat}"
-            worker = node_with_work(session, name, tenure, _soon())
-            if worker not in (None, session.node):
-                return f"{seat} may still be running on {worker}"
+            active_node = node_with_work(session, name, tenure, _query_deadline())
+            if active_node not in (None, session.node):
+                return f"{seat} may still be running on {active_node}"
         self._free_locks.setdefault(lock_of(seat), tenure)
         return ""
 
 
-def gap_in(states: Mapping[str, State]) -> str:
+def describe_start_order_gap(states: Mapping[str, State]) -> str:
     """Describe a unit that is running while an earlier one, such as its mount, is down; or return ""."""
     missing = ""
     for unit, state in states.items():
@@ -127,5 +132,5 @@ def _request_file(service: ManagedService) -> str:
     return f"{service.runtime_folder},adopt"
 
 
-def _soon() -> Deadline:
+def _query_deadline() -> Deadline:
     return Deadline(QUERY_TIMEOUT_S)

@@ -16,6 +16,8 @@ from polity_cli.units.supervisor.rules.facts import CheckFacts
 
 
 class Checks:
+    """Runs the service's health checks. A *probe* is an extra check ahead of the configured interval."""
+
     def __init__(self, node: NodeParts) -> None:
         self.passed_s = -inf
         """See `Readiness`."""

@@ -32,15 +32,15 @@ from polity_cli.units.supervisor.orders import OrderInbox, Replace, StepDown, Un
 from polity_cli.units.supervisor.record import Mode, Record
 from polity_cli.units.supervisor.replacement import Package
 
-_ORDERS = "control"
-_RECORD = "record"
+_CONTROL_SOCKET = "control"
+_RECORD_SOCKET = "record"
 _OK = "ok"
 _LONGEST_MESSAGE = 4096
 _LONGEST_RECORD = 1 << 18
 _ANSWER_S = 2.0
-"""A dedicated thread sends the record, so only a frozen or starved process takes longer than this."""
+"""The timeout for a reply. A dedicated thread sends it, so only a frozen or starved process is slower."""
 _RETRY_S = 0.1
-"""Nothing listens while a supervisor is being replaced."""
+"""The delay between connection attempts. Nothing listens while a supervisor is being replaced."""
 
 
 class ControlCommand(StrEnum):
@@ -73,14 +73,16 @@ class Control:
 
     def start(self, on_reload_error: Callable[[str], object]) -> None:
         """Start accepting requests. Reads of the record block until the first `publish`. Raises OSError."""
-        start_thread("polity record", self._serve_record, _listen(self._service, _RECORD, 0o666))
-        start_thread("polity control", self._serve, _listen(self._service, _ORDERS, 0o600), on_reload_error)
+        start_thread("polity record", self._serve_record, _listen(self._service, _RECORD_SOCKET, 0o666))
+        start_thread(
+            "polity control", self._serve, _listen(self._service, _CONTROL_SOCKET, 0o600), on_reload_error
+        )
 
     def publish(self, record: Record) -> None:
         """Serve this record from now on. This never blocks on a client or a disk."""
-        is_news = self._record is None or record.left != self._record.left
-        if is_news and record.mode is not Mode.ENDED:
-            _note_block(self._service, record)
+        has_block_changed = self._record is None or record.left != self._record.left
+        if has_block_changed and record.mode is not Mode.ENDED:
+            _update_block_file(self._service, record)
         self._record = record
         self._has_record.set()
 
@@ -171,10 +173,10 @@ class Control:
         supervisor_command = SupervisorCommand.of(command)
         if not supervisor_command.program:
             return f"{self._service.supervisor_file} has no command"
-        if cause := definition_change.new_identity(self._supervisor_command, supervisor_command):
+        if cause := definition_change.identity_change(self._supervisor_command, supervisor_command):
             return f"{cause}, which needs a new supervisor"
         try:
-            start_s = replacement.try_out(command)
+            start_s = replacement.measure_test_start(command)
         except Unfit as error:
             return str(error)
         order = Replace(
@@ -211,7 +213,7 @@ def _cause_file(service: ManagedService) -> str:
     return f"{service.runtime_folder}/stop-cause"
 
 
-def _note_block(service: ManagedService, record: Record) -> None:
+def _update_block_file(service: ManagedService, record: Record) -> None:
     """Save the record of a blocked stop so that it survives this process, or delete it once unblocked."""
     with suppress(OSError):
         if record.left:
@@ -236,14 +238,14 @@ def _block_file(service: ManagedService) -> str:
 
 def ask(service: ManagedService) -> Record:
     """Return the supervisor's record. Raises OSError, or ValueError if it ends before it answers."""
-    with _connection(service, _RECORD, _ANSWER_S) as connection:
+    with _connection(service, _RECORD_SOCKET, _ANSWER_S) as connection:
         return Record.decode(connection.recv(_LONGEST_RECORD))
 
 
 def takes_orders(service: ManagedService) -> bool:
     """Return whether a supervisor accepts requests. The socket file alone may be left from an old process."""
     try:
-        with _connection(service, _ORDERS, _ANSWER_S):
+        with _connection(service, _CONTROL_SOCKET, _ANSWER_S):
             return True
     except (BlockingIOError, PermissionError):  # its queue is full, or only root could find out
         return True
@@ -255,7 +257,7 @@ def order(service: ManagedService, verb: ControlCommand, deadline: Deadline) -> 
     """Send a request, and return its error or "". After a TimeoutError the request remains pending."""
     while left_s := deadline.left_s():
         try:
-            with _connection(service, _ORDERS, left_s) as connection:
+            with _connection(service, _CONTROL_SOCKET, left_s) as connection:
                 connection.send(verb.encode())
                 answer = connection.recv(_LONGEST_MESSAGE).decode(errors="replace")
         except (ConnectionError, BlockingIOError):

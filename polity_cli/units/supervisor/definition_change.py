@@ -7,7 +7,7 @@ _IDENTITY = ("role", "namespace", "state-dir")
 """The options that determine which role a supervisor holds, and where its run file is."""
 
 
-def new_identity(old: SupervisorCommand, new: SupervisorCommand) -> str:
+def identity_change(old: SupervisorCommand, new: SupervisorCommand) -> str:
     """Return why the new definition needs a new supervisor rather than a reload, or ""."""
     for name in _IDENTITY:
         if old.value(name) != new.value(name):
@@ -33,6 +33,6 @@ def changes_resources(old: SupervisorCommand, new: SupervisorCommand) -> bool:
     return any(old.values(name) != new.values(name) for name in ("ip", "interface"))
 
 
-def lost_seat(seat: int, new: SupervisorCommand) -> str:
+def why_seat_is_lost(seat: int, new: SupervisorCommand) -> str:
     """Return why the holder of this seat must give it up, or ""."""
     return f"--max no longer includes seat {seat}" if seat > int(new.value("max") or 1) else ""

@@ -35,11 +35,11 @@ def suspect_until_s(mounted_s: float, lock: LeaseFacts | None) -> float:
     if lock is None:
         return mounted_s + _RECENT_S
     confirmed_s = lock.deadline_s - lock.bounds.grace_s
-    lapses_s = confirmed_s + lock.bounds.lease_s / CLOCKS_DIFFER
+    expires_s = confirmed_s + lock.bounds.lease_s / CLOCKS_DIFFER
     if mounted_s < confirmed_s:
         return -inf
-    if mounted_s < lapses_s:
-        return lapses_s  # an earlier successor means that this node's clock was paused
+    if mounted_s < expires_s:
+        return expires_s  # an earlier successor means that this node's clock was paused
     return mounted_s + _RECENT_S
 
 

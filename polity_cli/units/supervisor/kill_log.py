@@ -17,7 +17,7 @@ from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.wire.report import latest_kills
 
 _FLUSH_S = 5.0
-"""A disk that hangs must not hang the shutdown."""
+"""How long to wait for the last save. A disk that hangs must not hang the shutdown."""
 
 
 class KillLog:

@@ -1,4 +1,7 @@
-"""Defines the requests that a local command can send to a supervisor. `control.py` transports them."""
+"""Defines the requests that a local command can send to a supervisor. `control.py` transports them.
+
+Identifiers call such a request an `order`.
+"""
 
 from collections.abc import Callable
 from typing import NamedTuple

@@ -39,7 +39,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
     adopts = adoption.take_request(service)
     notify_socket = os.environ.pop("NOTIFY_SOCKET", "")  # child processes must not inherit it
     if not notify_socket:
-        raise _not_by_systemd()
+        raise _not_started_by_systemd_error()
     ending = StopSignal()
     package = replacement.receive()
     if package is not None:
@@ -84,8 +84,8 @@ def _own_service() -> ManagedService:
     for service in ManagedService.all():
         if service.runtime_folder == os.environ.get("RUNTIME_DIRECTORY"):
             return service
-    raise _not_by_systemd()
+    raise _not_started_by_systemd_error()
 
 
-def _not_by_systemd() -> BadInput:
+def _not_started_by_systemd_error() -> BadInput:
     return BadInput("only systemd may start this command", hint="use `polity service add`")

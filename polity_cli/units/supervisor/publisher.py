@@ -1,4 +1,7 @@
-"""Publishes a supervisor's state to systemd, local commands, the node's status report and the voters."""
+"""Publishes a supervisor's state to systemd, local commands, the node's status report and the voters.
+
+A *note* is the reason why this node is not eligible to take over, as stored by the voters.
+"""
 
 from contextlib import suppress
 from functools import partial
@@ -26,7 +29,7 @@ from polity_cli.version import __version__
 from polity_cli.wire.managed_services import Findings
 from polity_cli.wire.report import Phase
 
-_AT_WORK = (Mode.RUNNING, Mode.PINNED)
+_RUNNING_MODES = (Mode.RUNNING, Mode.PINNED)
 
 
 class StatusPublisher:
@@ -57,8 +60,8 @@ class StatusPublisher:
     def publish_findings(self, storage: Condition) -> None:
         """Send what the inspection and the checks of the storage have found, if that has changed."""
         inspected = self._inspected
-        only_of_storage = [problem for problem in storage.problems if problem not in inspected.problems]
-        findings = inspected._replace(problems=(*inspected.problems, *only_of_storage))
+        storage_problems = [problem for problem in storage.problems if problem not in inspected.problems]
+        findings = inspected._replace(problems=(*inspected.problems, *storage_problems))
         if findings != self._findings:
             self._findings = findings
             self.reporter.on_findings(findings)
@@ -91,17 +94,17 @@ class StatusPublisher:
 
     def _report_phase(self, decision: Decision, facts: Facts) -> None:
         status = decision.status
-        is_at_work = decision.state.mode in _AT_WORK
-        if is_at_work and self._record is not None and self._record.mode not in _AT_WORK:
+        is_running = decision.state.mode in _RUNNING_MODES
+        if is_running and self._record is not None and self._record.mode not in _RUNNING_MODES:
             role, _ = facts.leases
             self.reporter.tell(Phase.STARTING, term=role.tenure.term)  # time the start from here
-        elif is_at_work and status.phase is Phase.STARTING and self._ends_maintenance(decision):
+        elif is_running and status.phase is Phase.STARTING and self._ends_maintenance(decision):
             role, _ = facts.leases
             self.reporter.tell(Phase.STARTING, term=role.tenure.term)
         if self._status.phase is Phase.UP and status.phase is Phase.STARTING:
             logger.info("%s is no longer up: %s", facts.job.role, status.why)
         if status.phase is not None:
-            self.reporter.tell(status.phase, "" if is_at_work else status.why)
+            self.reporter.tell(status.phase, "" if is_running else status.why)
 
     def _ends_maintenance(self, decision: Decision) -> bool:
         """Return whether a pin or a deliberate stop ends now. That time does not count as a slow start."""
@@ -160,7 +163,7 @@ class StatusPublisher:
         with suppress(PolityError), node.client.session(node.ending, QUERY_TIMEOUT_S) as session:
             self._unfit.withdraw_earlier(session, node.job.role)
 
-    def keep_note(self, stop: Stop) -> None:
+    def keep_unfit_note_current(self, stop: Stop) -> None:
         """Keep the voters informed of why this node is not a standby, and release seats transferred to it.
 
         The note is needed on nodes that vote through a hook, because they send no status report.
@@ -185,16 +188,16 @@ class StatusPublisher:
 
 def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
     """Return the fields of the report. `polity pin` and `polity unpin` wait for `lock_term`."""
-    is_at_work = decision.state.mode in _AT_WORK
+    is_running = decision.state.mode in _RUNNING_MODES
     is_pinned = decision.state.mode is Mode.PINNED
     snapshot = facts.members.snapshot
-    jobs = snapshot.jobs if is_at_work and snapshot else {}
+    jobs = snapshot.jobs if is_running and snapshot else {}
     fields: dict[str, object] = {
         "is_unit_stopping": "stop" in jobs.values(),
         "needs_quorum": _needs_quorum(decision.state.mode, facts),
         "is_pinned": not decision.timers.has_deadline,
-        "lock_term": decision.state.lock_term if is_at_work else 0,
-        "restarts": sum(facts.members.restarts.values()) if is_at_work else 0,
+        "lock_term": decision.state.lock_term if is_running else 0,
+        "restarts": sum(facts.members.restarts.values()) if is_running else 0,
         "without_mount": decision.status.without_mount,
         "missing_layer": decision.status.missing_layer,
         "running_service": snapshot.running_service if is_pinned and snapshot else "",
@@ -236,7 +239,7 @@ def _record_of(decision: Decision, facts: Facts, last: Record | None) -> Record:
         status.text,
         seat,
         facts.role.is_waiting,
-        has_held=mode in _AT_WORK or last.has_held,
+        has_held=mode in _RUNNING_MODES or last.has_held,
         failure=last.failure,
         failed_s=last.failed_s,
         awaits_retry=facts.role.awaits_retry,
@@ -244,14 +247,14 @@ def _record_of(decision: Decision, facts: Facts, last: Record | None) -> Record:
         is_rolling_back=bool(change_failure),
         change_failure=change_failure,
     )
-    if mode in _AT_WORK:
+    if mode in _RUNNING_MODES:
         return record._replace(
             phase=status.phase or Phase.STARTING,
             why_not_up=status.why,
             up_since_s=decision.state.readiness.up_since_s if status.phase is Phase.UP else 0.0,
             is_down=status.is_down,
         )
-    if last.mode in _AT_WORK and (failure := decision.state.stopping.ended.unhealthy):
+    if last.mode in _RUNNING_MODES and (failure := decision.state.stopping.ended.unhealthy):
         record = record._replace(failure=failure, failed_s=facts.members.now_s)
     if mode is Mode.BLOCKED:
         return record._replace(left=facts.members.stop.left, is_unchecked=facts.members.stop.is_unchecked)

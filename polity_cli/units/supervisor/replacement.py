@@ -31,10 +31,10 @@ from polity_cli.wire.electorate_codec import decode_record, encode_record
 FORMAT = "1"
 TRIAL_VARIABLE = "POLITY_TRIAL"
 """Asks the command to load its code and settings, to print the formats that it reads, and to exit."""
-_VARIABLE = "POLITY_INHERITANCE"
-_TRIAL_S = 60.0
+_HANDOVER_VARIABLE = "POLITY_INHERITANCE"
+_TEST_RUN_TIMEOUT_S = 60.0
 """The timeout for the test run. It is shorter than systemd's timeout for a reload."""
-_HELD_BACK = {signal.SIGTERM, signal.SIGINT}
+_BLOCKED_SIGNALS = {signal.SIGTERM, signal.SIGINT}
 
 
 class Package(NamedTuple):
@@ -52,12 +52,12 @@ class Package(NamedTuple):
     @property
     def descriptors(self) -> list[int]:
         fds = [self.caller, self.report]
-        if holding := self.inheritance.holding:
-            fds += [*holding.run_lock.fds, holding.run_lock.runner_socket]
+        if inherited_role := self.inheritance.holding:
+            fds += [*inherited_role.run_lock.fds, inherited_role.run_lock.runner_socket]
         return [fd for fd in fds if fd is not None]
 
 
-def try_out(command: Sequence[str]) -> float:
+def measure_test_start(command: Sequence[str]) -> float:
     """Return how many seconds the command needs to start. Raises Unfit unless it could take over."""
     began_s = monotonic()
     try:
@@ -66,10 +66,10 @@ def try_out(command: Sequence[str]) -> float:
             env=os.environ | {TRIAL_VARIABLE: FORMAT},
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            timeout=_TRIAL_S,
+            timeout=_TEST_RUN_TIMEOUT_S,
         )
     except subprocess.TimeoutExpired:
-        raise Unfit(f"the new program did not start within {_TRIAL_S:g} s") from None
+        raise Unfit(f"the new program did not start within {_TEST_RUN_TIMEOUT_S:g} s") from None
     except OSError as error:
         raise Unfit(f"{command[0]} cannot be started: {error.strerror}") from None
     if done.returncode or FORMAT.encode() not in done.stdout.split():
@@ -85,20 +85,20 @@ def _cause_in(stderr: bytes) -> str:
 
 def execute(command: Sequence[str], package: Package, notify_socket: str) -> NoReturn:
     """Replace this process with the new program. If that raises OSError, this program can continue."""
-    environment = os.environ | {_VARIABLE: encode(package), "NOTIFY_SOCKET": notify_socket}
-    signal.pthread_sigmask(signal.SIG_BLOCK, _HELD_BACK)  # until the new program has its handlers
+    environment = os.environ | {_HANDOVER_VARIABLE: encode(package), "NOTIFY_SOCKET": notify_socket}
+    signal.pthread_sigmask(signal.SIG_BLOCK, _BLOCKED_SIGNALS)  # until the new program has its handlers
     try:
         _set_inheritable(package, True)
         os.execve(command[0], list(command), environment)
     finally:
         _set_inheritable(package, False)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, _HELD_BACK)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _BLOCKED_SIGNALS)
 
 
 def receive() -> Package | None:
     """Return what the old program has handed over, if any. Call this once signals have their handlers."""
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, _HELD_BACK)
-    text = os.environ.pop(_VARIABLE, "")
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, _BLOCKED_SIGNALS)
+    text = os.environ.pop(_HANDOVER_VARIABLE, "")
     if not text:
         return None
     package = decode(text)
@@ -114,14 +114,14 @@ def _set_inheritable(package: Package, is_inheritable: bool) -> None:
 
 
 def encode(package: Package) -> str:
-    holding = package.inheritance.holding
+    inherited_role = package.inheritance.holding
     fields = {
         "format": FORMAT,
         "addresses": package.addresses,
         "caller": package.caller,
         "report": package.report,
         "was_stopped": package.inheritance.was_stopped,
-        "holding": holding and _fields_of(holding),
+        "holding": inherited_role and _encode_role(inherited_role),
     }
     data: bytes = msgpack.packb(fields, unicode_errors="surrogateescape")
     return data.hex()
@@ -129,21 +129,21 @@ def encode(package: Package) -> str:
 
 def decode(text: str) -> Package:
     fields = msgpack.unpackb(bytes.fromhex(text), unicode_errors="surrogateescape")
-    holding = fields["holding"] and _holding_of(fields["holding"])
-    inheritance = HandoverState(holding, fields["was_stopped"])
+    inherited_role = fields["holding"] and _decode_role(fields["holding"])
+    inheritance = HandoverState(inherited_role, fields["was_stopped"])
     return Package(inheritance, fields["addresses"], fields["caller"], fields["report"])
 
 
-def _fields_of(holding: InheritedRole) -> dict[str, Any]:
-    lock = holding.run_lock
-    return holding._asdict() | {
-        "electorate": encode_record(holding.electorate),
+def _encode_role(inherited_role: InheritedRole) -> dict[str, Any]:
+    lock = inherited_role.run_lock
+    return inherited_role._asdict() | {
+        "electorate": encode_record(inherited_role.electorate),
         "run_lock": [lock.path, lock.fd, lock.node_socket, lock.runner_socket, lock.name, lock.is_lent],
     }
 
 
-def _holding_of(fields: dict[str, Any]) -> InheritedRole:
-    """Undo `_fields_of`. The run lock is a file of this node, and `lock` is the cluster's work lock."""
+def _decode_role(fields: dict[str, Any]) -> InheritedRole:
+    """Undo `_encode_role`. The run lock is a file of this node, and `lock` is the cluster's work lock."""
     path, fd, *more = fields["run_lock"]
     run_lock = RunLock(path, fd)
     run_lock.node_socket, run_lock.runner_socket, run_lock.name, run_lock.is_lent = more
@@ -153,13 +153,13 @@ def _holding_of(fields: dict[str, Any]) -> InheritedRole:
     return InheritedRole(**known)._replace(
         electorate=decode_record(fields["electorate"]),
         run_lock=run_lock,
-        role=_lease_of(fields["role"]),
-        lock=fields["lock"] and _lease_of(fields["lock"]),
+        role=_decode_lease(fields["role"]),
+        lock=fields["lock"] and _decode_lease(fields["lock"]),
         marks=marks and {unit: StartMark(Stage(stage), since_s) for unit, (stage, since_s) in marks.items()},
         readiness=readiness and Readiness(*readiness),
     )
 
 
-def _lease_of(values: list[Any]) -> InheritedLease:
+def _decode_lease(values: list[Any]) -> InheritedLease:
     name, tenure, lease_ends_s = values
     return InheritedLease(name, Tenure(*tenure), lease_ends_s)

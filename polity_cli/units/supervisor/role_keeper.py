@@ -1,4 +1,8 @@
-"""Acquires, renews and releases the role of a managed service."""
+"""Acquires, renews and releases the role of a managed service.
+
+A *run* (`ServiceRun`) is one cycle of waiting for the role, holding it and releasing it. A *tenure* is
+the voters' record of one term of a role or work lock, including its holder.
+"""
 
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -26,7 +30,7 @@ from polity_cli.units.supervisor.rules.facts import OwnRoleFacts
 from polity_cli.units.supervisor.stop_limit import StopLimit
 from polity_cli.units.supervisor.supervisor_run import ServiceRun
 
-_REASON = "its work is pinned here"
+_REACQUIRE_REASON = "its work is pinned here"
 
 
 class RoleKeeper:
@@ -41,7 +45,7 @@ class RoleKeeper:
         self._run: ServiceRun | None = None
         self._stop_limit: StopLimit | None = None
         self._is_dropped = False
-        self._shown_command: ExitStack | None = None
+        self._active_marker: ExitStack | None = None
 
     @property
     def held(self) -> HeldRole:
@@ -87,22 +91,22 @@ class RoleKeeper:
         """Continue with the role of the program that this one has replaced."""
         self._run = self._new_run()
         self._run.steps.local_lock.current = held.lock
-        self._hold(held, held.due_now(), is_pinned=is_pinned)
+        self._start_renewing(held, held.due_now(), is_pinned=is_pinned)
         self.work_term = work_term or held.tenure.term
 
-    def show_work(self) -> None:
+    def mark_role_active(self) -> None:
         """Mark the role as active until `close`, so that a lock or job started by a unit can detect it."""
-        if self._shown_command is None:
-            self._shown_command = ExitStack()
-            self._shown_command.enter_context(showing_command(self.held.lock.name, self.work_term))
+        if self._active_marker is None:
+            self._active_marker = ExitStack()
+            self._active_marker.enter_context(showing_command(self.held.lock.name, self.work_term))
 
     def close(self, _: object = None) -> None:
         """Forget the run, and unlock the role on this node."""
-        if self._shown_command is not None:
-            self._shown_command.close()
+        if self._active_marker is not None:
+            self._active_marker.close()
         if self._run is not None:
             self._run.steps.close()
-        self._shown_command = None
+        self._active_marker = None
         self._run = None
         self.renewals = None
         self._stop_limit = None
@@ -118,10 +122,10 @@ class RoleKeeper:
         if held is None:
             self.close()
         else:
-            self._hold(held, held, is_pinned=False)
+            self._start_renewing(held, held, is_pinned=False)
             self.work_term = held.tenure.term
 
-    def _hold(self, held: HeldRole, due: HeldRole, *, is_pinned: bool) -> None:
+    def _start_renewing(self, held: HeldRole, due: HeldRole, *, is_pinned: bool) -> None:
         holder = held.new_holder(inf)
         holder.is_pinned = is_pinned
         self.renewals = Renewals(due, holder, self._node.waker.wake, self._tolerates)
@@ -134,9 +138,9 @@ class RoleKeeper:
         """Reacquire the role of a pinned service. Older standbys take it when its lease expires."""
         assert self.renewals is not None
         assert self.renewals.other_tenure is not None
-        return Task(partial(_regain, self.held, self.renewals.other_tenure), self._on_regained)
+        return Task(partial(_reacquire, self.held, self.renewals.other_tenure), self._on_reacquired)
 
-    def _on_regained(self, tenure: Tenure | None) -> None:
+    def _on_reacquired(self, tenure: Tenure | None) -> None:
         if tenure is not None and self.renewals is not None:
             logger.info(
                 "%s reacquired %s, because the service is pinned to it", tenure.holder, self.held.job.role
@@ -194,7 +198,7 @@ def _restore_pause(held: HeldRole) -> None:
         disk_pins.restore_pause(session, held.job.role, held.tenure, Deadline(QUERY_TIMEOUT_S))
 
 
-def _regain(held: HeldRole, other: Tenure, stop: Stop) -> Tenure | None:
+def _reacquire(held: HeldRole, other: Tenure, stop: Stop) -> Tenure | None:
     """Try to reacquire the role, and return the new tenure. On failure, wait briefly and return None."""
     role = held.job.role
     logger.debug(
@@ -203,10 +207,16 @@ def _regain(held: HeldRole, other: Tenure, stop: Stop) -> Tenure | None:
     deadline = Deadline(QUERY_TIMEOUT_S)
     with suppress(PolityError), held.session(QUERY_TIMEOUT_S, stop) as session:
         if other.is_vacant:
-            outcome = session.elect(role, leased=True, reason=_REASON, deadline=deadline)
+            outcome = session.elect(role, leased=True, reason=_REACQUIRE_REASON, deadline=deadline)
         else:
             outcome = session.transfer(
-                role, held.node, term=other.term, anew=True, leased=True, reason=_REASON, deadline=deadline
+                role,
+                held.node,
+                term=other.term,
+                anew=True,
+                leased=True,
+                reason=_REACQUIRE_REASON,
+                deadline=deadline,
             )
         if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED):
             return outcome.tenure

@@ -14,7 +14,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 
 _QUICK_S = 0.1
-"""Most stops finish within this time, and then need no query."""
+"""The delay before the first extension. Most stops finish within it, and then need no query."""
 
 
 class StopLimit:

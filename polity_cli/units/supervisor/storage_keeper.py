@@ -25,8 +25,8 @@ from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
-_HINT = "check the storage, and this node's connection to it"
-_HANGS = ServiceProblem(Effect.DOUBTFUL, "the storage is not responding", _HINT)
+_STORAGE_HINT = "check the storage, and this node's connection to it"
+_NOT_RESPONDING = ServiceProblem(Effect.DOUBTFUL, "the storage is not responding", _STORAGE_HINT)
 
 
 class _StorageGoal(Enum):
@@ -66,9 +66,9 @@ class StorageKeeper:
         self._thread: Future[None] | None = None
         self._called_s = inf
         """When the current storage call began."""
-        self._unfit: ServiceProblem | None = None
+        self._standby_problem: ServiceProblem | None = None
         """The problem from the last standby check. It is kept during the cleanup that it triggers."""
-        self._are_members_gone = False
+        self._are_resources_stopped = False
         self._was_adopting = False
 
     # Observe
@@ -83,7 +83,7 @@ class StorageKeeper:
         A holder's failure is added as a warning, since a pin keeps it running.
         """
         condition = self._period.result.condition
-        problem = _HANGS if self._hangs else condition.unfit
+        problem = _NOT_RESPONDING if self._is_hung else condition.unfit
         if problem is None or self._period.goal is not _StorageGoal.HOLD:
             return condition
         return condition._replace(problems=(*condition.problems, problem._replace(effect=Effect.DOUBTFUL)))
@@ -92,26 +92,26 @@ class StorageKeeper:
         """Return why the node cannot be a standby or continue its term. This is thread-safe."""
         period = self._period
         holds = period.goal is _StorageGoal.HOLD
-        problem = period.result.condition.unfit if holds else self._unfit
-        is_at_work = holds and (period.result.is_done or period.is_adopted)
-        if self._hangs and not is_at_work:
-            problem = _HANGS
+        problem = period.result.condition.unfit if holds else self._standby_problem
+        is_running = holds and (period.result.is_done or period.is_adopted)
+        if self._is_hung and not is_running:
+            problem = _NOT_RESPONDING
         is_excused = (self._storage or Storage).predicts_failures
         return EligibilityProblem(problem.text, problem.hint, is_excused) if problem else None
 
-    def after_members(self, stop: StopFacts) -> StopFacts:
+    def with_storage_release(self, stop: StopFacts) -> StopFacts:
         """Return the progress of a stop, with the release of the storage as its last step."""
-        self._are_members_gone = stop.is_gone
+        self._are_resources_stopped = stop.is_gone
         needs_release = self._is_needed and (self._storage is None or self._storage.needs_release)
         result = self._period.result if self._period.goal is _StorageGoal.RELEASE else _StorageResult()
         if not (stop.is_gone and needs_release) or result.is_done:
             return stop
-        if problem := _HANGS if self._hangs else result.condition.unfit:
+        if problem := _NOT_RESPONDING if self._is_hung else result.condition.unfit:
             return StopFacts(left=problem.text, is_under_way=False, is_stuck=True)
         return StopFacts(left="the storage is not yet released")
 
     @property
-    def _hangs(self) -> bool:
+    def _is_hung(self) -> bool:
         return boottime_s() > self._called_s + (self._storage or Storage).wait_limit_s
 
     # Act
@@ -139,7 +139,7 @@ class StorageKeeper:
         if mode in (Mode.RUNNING, Mode.PINNED):
             return _StorageGoal.HOLD
         if mode in (Mode.STOPPING, Mode.BLOCKED):
-            return _StorageGoal.RELEASE if self._are_members_gone else _StorageGoal.ASSIST_STOP
+            return _StorageGoal.RELEASE if self._are_resources_stopped else _StorageGoal.ASSIST_STOP
         if mode in (Mode.LET_GO, Mode.ENDED, Mode.WITHDRAWING):
             return _StorageGoal.LEAVE
         return _StorageGoal.STAND_BY
@@ -154,7 +154,7 @@ class StorageKeeper:
             # If HOLD is the first goal, this program has inherited the storage in a reload.
             period.result = _StorageResult(is_done=self._thread is None)
         elif goal is _StorageGoal.STAND_BY:
-            period.result = _StorageResult(condition=Condition(unfit=self._unfit))
+            period.result = _StorageResult(condition=Condition(unfit=self._standby_problem))
         earlier = self._period
         self._period = period
         earlier.over.set()
@@ -166,13 +166,13 @@ class StorageKeeper:
             period = self._period
             self._called_s = boottime_s()
             result, pause_s = self._attempt(period)
-            has_hung = self._hangs
+            has_hung = self._is_hung
             self._called_s = inf
             for problem in result.condition.problems:
                 if problem not in period.result.condition.problems and not period.over.is_set():
                     logger.warning("%s; %s", problem.text, problem.hint)
             if period.goal is _StorageGoal.STAND_BY:
-                self._unfit = result.condition.unfit
+                self._standby_problem = result.condition.unfit
             if result != period.result or has_hung:
                 period.result = result
                 self._node.waker.wake()
@@ -185,7 +185,7 @@ class StorageKeeper:
             self._storage = self._storage or registry.storage_of(self._node.definition)
             return self._call(self._storage, period)
         except (Unfit, OSError) as error:
-            hint = error.hint if isinstance(error, Unfit) else _HINT
+            hint = error.hint if isinstance(error, Unfit) else _STORAGE_HINT
             condition = Condition(unfit=ServiceProblem(Effect.UNFIT, str(error), hint))
             if self._storage is None and period.goal is _StorageGoal.HOLD and period.result.is_done:
                 # Failing to look up the storage after a reload says nothing about the running service.

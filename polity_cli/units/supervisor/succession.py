@@ -39,19 +39,19 @@ class SupervisorReplacement:
     # The old program
 
     def pending(self) -> OrderFacts | None:
-        order = self._node.control.orders.pending
-        if order is None:
+        request = self._node.control.orders.pending
+        if request is None:
             self._pending = None
-        elif self._pending is None or self._pending.order is not order:
-            self._pending = OrderFacts(order, boottime_s(), self._obstacle_to_restart(order))
+        elif self._pending is None or self._pending.order is not request:
+            self._pending = OrderFacts(request, boottime_s(), self._obstacle_to_restart(request))
         return self._pending
 
-    def _obstacle_to_restart(self, order: AnyOrder) -> str:
+    def _obstacle_to_restart(self, request: AnyOrder) -> str:
         """Return why the resources could not restart with the new definition, or ""."""
-        if not isinstance(order, Replace) or not order.restart_cause:
+        if not isinstance(request, Replace) or not request.restart_cause:
             return ""
         try:
-            self._node.fences[Fence(order.fence or Fence.NONE)].timeout_s()
+            self._node.fences[Fence(request.fence or Fence.NONE)].timeout_s()
         except ValueError:
             return (
                 "the running supervisor is too old for that fence; restore the previous definition, and run "
@@ -62,51 +62,55 @@ class SupervisorReplacement:
         return ""
 
     @property
-    def _order(self) -> Replace:
+    def _reload_request(self) -> Replace:
         assert self._pending is not None
         assert isinstance(self._pending.order, Replace)
         return self._pending.order
 
     def prolonging(self) -> Task:
-        order = self._order
+        request = self._reload_request
         held = [renewals for renewals in (self._role.renewals, self._lock_manager.renewals) if renewals]
-        short = [one for one in held if not request_rules.has_time_for(order, lease_of(one), boottime_s())]
+        expiring_soon = [
+            one for one in held if not request_rules.has_time_for(request, lease_of(one), boottime_s())
+        ]
 
         def prolong(_: Stop) -> str:
             try:
-                for renewals in short:
-                    inheritance.prolong(order, renewals)
+                for renewals in expiring_soon:
+                    inheritance.prolong(request, renewals)
             except PolityError as error:
                 return str(error)
             return ""
 
         def on_result(error: str) -> None:
-            if error and self._pending is not None and self._pending.order is order:
+            if error and self._pending is not None and self._pending.order is request:
                 self._pending = self._pending._replace(error=error)
 
         role = self._node.job.role
         logger.debug(
-            "%s: extending the lease, because the new program needs %.1f s to start", role, order.start_s
+            "%s: extending the lease, because the new program needs %.1f s to start", role, request.start_s
         )
         return Task(prolong, on_result)
 
     def replace_program(self, decision: Decision) -> None:
         """Execute the new program, with no gap in the node's report. Returns only after a failure."""
-        handed_over = HandoverState(self._holding(decision), was_stopped=decision.state.mode is Mode.STOPPED)
-        self._node.control.execute(self._order, handed_over, self._reporter.descriptor)
+        handed_over = HandoverState(
+            self._role_to_hand_over(decision), was_stopped=decision.state.mode is Mode.STOPPED
+        )
+        self._node.control.execute(self._reload_request, handed_over, self._reporter.descriptor)
 
-    def _holding(self, decision: Decision) -> InheritedRole | None:
+    def _role_to_hand_over(self, decision: Decision) -> InheritedRole | None:
         if self._role.renewals is None:
             return None
         held = self._role.held
         electorate = self._node.client.newest(held.electorate)
-        holding = InheritedRole(
+        inherited_role = InheritedRole(
             held.node, held.job.seat, electorate, held.lock, InheritedLease.of(self._role.renewals)
         )
         if self._lock_manager.renewals is None:
-            return holding
+            return inherited_role
         state = decision.state
-        return holding._replace(
+        return inherited_role._replace(
             lock=InheritedLease.of(self._lock_manager.renewals),
             work_term=self._role.work_term,
             timeout_s=self._lock_manager.timeout_s,
@@ -121,46 +125,46 @@ class SupervisorReplacement:
     def inherit(self, state: RuleState, inherited: HandoverState) -> RuleState:
         """Renew what the old program has held, and return the state in which it has left off."""
         node = self._node
-        holding = inherited.holding
-        if holding is None:
-            is_unnoted = inherited.was_stopped and not state.stopped_s
-            return state._replace(stopped_s=monotonic()) if is_unnoted else state
-        phase = Phase.UP if holding.is_up else Phase.STARTING
-        self._reporter.tell(phase, seat=holding.role.name, term=holding.role.tenure.term)
-        self._reporter.describe(is_pinned=holding.is_pinned)
-        role = holding.held(holding.role, node.job, node.client)
-        self._role.inherit(role, holding.work_term, is_pinned=holding.is_pinned)
-        if holding.lock is None:
+        inherited_role = inherited.holding
+        if inherited_role is None:
+            is_stop_unrecorded = inherited.was_stopped and not state.stopped_s
+            return state._replace(stopped_s=monotonic()) if is_stop_unrecorded else state
+        phase = Phase.UP if inherited_role.is_up else Phase.STARTING
+        self._reporter.tell(phase, seat=inherited_role.role.name, term=inherited_role.role.tenure.term)
+        self._reporter.describe(is_pinned=inherited_role.is_pinned)
+        role = inherited_role.held(inherited_role.role, node.job, node.client)
+        self._role.inherit(role, inherited_role.work_term, is_pinned=inherited_role.is_pinned)
+        if inherited_role.lock is None:
             return state._replace(mode=Mode.AWAITING_LOCK)
-        self._lock_manager.use_fence(node.fence, holding.timeout_s)
+        self._lock_manager.use_fence(node.fence, inherited_role.timeout_s)
         job = node.job._replace(bounds=self._lock_manager.bounds, health=None)
-        lock = holding.held(holding.lock, job, node.client)
-        self._lock_manager.hold(lock, is_inherited=True, is_pinned=holding.is_pinned)
-        mode = Mode.PINNED if holding.is_pinned else Mode.RUNNING
+        lock = inherited_role.held(inherited_role.lock, job, node.client)
+        self._lock_manager.hold(lock, is_inherited=True, is_pinned=inherited_role.is_pinned)
+        mode = Mode.PINNED if inherited_role.is_pinned else Mode.RUNNING
         return state._replace(
             mode=mode,
-            progress=self._progress_in(holding),
-            readiness=_readiness_in(holding),
+            progress=self._progress_in(inherited_role),
+            readiness=_readiness_in(inherited_role),
             suspends_pause=disk_pins.suspends_pause(lock.tenure),
         )
 
-    def _progress_in(self, holding: InheritedRole) -> StartProgress:
+    def _progress_in(self, inherited_role: InheritedRole) -> StartProgress:
         """Return the old program's start progress.
 
         Units that the new definition appends still need a start.
         """
         progress = StartProgress.all_due(self._node.definition.units, monotonic())
-        if holding.marks is not None:
+        if inherited_role.marks is not None:
             return StartProgress(
-                {unit: holding.marks.get(unit, mark) for unit, mark in progress.marks.items()}
+                {unit: inherited_role.marks.get(unit, mark) for unit, mark in progress.marks.items()}
             )
-        for unit in self._node.group.units_with_turn() if holding.is_up else ():
+        for unit in self._node.group.units_with_turn() if inherited_role.is_up else ():
             progress = progress.marked(unit, Stage.STARTED, 0.0)
         return progress
 
 
-def _readiness_in(holding: InheritedRole) -> Readiness:
-    if holding.readiness is not None:
-        return holding.readiness
+def _readiness_in(inherited_role: InheritedRole) -> Readiness:
+    if inherited_role.readiness is not None:
+        return inherited_role.readiness
     now_s = monotonic()
-    return Readiness(changed_s=now_s, passed_s=now_s if holding.is_up else -inf)
+    return Readiness(changed_s=now_s, passed_s=now_s if inherited_role.is_up else -inf)

@@ -41,7 +41,7 @@ from polity_cli.units.supervisor.timers import TimerSetter
 from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
 from polity_cli.wire.report import Phase, ShutdownNotice
 
-_WITH_MEMBERS = (Mode.RUNNING, Mode.PINNED, Mode.STOPPING, Mode.BLOCKED, Mode.LET_GO)
+_MODES_WITH_ACTIVE_RESOURCES = (Mode.RUNNING, Mode.PINNED, Mode.STOPPING, Mode.BLOCKED, Mode.LET_GO)
 
 
 class Supervisor:
@@ -99,7 +99,7 @@ class Supervisor:
     def _begin(self, inherited: HandoverState | None, *, adopts: bool) -> None:
         """Set the initial state. Except in a reload or adoption, leftover resources are stopped first."""
         node = self._node
-        state = self._state = self._state._replace(stopped_s=node.group.noted_stop_s())
+        state = self._state = self._state._replace(stopped_s=node.group.recorded_stop_s())
         if inherited is not None:
             state = self._replacement.inherit(state, inherited)
         elif adopts:
@@ -144,7 +144,7 @@ class Supervisor:
             job=node.job,
             definition=node.definition,
             must_end=node.ending.is_set(),
-            members=members._replace(stop=self._storage.after_members(members.stop)),
+            members=members._replace(stop=self._storage.with_storage_release(members.stop)),
             lock=lock,
             timers=self._timers.facts(),
             has_storage=self._storage.is_taken,
@@ -160,7 +160,7 @@ class Supervisor:
 
     def _eligibility_problem(self, shutdown: ShutdownNotice | None) -> EligibilityProblem | None:
         """Return the failure that affects the active resources or, on a standby, would prevent a start."""
-        if self._state.mode in _WITH_MEMBERS:
+        if self._state.mode in _MODES_WITH_ACTIVE_RESOURCES:
             return problem_of(self._error) if self._error else self._storage.eligibility_problem()
         if shutdown is not None:
             return EligibilityProblem(shutdown.text, SHUTDOWN_HINT, is_excused=True)
@@ -178,21 +178,21 @@ class Supervisor:
     def _enter(self, state: RuleState) -> None:
         if state.stopped_s != self._state.stopped_s:
             self._node.group.note_stop(state.stopped_s)
-        if state.mode in _WITH_MEMBERS:
+        if state.mode in _MODES_WITH_ACTIVE_RESOURCES:
             self._adoption = None
         self._state = state
         self._storage.follow(state.mode, is_adopting=self._adoption is not None)
 
     def _act(self, decision: Decision) -> None:
         """Apply the decision. If that fails while the service is running, the next decision stops it."""
-        self._note_kill()
+        self._record_kill()
         self._error = None
         for renewals in (self._role.renewals, self._lock_manager.renewals):
             set_deadline(renewals, applies=decision.timers.has_deadline)
         try:
             self._timers.set(decision.timers)
             if decision.members.goal is ResourceGoal.RUN:
-                self._role.show_work()
+                self._role.mark_role_active()
             self._node.group.apply(decision.members, self._role.environment)
             if decision.checking is None or self._role.renewals is None:
                 self._checks.close()
@@ -204,7 +204,7 @@ class Supervisor:
             self._error = error
             self._node.waker.wake()
 
-    def _note_kill(self) -> None:
+    def _record_kill(self) -> None:
         removal = self._node.group.removal
         if removal is not None and removal.has_killed and not self._lock_manager.has_killed:
             self._lock_manager.has_killed = True
@@ -247,7 +247,7 @@ class Supervisor:
             case BackgroundTask.EXTEND_STOP:
                 return role.extending_stop()
             case BackgroundTask.NOTE_UNFIT:
-                return Task(self._publisher.keep_note)
+                return Task(self._publisher.keep_unfit_note_current)
             case BackgroundTask.DROP_ROLE:
                 return role.dropping(ended, to_pause=ended == FOR_PAUSE)
             case BackgroundTask.RELEASE_LOCK:
@@ -257,7 +257,7 @@ class Supervisor:
             case BackgroundTask.RELEASE_ROLE:
                 return role.releasing(ended, to_pause=ended == FOR_PAUSE)
             case BackgroundTask.AWAIT_POLITY:
-                return lock_manager.awaiting_polity()
+                return lock_manager.awaiting_cluster()
             case BackgroundTask.AWAIT_UNPIN:
                 return lock_manager.awaiting_unpin()
             case unknown:

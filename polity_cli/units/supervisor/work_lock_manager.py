@@ -1,4 +1,7 @@
-"""Acquires, renews and releases the work lock, which this node holds until its resources have stopped."""
+"""Acquires, renews and releases the work lock, which this node holds until its resources have stopped.
+
+A *tenure* is the voters' record of one term of a role or work lock, including its holder.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -34,13 +37,13 @@ class WorkLockManager:
         """Whether the service was sent SIGKILL since the lock was last released."""
         self._node = node
         self._double_mounts = double_mounts
-        self._is_owed = False
-        self._kept_name: str | None = None
+        self._must_release = False
+        self._pinned_lock_name: str | None = None
         """The name of a lock that is still pinned to this node, although the service has stopped."""
-        self._lacks_polity = False
+        self._is_cluster_unknown = False
         self._pin_seen_s: dict[int, float] = {}
         """When the latest pin became known here, by its term."""
-        self._news = ""
+        self._wait_reason = ""
         self._failures = 0
         fence = node.armed_fence() or node.fence
         self.use_fence(fence, fence.armed_timeout_s())
@@ -53,6 +56,7 @@ class WorkLockManager:
         self._lock = WorkLock(node.job, node.client, self.bounds, lapses=node.fence.lapses)
 
     def cover(self, deadline_s: float) -> FenceTiming:
+        """Return the timing with which to arm or extend the fence, given the lock's deadline."""
         return FenceTiming(deadline_s - self.bounds.grace_s, self.bounds, self.timeout_s)
 
     def facts(self, role: Renewals | None) -> LockFacts:
@@ -61,10 +65,10 @@ class WorkLockManager:
         return LockFacts(
             lease=lease_of(self.renewals) if self.renewals else None,
             lapses=self._node.fence.lapses,
-            is_owed=self._is_owed,
-            is_kept_for_pin=self._kept_name is not None,
-            lacks_polity=self._lacks_polity,
-            news=self._news,
+            is_owed=self._must_release,
+            is_kept_for_pin=self._pinned_lock_name is not None,
+            lacks_polity=self._is_cluster_unknown,
+            news=self._wait_reason,
             failures=self._failures,
         )
 
@@ -76,20 +80,20 @@ class WorkLockManager:
         holder.is_pinned = is_pinned
         holder.on_start(boottime_s())
         due = held.due_now() if is_inherited else held
-        self._is_owed = True
+        self._must_release = True
         self.renewals = Renewals(due, holder, self._node.waker.wake, self._continues_in)
         self.renewals.confirmer.start()
 
     def check_may_request(self, session: Session, seat: str) -> None:
         """Raise Busy if a pin or an earlier lock keeps this node from the seat. Any thread may call this."""
         name = lock_of(seat)
-        if self._kept_name not in (None, name):
+        if self._pinned_lock_name not in (None, name):
             raise Busy(f"another seat is pinned to {session.node}")
         with suppress(NotFounded):
             lock = session.tenure_of(name, deadline=Deadline(QUERY_TIMEOUT_S))
             if lock.is_pinned and lock.holder != session.node:
                 raise Busy(f"{seat} is pinned to {lock.holder}")
-            if self._lacks_polity:
+            if self._is_cluster_unknown:
                 raise Busy(f"{session.node} must first confirm to the voters that the service has stopped")
 
     def pin_on_request(self, session: Session, seat: str, request: Tenure) -> None:
@@ -100,7 +104,7 @@ class WorkLockManager:
                     f"{seat} should be pinned here, but its work lock (the permission to run it) is not free"
                 )
         finally:  # the lock may have been acquired despite an error, and must be released after the pin
-            self._kept_name = lock_of(seat)
+            self._pinned_lock_name = lock_of(seat)
             self._node.waker.wake()
 
     def _apply_renewals(self, role: Renewals | None) -> None:
@@ -143,15 +147,17 @@ class WorkLockManager:
     # Acquiring the lock
 
     def taking(self, seat: str, timeout_s: int) -> Task:
+        """Return a task that waits for the work lock of a seat. `timeout_s` is the fence's timeout."""
+
         def on_wait(why: str) -> None:
-            if why != self._news:
-                self._news = why
+            if why != self._wait_reason:
+                self._wait_reason = why
                 self._node.waker.wake()
 
-        self._lacks_polity = False
+        self._is_cluster_unknown = False
         self.use_fence(self._node.fence, timeout_s)
-        self._owe()
-        self._kept_name = None
+        self._require_release()
+        self._pinned_lock_name = None
         return Task(lambda stop: self._lock.take(seat, stop, on_wait), self.hold)
 
     def resuming(self) -> Task:
@@ -174,7 +180,7 @@ class WorkLockManager:
                 stop.wait(RETRY_S)
             return None
 
-        self._owe()
+        self._require_release()
         return Task(resume, self.hold)
 
     def restoring_lease(self) -> Task:
@@ -196,9 +202,9 @@ class WorkLockManager:
         )
         return Task(propose)
 
-    def _owe(self) -> None:
-        self._is_owed = True
-        self._news = ""
+    def _require_release(self) -> None:
+        self._must_release = True
+        self._wait_reason = ""
         self._failures = 0
 
     # Releasing the lock
@@ -209,7 +215,7 @@ class WorkLockManager:
         held = self.renewals.held
         # The role may keep its term, so only the lock's log can record a changed definition.
         reason = self._release_reason(reasons.CHANGED if is_for_new_definition else reasons.WORK_GONE)
-        return self._releasing_role(lambda: self._lock.release(held, reason))
+        return self._release_task(lambda: self._lock.release(held, reason))
 
     def freeing(self, afterwards: Callable[[], None]) -> Task:
         """Free whichever locks this node has, except a pinned one."""
@@ -220,14 +226,14 @@ class WorkLockManager:
             afterwards()
             return kept
 
-        return self._releasing_role(free)
+        return self._release_task(free)
 
     def awaiting_unpin(self) -> Task:
         """Wait for the unpin of a lock that this node kept.
 
         No other node can take it until it is released.
         """
-        name = str(self._kept_name)
+        name = str(self._pinned_lock_name)
 
         def has_ended(stop: Stop) -> bool:
             while not stop.wait(RETRY_S):
@@ -237,12 +243,12 @@ class WorkLockManager:
             return False
 
         def on_result(has_ended: bool) -> None:
-            if has_ended and self._kept_name == name and not self._is_owed:
-                self._owe()
+            if has_ended and self._pinned_lock_name == name and not self._must_release:
+                self._require_release()
 
         return Task(has_ended, on_result)
 
-    def awaiting_polity(self) -> Task:
+    def awaiting_cluster(self) -> Task:
         """Wait until this node finds its cluster, whose voters may still record a lock that it held."""
 
         def is_found(stop: Stop) -> bool:
@@ -253,15 +259,15 @@ class WorkLockManager:
             return False
 
         def on_result(is_found: bool) -> None:
-            if is_found and self._lacks_polity and not self._is_owed:
-                self._owe()
+            if is_found and self._is_cluster_unknown and not self._must_release:
+                self._require_release()
 
         return Task(is_found, on_result)
 
     def _release_reason(self, usual: str) -> str:
         return reasons.WORK_KILLED if self.has_killed else usual
 
-    def _releasing_role(self, release: Callable[[], str | None]) -> Task:
+    def _release_task(self, release: Callable[[], str | None]) -> Task:
         """Stop renewing, and try once to release. `release` returns the name of any lock that is kept."""
         lock = lease_of(self.renewals) if self.renewals else None
 
@@ -280,15 +286,15 @@ class WorkLockManager:
         return Task(attempt, self._on_released)
 
     def _on_released(self, result: str | PolityError | None) -> None:
-        self._lacks_polity = isinstance(result, NotFounded)
+        self._is_cluster_unknown = isinstance(result, NotFounded)
         if isinstance(result, NotFounded):  # do not wait: a standby may bootstrap the cluster
             result = None
         if isinstance(result, PolityError):
-            self._news = str(result)
+            self._wait_reason = str(result)
             self._failures += 1
             return
-        self._kept_name = result
-        self._is_owed = False
-        self._news = ""
+        self._pinned_lock_name = result
+        self._must_release = False
+        self._wait_reason = ""
         self._failures = 0
         self.has_killed = False

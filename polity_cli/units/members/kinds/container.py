@@ -1,4 +1,8 @@
-"""Manages a unit that runs a Docker or Podman container. `members/containers.py` talks to the engine."""
+"""Manages a unit that runs a Docker or Podman container. `members/containers.py` talks to the engine.
+
+A service's *members* are its resources: its units and virtual IPs. A unit's *workload* is the container
+or Compose stack that it starts.
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -49,7 +53,7 @@ class ContainerKind(ServiceKind):
         if DOCKER in definition.before_mounts:
             raise BadInput(f"{DOCKER} could run containers without {definition.mounts[-1]}", hint=hint)
 
-    def revivals(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
+    def auto_start_problems(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         container = Container.of(state)
         if container is None or self._is_engine_a_member(definition, state):
             return
@@ -87,8 +91,8 @@ class ContainerKind(ServiceKind):
         observation = super().observe(members, state)
         if self._is_engine_down(members, state):
             return observation
-        outside = self._observe_workload(state)
-        return observation if observation.lost and not outside.lost else outside
+        container_observation = self._observe_workload(state)
+        return observation if observation.lost and not container_observation.lost else container_observation
 
     def _observe_workload(self, state: State) -> ResourceObservation:
         container_state = self._watch.observe(state)
@@ -104,7 +108,7 @@ class ContainerKind(ServiceKind):
         """Return whether a client would wait at the socket for a daemon that only polity can start."""
         return self._is_engine_a_member(members.definition, state) and not is_running(members.states[DOCKER])
 
-    def _end_outside_work(self, state: State) -> None:
+    def _stop_external_leftovers(self, state: State) -> None:
         workload = self._workload(state)
         if workload and workload.presence():
             workload.end(kills=False)
@@ -112,8 +116,8 @@ class ContainerKind(ServiceKind):
     # Stopping
 
     def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
-        if left := super().presence(members, state, is_thorough=is_thorough):
-            return left
+        if remaining := super().presence(members, state, is_thorough=is_thorough):
+            return remaining
         workload = self._workload(state)
         if workload is None or self._is_engine_a_member(members.definition, state):
             return ""

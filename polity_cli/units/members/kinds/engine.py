@@ -14,6 +14,8 @@ from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 
 
 class EngineKind(ServiceKind):
+    """The unit docker.service, when it is listed as a resource."""
+
     # systemd would first stop the units that require Docker, whose stop commands wait for the dead daemon.
     restart_options = ("--job-mode=ignore-dependencies",)
 
@@ -32,24 +34,26 @@ class EngineKind(ServiceKind):
         return True
 
     def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
-        if left := super().presence(members, state, is_thorough=is_thorough):
-            return left
-        return self._throttle.presence(self._left_containers, is_thorough=is_thorough)
+        if remaining := super().presence(members, state, is_thorough=is_thorough):
+            return remaining
+        return self._throttle.presence(self._describe_remaining_containers, is_thorough=is_thorough)
 
-    def _left_containers(self) -> str:
-        left = engines.docker_processes()
-        return f"the containers of {self.name} have left {processes.describe(left)}" if left else ""
+    def _describe_remaining_containers(self) -> str:
+        remaining = engines.docker_processes()
+        return f"the containers of {self.name} have left {processes.describe(remaining)}" if remaining else ""
 
     def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
         """Stop the containers that have outlived the daemon, after a crash or because of live-restore."""
         super()._force(members, state, steps)
         if not (is_down(state) or steps.must_kill(self.name)):
             return
-        left = engines.docker_processes()
+        remaining = engines.docker_processes()
         key = f"containers of {self.name}"
-        if key not in steps.termed_s:
-            steps.termed_s[key] = monotonic()
-            processes.signal_all(left, signal.SIGTERM)
-        if left and (steps.must_kill(self.name) or monotonic() > steps.termed_s[key] + LONGEST_RETRY_S):
+        if key not in steps.sigterm_sent_s:
+            steps.sigterm_sent_s[key] = monotonic()
+            processes.signal_all(remaining, signal.SIGTERM)
+        if remaining and (
+            steps.must_kill(self.name) or monotonic() > steps.sigterm_sent_s[key] + LONGEST_RETRY_S
+        ):
             steps.killed.add(self.name)
-            processes.signal_all(left, signal.SIGKILL)
+            processes.signal_all(remaining, signal.SIGKILL)

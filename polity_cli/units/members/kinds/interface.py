@@ -1,4 +1,9 @@
-"""Defines the interface of a kind of resource, from the checks in `polity service add` to a verified stop."""
+"""Defines the interface of a kind of resource, from the checks in `polity service add` to a verified stop.
+
+A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+only while this node may run the service's resources. A *companion* is a unit that needs the permit along
+with a member, such as its socket or file system check.
+"""
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping
@@ -56,7 +61,7 @@ class MemberKind(ABC):
         """Like `check`, but for conditions that depend on the other members. It runs after `problems`."""
         return
 
-    def problem_of_file(self, state: State) -> ServiceProblem | None:
+    def unit_file_problem(self, state: State) -> ServiceProblem | None:
         """Return a problem if systemd has no usable file for the unit. The other checks are then skipped."""
         quoted = shell_word(self.name)
         if state["LoadState"] == LoadState.NOT_FOUND or state["Transient"] == "yes":
@@ -77,7 +82,7 @@ class MemberKind(ABC):
         """Yield what polity cannot monitor. This appears in the status, whereas `add` prints `caveats`."""
         yield from ()
 
-    def revivals(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
+    def auto_start_problems(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         """Yield anything that could start the resource without systemd.
 
         A plain service only gets a warning.
@@ -102,7 +107,7 @@ class MemberKind(ABC):
         """Return whether the resource may remain active after the unit's processes are killed."""
 
     @abstractmethod
-    def is_lasting(self, state: State) -> bool:
+    def stays_active_if_omitted(self, state: State) -> bool:
         """Return whether a node whose definition omits the unit would leave the resource active."""
 
     # Files
@@ -136,7 +141,7 @@ class MemberKind(ABC):
     def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
         """Return what systemd's state does not show, and record what the stop must check."""
 
-    def end_remains(self, members: ResourceContext, state: State) -> bool:
+    def stop_crash_leftovers(self, members: ResourceContext, state: State) -> bool:
         """Stop whatever a crash has left behind. Return whether the unit can start again."""
         return True
 

@@ -26,7 +26,7 @@ FSTAB = "/etc/fstab"
 DISK_WRITERS = ("systemd-fsck@", "systemd-makefs@", "systemd-growfs@")
 """systemd starts these for a mount even if a condition skips the mount itself."""
 _FSTAB_HINT = "list the mount in /etc/fstab with the option noauto, and run `systemctl daemon-reload`"
-_TERM_S = 0.5
+_KILL_DELAY_S = 0.5
 """The time between SIGTERM and SIGKILL for processes that keep a mount busy.
 
 It is short, because a shell ignores SIGTERM and would delay a switchover.
@@ -34,6 +34,8 @@ It is short, because a shell ignores SIGTERM and would delay a switchover.
 
 
 class MountKind(MemberKind):
+    """A mount unit. It has stopped only when the file system is unmounted in every namespace."""
+
     missing_unit_hint = _FSTAB_HINT
     missing_file_hint = "attach the disk"
 
@@ -47,8 +49,8 @@ class MountKind(MemberKind):
         if is_of_the_system(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
             raise BadInput(f"each node needs its own {point}", hint="list only mounts that the nodes share")
 
-    def problem_of_file(self, state: State) -> ServiceProblem | None:
-        problem = super().problem_of_file(state)
+    def unit_file_problem(self, state: State) -> ServiceProblem | None:
+        problem = super().unit_file_problem(state)
         if problem is None and not state["FragmentPath"]:
             return ServiceProblem(Effect.UNFIT, f"{state['Where']} was mounted by hand", _FSTAB_HINT)
         return problem
@@ -74,7 +76,7 @@ class MountKind(MemberKind):
     def may_outlive_processes(self, state: State) -> bool:
         return True
 
-    def is_lasting(self, state: State) -> bool:
+    def stays_active_if_omitted(self, state: State) -> bool:
         return True
 
     # Files
@@ -85,7 +87,7 @@ class MountKind(MemberKind):
     def other_drop_ins(self, service: ManagedService, state: State) -> dict[str, str]:
         if state["SourcePath"] != FSTAB:
             return {}
-        text = _any_disk_check(service, state["FragmentPath"], f"{systemd.FOLDER}/{self.name}.d/{DROP_IN}")
+        text = _fsck_drop_in(service, state["FragmentPath"], f"{systemd.FOLDER}/{self.name}.d/{DROP_IN}")
         return {f"systemd-fsck@.service.d/zz-polity-{self.name}.conf": text}
 
     def companions(self, state: State) -> list[str]:
@@ -115,17 +117,17 @@ class MountKind(MemberKind):
         return state["ActiveState"] == ActiveState.DEACTIVATING
 
     def remove(self, members: ResourceContext, state: State, steps: StopSteps) -> str:
-        left = members.presence(self.name, state)  # this comes first, because it records what is mounted
-        if left and self.name in members.definition.mounts:
-            self._note_disk(members, steps)
+        remaining = members.presence(self.name, state)  # this comes first, because it records what is mounted
+        if remaining and self.name in members.definition.mounts:
+            self._record_mounted_disk(members, steps)
         steps.ask_systemd(self.name, state)
-        if left and self.name in members.definition.mounts:
+        if remaining and self.name in members.definition.mounts:
             self._evict(members, state, steps)
-        elif left and is_down(state):  # a follower, whose users are not signalled
+        elif remaining and is_down(state):  # a follower, whose users are not signalled
             steps.attempt(self.name, "unmount", partial(members.mount(self.name).evict, signal_number=None))
-        return left
+        return remaining
 
-    def _note_disk(self, members: ResourceContext, steps: StopSteps) -> None:
+    def _record_mounted_disk(self, members: ResourceContext, steps: StopSteps) -> None:
         """Record that the disk is mounted. Writes can continue after it has left the mount table."""
         mount = members.mount(self.name)
         if mount.has_disk and (self.name in steps.mounted or mount.note_presence()):
@@ -145,8 +147,8 @@ class MountKind(MemberKind):
         """Return SIGTERM at first, and SIGKILL once the grace period for the mount's users is over."""
         if steps.is_killed:
             return signal.SIGKILL
-        termed_s = steps.termed_s.setdefault(self.name, monotonic())
-        return signal.SIGKILL if monotonic() > termed_s + _TERM_S else signal.SIGTERM
+        sigterm_sent_s = steps.sigterm_sent_s.setdefault(self.name, monotonic())
+        return signal.SIGKILL if monotonic() > sigterm_sent_s + _KILL_DELAY_S else signal.SIGTERM
 
 
 def is_mounted_with_all(point: str, fstab: str) -> bool:
@@ -178,7 +180,7 @@ def _other_mounts_of_device(unit: str, members: Mapping[str, State]) -> Iterator
         )
 
 
-def _any_disk_check(service: ManagedService, mount_file: str, mount_drop_in: str) -> str:
+def _fsck_drop_in(service: ManagedService, mount_file: str, mount_drop_in: str) -> str:
     """Return a drop-in for all systemd-fsck@ instances that skips a managed disk if there is no permit.
 
     An instance is named after its device. polity does not know that name if fstab was edited just before a

@@ -1,4 +1,8 @@
-"""Manages a service unit as a resource. The same rules apply to sockets and other followers except mounts."""
+"""Manages a service unit as a resource. The same rules apply to sockets and other followers except mounts.
+
+A *follower* is a unit that moves with a listed unit, such as its socket or a unit with BindsTo=. The
+*permit* is a file that exists only while this node may run the service's resources.
+"""
 
 import re
 import signal
@@ -22,11 +26,13 @@ from polity_cli.units.members.states import is_dying, is_running, is_task, time_
 from polity_cli.units.members.stop_steps import LONGEST_RETRY_S, StopSteps
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
-_REMAINS_S = 4.0
+_LEFTOVER_GRACE_S = 4.0
 """How long the remaining processes of a crashed service may take to exit before a restart kills them."""
 
 
 class ServiceKind(MemberKind):
+    """An ordinary service. It has stopped when no process is left and no stop command is pending."""
+
     missing_unit_hint = "install it, or check the name with `systemctl list-unit-files`"
     missing_file_hint = "install the program"
 
@@ -91,7 +97,7 @@ class ServiceKind(MemberKind):
         client_types = (ServiceType.SIMPLE, ServiceType.EXEC, ServiceType.ONESHOT)
         return self._can_be_undone(state) and state["Type"] in client_types
 
-    def is_lasting(self, state: State) -> bool:
+    def stays_active_if_omitted(self, state: State) -> bool:
         return state["Type"] == ServiceType.ONESHOT
 
     # Files
@@ -139,19 +145,19 @@ RestartPreventExitStatus=
     def _has_lost_its_daemon(self, state: State) -> bool:
         return has_lost_its_daemon(state)
 
-    def end_remains(self, members: ResourceContext, state: State) -> bool:
+    def stop_crash_leftovers(self, members: ResourceContext, state: State) -> bool:
         if is_running(state):  # the restart runs its stop commands
             return True
         if is_dying(state) or members.processes_of(self.name):
             waited_s = monotonic() - time_of(state, "ActiveExit")
-            if waited_s > _REMAINS_S:
+            if waited_s > _LEFTOVER_GRACE_S:
                 members.kill([self.name])
             # Like systemd's own restart, this does not wait for ever for a process that survives KILL.
-            return waited_s > 2 * _REMAINS_S and not is_dying(state)
-        self._end_outside_work(state)
+            return waited_s > 2 * _LEFTOVER_GRACE_S and not is_dying(state)
+        self._stop_external_leftovers(state)
         return True
 
-    def _end_outside_work(self, state: State) -> None:
+    def _stop_external_leftovers(self, state: State) -> None:
         """Stop what a crash has left outside the control group. An ordinary service has nothing there."""
 
     # Stopping
@@ -159,14 +165,14 @@ RestartPreventExitStatus=
     def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
         if not is_down(state):
             return activity(self.name, state)
-        left = members.processes_of(self.name)
-        return f"{self.name} has left {processes.describe(left)}" if left else ""
+        remaining = members.processes_of(self.name)
+        return f"{self.name} has left {processes.describe(remaining)}" if remaining else ""
 
     def remove(self, members: ResourceContext, state: State, steps: StopSteps) -> str:
         steps.ask_systemd(self.name, state)
-        if left := members.presence(self.name, state):
+        if remaining := members.presence(self.name, state):
             self._force(members, state, steps)
-            return left
+            return remaining
         return self._retry_pending_commands(state, steps) if self.name.endswith(".service") else ""
 
     def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
@@ -174,10 +180,10 @@ RestartPreventExitStatus=
         if not is_down(state):
             return
         remains = members.processes_of(self.name)
-        if self.name not in steps.termed_s:
-            steps.termed_s[self.name] = monotonic()
+        if self.name not in steps.sigterm_sent_s:
+            steps.sigterm_sent_s[self.name] = monotonic()
             processes.signal_all(remains, signal.SIGTERM)
-        elif remains and monotonic() > steps.termed_s[self.name] + LONGEST_RETRY_S:
+        elif remains and monotonic() > steps.sigterm_sent_s[self.name] + LONGEST_RETRY_S:
             steps.killed.add(self.name)
             processes.signal_all(remains, signal.SIGKILL)
 
@@ -198,13 +204,13 @@ RestartPreventExitStatus=
             )
         steps.pending_commands[self.name] = pending
         attempt = steps.attempts.get((self.name, "undo"))
-        if not steps.is_forgiven:
-            owed = f"{pending.keys[0]}= of {self.name} has not succeeded"
+        if not steps.skips_stop_commands:
+            pending_message = f"{pending.keys[0]}= of {self.name} has not succeeded"
             if attempt is not None and not attempt.task.done():
-                return owed
+                return pending_message
             if attempt is None or (pending.must_succeed and attempt.task.exception()):
                 steps.attempt(self.name, "undo", partial(stop_commands.run, state, pending))
-                return owed
+                return pending_message
         # Clear the failure, or the next supervisor would run the stop commands again.
         if state["Result"] != UnitResult.SUCCESS:
             systemd.systemctl("reset-failed", "--", self.name)

@@ -10,7 +10,7 @@ from polity_cli.system.systemd import State
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.compose_config import ComposeConfig
-from polity_cli.units.members.containers import REVIVING
+from polity_cli.units.members.containers import AUTO_RESTART_POLICIES
 from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.container import ContainerKind
 from polity_cli.units.members.observation import ResourceObservation
@@ -21,6 +21,13 @@ from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 
 class StackKind(ContainerKind):
+    """A service whose containers are started by Docker Compose.
+
+    It reports three kinds of finding. `problems` make `polity service add` refuse the unit. `blind_spots`
+    are containers that polity cannot monitor, and appear in the status. `caveats` are warnings that `add`
+    prints.
+    """
+
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self._stack_watch = StackWatch()
@@ -34,11 +41,12 @@ class StackKind(ContainerKind):
     # Admission and inspection
 
     def check_in_definition(self, definition: Definition, state: State) -> None:
+        """Raise BadInput if Docker could start the stack on a standby, or a running stack has failed."""
         super().check_in_definition(definition, state)
         stack = self._workload(state)
         config = None if DOCKER in definition.units else ComposeConfig.of(stack.command)
         if config and config.with_restart_policy:
-            problem = self._restart_policy(stack, config.with_restart_policy)
+            problem = self._restart_policy_problem(stack, config.with_restart_policy)
             raise BadInput(problem.text, hint=problem.hint)
         if is_up(state):
             with suppress(Unfit):  # the supervisor reports an unresponsive engine
@@ -59,13 +67,15 @@ class StackKind(ContainerKind):
             return
         stack = self._workload(states[self.name])
         with suppress(Unfit):  # the supervisor reports an unresponsive engine
-            revived = [
+            auto_restarting = [
                 container
                 for container in stack.containers()
-                if re.fullmatch(REVIVING, container.restart_policy)
+                if re.fullmatch(AUTO_RESTART_POLICIES, container.restart_policy)
             ]
-            if revived:
-                yield self._restart_policy(stack, {container.service for container in revived}, revived)
+            if auto_restarting:
+                yield self._restart_policy_problem(
+                    stack, {container.service for container in auto_restarting}, auto_restarting
+                )
 
     def blind_spots(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         if DOCKER in definition.units:
@@ -82,7 +92,7 @@ class StackKind(ContainerKind):
             hint = f"make `{shlex.join(stack.command.args)} config` work on this node, or {self._naming_hint}"
             yield ServiceProblem(Effect.DOUBTFUL, text, hint)
 
-    def _restart_policy(
+    def _restart_policy_problem(
         self, stack: Stack, services: Iterable[str], containers: Iterable[StackContainer] = ()
     ) -> ServiceProblem:
         text = f"the stack of {self.name} has a restart policy, so Docker may start it on a standby"

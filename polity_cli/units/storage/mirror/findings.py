@@ -1,4 +1,7 @@
-"""Describes the state of the local DRBD replica in the node's status report."""
+"""Describes the state of the local DRBD replica in the node's status report.
+
+The *mark* is the voters' record of which DRBD replicas are up to date.
+"""
 
 from typing import NamedTuple
 
@@ -63,7 +66,7 @@ def _state_of(replica: ReplicaState) -> MirrorState:
 def obstacle(view: MirrorView) -> ServiceProblem:
     """Return the reason why this replica cannot be used."""
     return ServiceProblem(
-        Effect.UNFIT, _cause(view), "`polity status` shows the state of the mirror, and what to do"
+        Effect.UNFIT, _obstacle_text(view), "`polity status` shows the state of the mirror, and what to do"
     )
 
 
@@ -101,7 +104,7 @@ def stuck_resync(resource: str) -> ServiceProblem:
     )
 
 
-def _cause(view: MirrorView) -> str:
+def _obstacle_text(view: MirrorView) -> str:
     name = view.resource
     replica = view.replica
     since = f" since {utc(view.since_at)}" if view.since_at else ""

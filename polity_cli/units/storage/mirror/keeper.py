@@ -1,6 +1,9 @@
 """Keeps the local DRBD replica up and connected, and updates the voters' record of the current replicas.
 
 Only the supervisor's storage thread calls this module.
+
+The *mark* is the voters' record of which DRBD replicas are up to date. A replica is *proven* if its DRBD
+state UpToDate can be trusted. The *note* is a file with the state that DRBD's fence-peer handler needs.
 """
 
 from contextlib import suppress
@@ -33,21 +36,23 @@ _SETTLING_S = 15.0
 
 The peer may notice the change a timeout later.
 """
-_DEGRADED_S = 5.0
+_DEGRADED_INTERVAL_S = 5.0
 """The interval between reads of the mark, and between repairs, while the mirror is degraded."""
-_AT_REST_S = 30.0
+_HEALTHY_INTERVAL_S = 30.0
 """The interval between reads while the mirror is healthy. Only a very late write can change the mark then."""
-_HANDLER_S = 30.0
+_HANDLER_TIMEOUT_S = 30.0
 """A handler that takes longer may be dead. drbdadm also gives up on one after ten minutes."""
 _HANDSHAKE_S = 0.9
 """A connection that lasts from one check to the next was accepted by both DRBD nodes."""
-_BITMAP_S = 60.0
-"""Enough to send the bitmap of a large disk, which has 32 MiB for each TiB."""
+_BITMAP_TIMEOUT_S = 60.0
+"""How long sending the bitmap may take before it counts as stuck. It has 32 MiB for each TiB of disk."""
 _MANUAL_COMMAND_S = 1.5
 """`drbdadm up` and `down` pass through the state StandAlone, and fail if polity connects at that moment."""
 
 
 class MirrorController:
+    """Monitors and repairs one DRBD resource on this node. `view` is the latest observation."""
+
     def __init__(self, resource: Resource, role: str) -> None:
         self.resource = resource
         self.view = MirrorView(resource.name, ReplicaState())
@@ -58,9 +63,9 @@ class MirrorController:
         self._has_been_up = False
         """Whether the resource has been up since the boot. The note is in /run, so it shows that too."""
         with suppress(Unfit):
-            noted = Note.load(resource.name)
+            saved = Note.load(resource.name)
             self._has_been_up = True
-            self._note = self._note._replace(disk_id=noted.disk_id, was_proven=noted.was_proven)
+            self._note = self._note._replace(disk_id=saved.disk_id, was_proven=saved.was_proven)
         self._identified: tuple[str, DiskState, MirrorLink] | None = None
         """The attached disk and the state of DRBD when the disk's ID was last read."""
         self._may_discard = True
@@ -83,7 +88,9 @@ class MirrorController:
         """Whether this primary has been about to start a resync for too long."""
         replica = self.view.replica
         return (
-            replica.is_primary and replica.is_sending_bitmap and boottime_s() >= self._changed_s + _BITMAP_S
+            replica.is_primary
+            and replica.is_sending_bitmap
+            and boottime_s() >= self._changed_s + _BITMAP_TIMEOUT_S
         )
 
     @property
@@ -179,14 +186,14 @@ class MirrorController:
         is_urgent = replica.link is MirrorLink.DOWN or may_be_discarding
         if not is_urgent and now_s < self._changed_s + _MANUAL_COMMAND_S:
             return False
-        return not replica.is_connected and now_s >= self._repaired_s + _DEGRADED_S
+        return not replica.is_connected and now_s >= self._repaired_s + _DEGRADED_INTERVAL_S
 
     def _is_reading_due(self) -> bool:
         now_s = boottime_s()
         if self.view.current is None or self._read_s < self._changed_s + _SETTLING_S:
             return True
-        is_at_rest = self.view.replica.is_in_sync and self.view.current is Current.BOTH
-        return now_s >= self._read_s + (_AT_REST_S if is_at_rest else _DEGRADED_S)
+        is_healthy = self.view.replica.is_in_sync and self.view.current is Current.BOTH
+        return now_s >= self._read_s + (_HEALTHY_INTERVAL_S if is_healthy else _DEGRADED_INTERVAL_S)
 
     def update_mark(self, client: Client, *, is_working: bool) -> Current:
         """Read the mark, then observe DRBD, and update the mark if the rules require it.
@@ -282,8 +289,8 @@ class MirrorController:
         if replica.link is MirrorLink.CONNECTING and (keeps_apart or risks_data):
             self.disconnect()
             replica = self.observe()
-        is_deposed = current is Current.OTHER and replica.is_primary
-        if replica.link is MirrorLink.STANDALONE and not (keeps_apart or is_deposed):
+        is_stale_primary = current is Current.OTHER and replica.is_primary
+        if replica.link is MirrorLink.STANDALONE and not (keeps_apart or is_stale_primary):
             self._may_discard = discards
             self.administer("connect", *(["--discard-my-data"] if discards else []))
 
@@ -300,7 +307,7 @@ class MirrorController:
         If the fence-peer handler is overdue, this does its job instead.
         """
         with suppress(PolityError), client.session(limit_s=QUERY_TIMEOUT_S) as session:
-            if self.frozen_s < _HANDLER_S:
+            if self.frozen_s < _HANDLER_TIMEOUT_S:
                 mark = marks.read(session, self.resource.name)
                 current = mark.seen_by(Copy(session.node, self._note.disk_id))
                 return handler.has_lock(session, self._note) and rules.may_work_alone(current, self.observe())

@@ -5,6 +5,8 @@
 - Its holder identifies a disk rather than a node, so a drain ignores it and a new disk does not inherit it.
 - It never becomes vacant, because only a transfer can be made conditional on a term.
 - Its claim has a known prefix. `polity voters rescue` replaces the claim, which makes the mark unknown.
+
+A *tenure* is the voters' record of one term of a role or work lock, including its holder.
 """
 
 from itertools import takewhile
@@ -62,6 +64,7 @@ class Mark(NamedTuple):
         return str(self.tenure.holder).partition("@")[0] if self.node else ""
 
     def seen_by(self, copy: Copy) -> Current:
+        """Return which replicas are up to date, from the point of view of this copy."""
         if not self.is_known:
             return Current.UNKNOWN
         if self.tenure.holder == _BOTH:

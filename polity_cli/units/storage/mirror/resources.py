@@ -22,7 +22,7 @@ _HANDLER_NAMES = (
     *("initial-split-brain", "split-brain", "before-resync-source", "before-resync-target"),
     "after-resync-target",
 )
-_OTHER_FENCES = f"see {manual_page('guides/recipes/mirror.md')}, or choose another fence"
+_OTHER_FENCES_HINT = f"see {manual_page('guides/recipes/mirror.md')}, or choose another fence"
 
 
 class _RequiredSetting(NamedTuple):
@@ -31,7 +31,7 @@ class _RequiredSetting(NamedTuple):
     value: str
 
 
-_NEEDS = (
+_REQUIRED_SETTINGS = (
     _RequiredSetting("disk", "fencing", "resource-and-stonith"),
     _RequiredSetting("disk", "on-io-error", "detach"),
     _RequiredSetting("net", "protocol", "C"),
@@ -145,12 +145,12 @@ def find_supported(sources: Sequence[str]) -> Resource:
         )
     version = drbd.version()
     if not version.startswith("8.4."):
-        raise Unfit(f"--fence disk needs DRBD 8.4, but the kernel has {version}", hint=_OTHER_FENCES)
+        raise Unfit(f"--fence disk needs DRBD 8.4, but the kernel has {version}", hint=_OTHER_FENCES_HINT)
     resource = find(sources[0])
     if not resource.is_simple or resource.options.get("meta-disk") != "internal":
         raise Unfit(
             f"--fence disk needs two hosts, one volume, `meta-disk internal` and no proxy in {resource.name}",
-            hint=_OTHER_FENCES,
+            hint=_OTHER_FENCES_HINT,
         )
     return resource
 
@@ -158,7 +158,7 @@ def find_supported(sources: Sequence[str]) -> Resource:
 def problems(resource: Resource) -> Iterator[ServiceProblem]:
     """Yield what keeps DRBD from asking polity, now or after a boot. Raises Unfit."""
     adjust = f"run `drbdadm adjust {resource.name}`"
-    lines = _lacking_lines({"fencing": "dont-care", **resource.options})
+    lines = _missing_settings({"fencing": "dont-care", **resource.options})
     command = f"{shutil.which('polity') or 'polity'} service fence-peer"
     if not resource.asks_polity:
         lines.append(f'handlers {{ fence-peer "{command}"; }}')
@@ -172,7 +172,7 @@ def problems(resource: Resource) -> Iterator[ServiceProblem]:
             text += f": DRBD runs `{resource.options['fence-peer']}` instead"
             hint = f"delete that `fence-peer` or `outdate-peer` line, since only the first one counts; {hint}"
         yield ServiceProblem(Effect.UNFIT, text, hint)
-    elif lines := _lacking_lines(_options_in_force(resource)):
+    elif lines := _missing_settings(_kernel_options(resource)):
         yield ServiceProblem(Effect.UNFIT, f"DRBD runs {resource.name} without `{' '.join(lines)}`", adjust)
 
 
@@ -180,7 +180,7 @@ def warnings(resource: Resource) -> Iterator[ServiceProblem]:
     """Yield the settings and errors that are risky, but do not prevent a failover. Raises Unfit."""
     name = resource.name
     yield from errors_elsewhere(resource)
-    in_force = _options_in_force(resource)
+    in_force = _kernel_options(resource)
     for option in ("disk-flushes", "md-flushes"):
         if "no" in (resource.options.get(option), in_force.get(option)):
             yield ServiceProblem(
@@ -225,10 +225,10 @@ def guards_itself(resource: Resource) -> bool:
 
 def effective_options(resource: Resource) -> dict[str, str]:
     """Return the kernel's options, completed by those in the files. Raises Unfit."""
-    return {**resource.options, **_options_in_force(resource)}
+    return {**resource.options, **_kernel_options(resource)}
 
 
-def _options_in_force(resource: Resource) -> dict[str, str]:
+def _kernel_options(resource: Resource) -> dict[str, str]:
     """Return the kernel's options. It has none for a disk or a connection that is not set up."""
     return _kernel_section(resource).options()
 
@@ -240,11 +240,11 @@ def _kernel_section(resource: Resource) -> ConfigSection:
     return ConfigSection([], [], [])
 
 
-def _lacking_lines(options: Mapping[str, str]) -> list[str]:
+def _missing_settings(options: Mapping[str, str]) -> list[str]:
     lacking: dict[str, list[str]] = {}
-    for need in _NEEDS:
-        if options.get(need.option, need.value) != need.value:
-            lacking.setdefault(need.section, []).append(f"{need.option} {need.value};")
+    for setting in _REQUIRED_SETTINGS:
+        if options.get(setting.option, setting.value) != setting.value:
+            lacking.setdefault(setting.section, []).append(f"{setting.option} {setting.value};")
     return [f"{section} {{ {' '.join(lines)} }}" for section, lines in lacking.items()]
 
 

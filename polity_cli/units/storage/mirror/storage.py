@@ -1,4 +1,7 @@
-"""Implements the `Storage` interface for a disk that DRBD replicates between two nodes."""
+"""Implements the `Storage` interface for a disk that DRBD replicates between two nodes.
+
+The *mark* is the voters' record of which DRBD replicas are up to date.
+"""
 
 import errno
 import os
@@ -23,17 +26,17 @@ from polity_cli.units.storage.mirror.rules import Current
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _DRBD_HINT = "see `drbdadm dump` and `journalctl -k`"
-_PROMOTION_S = 60.0
-"""DRBD refuses a promotion until it has noticed that the old primary is gone, which may take 42 s."""
+_PROMOTION_TIMEOUT_S = 60.0
+"""How long to retry a promotion. DRBD may need 42 s to notice that the old primary is gone."""
 _PREEMPT_S = 15.0
 """A peer that is still primary after this time has a running kernel, but nothing that will demote it."""
-_DEMOTION_S = 3.0
-"""A demotion fails while udev or blkid has the device open."""
+_DEMOTION_TIMEOUT_S = 3.0
+"""How long to retry a demotion, which fails while udev or blkid has the device open."""
 _STALLED_S = 5.0
 """Frozen writes are reported after this time. The handler usually needs a fraction of it."""
-_LEAVE_S = 10.0
+_DISCONNECT_TIMEOUT_S = 10.0
 """How long a shutdown waits for the peer."""
-_CONFIGURATION_S = 10.0
+_CONFIG_READ_INTERVAL_S = 10.0
 """The interval between reads of DRBD's files. A new error in them breaks the handlers until the next read."""
 
 
@@ -41,7 +44,7 @@ class MirrorStorage(Storage):
     """Storage on a DRBD mirror. `mirrored` lists the DRBD devices below the mounts."""
 
     check_s = 1.0
-    wait_limit_s = 3 * _PROMOTION_S
+    wait_limit_s = 3 * _PROMOTION_TIMEOUT_S
     needs_release = True
     predicts_failures = True
     left_over_risk = "may freeze its writes when the link fails"
@@ -57,7 +60,7 @@ class MirrorStorage(Storage):
         return resources.find_supported(devices.sources_of(self._definition))
 
     @cached_property
-    def _keeper(self) -> MirrorController:
+    def _controller(self) -> MirrorController:
         try:
             resource = self.resource()
         except Unfit:
@@ -69,15 +72,15 @@ class MirrorStorage(Storage):
         return MirrorController(resource, self._definition.role)
 
     def _read_configuration(self, *, force: bool = False) -> None:
-        keeper = self._keeper
+        controller = self._controller
         if boottime_s() < self._next_reading_s and not force:
             return
         try:
-            keeper.reconfigure(resources.find(self._mirrored[0]))
+            controller.reconfigure(resources.find(self._mirrored[0]))
             self._configuration_problem = None
         except Unfit as error:
             self._configuration_problem = ServiceProblem(Effect.UNFIT, str(error), error.hint)
-        self._next_reading_s = boottime_s() + _CONFIGURATION_S
+        self._next_reading_s = boottime_s() + _CONFIG_READ_INTERVAL_S
 
     # For commands and the inspection
 
@@ -152,39 +155,39 @@ class MirrorStorage(Storage):
     def check_standby(self, client: Client) -> Condition:
         self.release(client)  # a manually promoted replica would prevent the holder from starting
         self._read_configuration()
-        view = self._keeper.check(client, is_working=False)
+        view = self._controller.check(client, is_working=False)
         return self._condition(self._local_obstacle() if view.may_promote else findings.obstacle(view))
 
     def _local_obstacle(self) -> ServiceProblem | None:
         """Return why the handler could not record a promotion of this node, if there is a reason."""
-        keeper = self._keeper
-        if keeper.note_error:
-            return findings.unsaved_note(keeper.resource.name, keeper.note_error)
-        if not keeper.is_disk_known:
-            return findings.unidentified(keeper.resource.name, keeper.identity_error)
+        controller = self._controller
+        if controller.note_error:
+            return findings.unsaved_note(controller.resource.name, controller.note_error)
+        if not controller.is_disk_known:
+            return findings.unidentified(controller.resource.name, controller.identity_error)
         return self._configuration_problem
 
     def take(self, access: Access, *, is_in_use: bool) -> None:
-        keeper = self._keeper
+        controller = self._controller
         self._read_configuration(force=True)
         if not is_in_use:  # `add` has just checked the settings of a service that it adopts
-            problem = self._configuration_problem or next(resources.problems(keeper.resource), None)
+            problem = self._configuration_problem or next(resources.problems(controller.resource), None)
             if problem:
                 raise Unfit(problem.text, hint=problem.hint)
-        deadline = Deadline(_PROMOTION_S)
+        deadline = Deadline(_PROMOTION_TIMEOUT_S)
         wait_deadline = Deadline(_PREEMPT_S)
         while True:
             access.confirm()
-            current = keeper.update_mark(access.client, is_working=True)
-            if not keeper.view.may_promote:
-                problem = findings.obstacle(keeper.view)
+            current = controller.update_mark(access.client, is_working=True)
+            if not controller.view.may_promote:
+                problem = findings.obstacle(controller.view)
                 raise Unfit(problem.text, hint=problem.hint)
-            if keeper.view.replica.is_primary:
+            if controller.view.replica.is_primary:
                 return
-            if not wait_deadline.left_s() and rules.may_preempt(current, keeper.view.replica):
-                keeper.disconnect()
+            if not wait_deadline.left_s() and rules.may_preempt(current, controller.view.replica):
+                controller.disconnect()
             try:
-                keeper.command("primary", *(["--force"] if current is Current.ACCEPTED else []))
+                controller.command("primary", *(["--force"] if current is Current.ACCEPTED else []))
             except Unfit:
                 if not deadline.left_s():
                     raise
@@ -192,20 +195,20 @@ class MirrorStorage(Storage):
 
     def check_holder(self, access: Access) -> Condition:
         try:
-            keeper = self._keeper
+            controller = self._controller
             self._read_configuration()
-            view = keeper.check(access.client, is_working=True)
+            view = controller.check(access.client, is_working=True)
         except (Unfit, OSError) as error:  # DRBD itself freezes the writes if they become unsafe
             text = f"polity cannot check the mirror: {error}"
             return Condition(problems=(ServiceProblem(Effect.DOUBTFUL, text, _DRBD_HINT),))
-        if keeper.frozen_s >= _STALLED_S:
-            keeper.may_thaw(access.client)
+        if controller.frozen_s >= _STALLED_S:
+            controller.may_thaw(access.client)
         must_stop = view.current is not None and rules.must_stop(view.current, view.replica)
         return self._condition(findings.obstacle(view) if must_stop else None)
 
     def assist_stop(self, client: Client, silence: Callable[[], None]) -> None:
-        keeper = self._keeper
-        if not keeper.observe().is_frozen or keeper.may_thaw(client):
+        controller = self._controller
+        if not controller.observe().is_frozen or controller.may_thaw(client):
             return
         # No writer can exit and nothing can be unmounted until the frozen writes complete. DRBD will report
         # them as successful, so first make sure that no client is told.
@@ -214,60 +217,60 @@ class MirrorStorage(Storage):
             nfs.close_sockets()
         logger.warning(
             "%s: resuming the suspended writes, now that the writing processes have been killed",
-            keeper.resource.name,
+            controller.resource.name,
         )
-        keeper.command("resume-io")
+        controller.command("resume-io")
 
     def release(self, client: Client) -> None:
         if not drbd.has_primary():  # so an error in DRBD's files does not block a standby
             return
-        keeper = self._keeper
-        replica = keeper.observe()
+        controller = self._controller
+        replica = controller.observe()
         if not replica.is_primary:
             return
         if replica.is_frozen:
-            keeper.command("resume-io")
+            controller.command("resume-io")
         if rules.must_disconnect(replica):
-            keeper.disconnect()
+            controller.disconnect()
         self._demote()
-        if keeper.observe().is_primary:
+        if controller.observe().is_primary:
             raise Unfit(
-                f"{keeper.resource.name} is still primary",
+                f"{controller.resource.name} is still primary",
                 hint="DRBD cannot demote a device that is in use: look for it with `findmnt` and `fuser "
                 "-vm /dev/drbd[0-9]*`",
             )
 
     def _demote(self) -> None:
-        deadline = Deadline(_DEMOTION_S)
+        deadline = Deadline(_DEMOTION_TIMEOUT_S)
         while deadline.left_s():
             with suppress(Unfit):
-                self._keeper.command("secondary")
+                self._controller.command("secondary")
                 return
             Stop().wait(self.check_s)
-        self._keeper.command("secondary")
+        self._controller.command("secondary")
 
     def prepare_shutdown(self) -> None:
         """Disconnect cleanly, so that the holder's writes do not have to wait for a timeout."""
-        if not self._keeper.observe().is_primary:
-            drbd.run("drbdsetup", "down", self._keeper.resource.name, timeout_s=_LEAVE_S)
+        if not self._controller.observe().is_primary:
+            drbd.run("drbdsetup", "down", self._controller.resource.name, timeout_s=_DISCONNECT_TIMEOUT_S)
 
     def _condition(self, unfit: ServiceProblem | None) -> Condition:
-        keeper = self._keeper
+        controller = self._controller
         problems = [self._configuration_problem] if self._configuration_problem else []
         if not problems:
-            problems += resources.errors_elsewhere(keeper.resource)
-        if keeper.is_stuck:
-            problems.append(findings.stuck_resync(keeper.resource.name))
-        if keeper.repair_error:
-            problems.append(ServiceProblem(Effect.DOUBTFUL, keeper.repair_error, _DRBD_HINT))
-        if keeper.note_error:
-            problems.append(findings.unsaved_note(keeper.resource.name, keeper.note_error))
-        if keeper.identity_error:
-            problems.append(findings.unidentified(keeper.resource.name, keeper.identity_error))
+            problems += resources.errors_elsewhere(controller.resource)
+        if controller.is_stuck:
+            problems.append(findings.stuck_resync(controller.resource.name))
+        if controller.repair_error:
+            problems.append(ServiceProblem(Effect.DOUBTFUL, controller.repair_error, _DRBD_HINT))
+        if controller.note_error:
+            problems.append(findings.unsaved_note(controller.resource.name, controller.note_error))
+        if controller.identity_error:
+            problems.append(findings.unidentified(controller.resource.name, controller.identity_error))
         return Condition(
             problems=tuple(problems),
             fields=findings.fields_of(
-                keeper.view, is_stalled=keeper.is_stuck or keeper.frozen_s >= _STALLED_S
+                controller.view, is_stalled=controller.is_stuck or controller.frozen_s >= _STALLED_S
             ),
             unfit=unfit,
         )

@@ -54,7 +54,7 @@ def step_during_rollback(progress: StartProgress, facts: Facts) -> StartStep:
     return StartStep(progress)
 
 
-def with_verdict(decision: Decision, facts: Facts) -> Decision:
+def with_change_verdict(decision: Decision, facts: Facts) -> Decision:
     """Add to the decision of any mode whether the pending change is now kept or rolled back."""
     change = facts.change
     state = decision.state

@@ -10,11 +10,13 @@ _PINNED_LIFETIME_S = 600.0
 
 
 def at_work(role: LeaseFacts, lock: LeaseFacts) -> Timers:
+    """Return the timers for a service that is running and not pinned."""
     deadline_s = min(role.deadline_s, lock.deadline_s)
     return Timers(deadline_s, lock.deadline_s, lock.covered_until_s, is_working=True)
 
 
 def under_pin(lock: LeaseFacts, now_s: float) -> Timers:
+    """Return the timers for a pinned service, which keeps running without a quorum."""
     addresses_s = next_renewal_s(lock, now_s) + _PINNED_LIFETIME_S
     return Timers(inf, inf, addresses_s, is_working=True, has_deadline=False)
 

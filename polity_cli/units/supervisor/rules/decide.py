@@ -1,4 +1,8 @@
-"""Computes the next decision by calling the rule for the supervisor's current mode."""
+"""Computes the next decision by calling the rule for the supervisor's current mode.
+
+`Mode` describes each mode. Two of them give up the role: RELEASING after the resources have stopped, and
+LET_GO while they keep running unmanaged.
+"""
 
 from collections.abc import Callable
 from logging import DEBUG
@@ -27,11 +31,15 @@ RULES: dict[Mode, Callable[[RuleState, Facts], Decision | Transition]] = {
 
 
 def decide(state: RuleState, facts: Facts) -> Decision:
-    """Follow the transitions to the mode that fits the facts, and return its decision."""
+    """Follow the transitions to the mode that fits the facts, and return its decision.
+
+    Two more rules then apply in every mode. One keeps or rolls back a pending change of the definition,
+    and the other refuses a local command's request that has waited too long.
+    """
     log_lines: list[LogLine] = []
     result = RULES[state.mode](idle.after_manual_start(state, facts), facts)
     while isinstance(result, Transition):
         log_lines += [LogLine(DEBUG, f"{facts.job.role}: {result.why}"), *result.log_lines]
         result = RULES[result.mode](result.state._replace(mode=result.mode, since_s=facts.now_s), facts)
     decision = result._replace(log_lines=(*log_lines, *result.log_lines))
-    return request_rules.answered_in_time(changes.with_verdict(decision, facts), facts)
+    return request_rules.answered_in_time(changes.with_change_verdict(decision, facts), facts)

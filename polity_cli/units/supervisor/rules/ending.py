@@ -44,7 +44,7 @@ FOR_PAUSE = Ended(ROLE_LOST, lost="its pin has ended, and it is paused")
 _WITHOUT_START = ASKED._replace(stop_cause=ASKED.reason)
 SLOW_STOP_S = 90.0
 """Any stop that takes longer is reported. It is systemd's default limit."""
-_LAST_ATTEMPTS = 2
+_RELEASE_ATTEMPTS_AT_EXIT = 2
 """How often an exiting supervisor tries to release the lock. The next supervisor tries again."""
 _MAY_GET_LOCK = (BackgroundTask.TAKE_LOCK, BackgroundTask.RESUME_LOCK)
 _BEFORE_RELEASING = (
@@ -73,6 +73,7 @@ def clear(state: RuleState, facts: Facts, why: str, ended: Ended = _WITHOUT_STAR
 
 
 def fail(state: RuleState, facts: Facts, why: str, failed_units: frozenset[str] = frozenset()) -> Transition:
+    """Log a failure of the service, and begin to stop it."""
     role, _ = facts.leases
     log_line = LogLine(ERROR, f"{role.tenure.holder} is releasing {role.text}: {why}")
     return stop_work(state, facts, Ended(UNHEALTHY, unhealthy=why), why, log_line, failed_units=failed_units)
@@ -93,15 +94,15 @@ def stop_work(
     """
     role, lock = facts.leases
     keeps_pin = state.mode is Mode.PINNED and not lock.lost
-    has_own_time = keeps_pin or not facts.definition.is_plain
+    uses_unit_timeouts = keeps_pin or not facts.definition.is_plain
     was_steady = facts.members.now_s >= state.readiness.up_since_s + STEADY_S
     snapshot = facts.members.snapshot
     has_only_follower_failed = bool(failed_units) and failed_units.isdisjoint(facts.definition.units)
     stopping = Stopping(
         ended,
         began_s=facts.now_s,
-        kill_at_s=facts.now_s + facts.definition.wait_limit_s if has_own_time else role.covered_until_s,
-        may_last=not has_own_time and (has_only_follower_failed or not ended.unhealthy),
+        kill_at_s=facts.now_s + facts.definition.wait_limit_s if uses_unit_timeouts else role.covered_until_s,
+        may_last=not uses_unit_timeouts and (has_only_follower_failed or not ended.unhealthy),
         is_unhealthy=bool(facts.role.unhealthy) and not facts.definition.is_fenced,
         is_excused=was_steady or bool(facts.eligibility_problem and facts.eligibility_problem.is_excused),
         ends_work=not keeps_pin,
@@ -140,24 +141,26 @@ def overdue_at_shutdown(state: RuleState, facts: Facts) -> Transition | None:
 
 
 def stopping(state: RuleState, facts: Facts) -> Decision | Transition:
+    """Stop the resources, and report the service as blocked if that takes too long."""
     state = _after_last_snapshot(state, facts)
     stop = facts.members.stop
     if stop.is_gone:
-        return _gone(state)
+        return _begin_release(state)
     if facts.now_s >= state.stopping.began_s + (SLOW_STOP_S if stop.is_under_way else BLOCKED_S):
-        return Transition(Mode.BLOCKED, _without_order(state), f"is blocked, because {stop.left}")
+        return Transition(Mode.BLOCKED, _without_request(state), f"is blocked, because {stop.left}")
     return _continue_stop(
         state, facts, SupervisorStatus(f"stops {facts.definition.text}", _phase(state, facts))
     )
 
 
 def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
+    """Keep retrying an overdue stop. The role is released, but the work lock is kept."""
     state = _after_last_snapshot(state, facts)
     stop = facts.members.stop
     if stop.is_gone:
-        return _gone(state)
+        return _begin_release(state)
     if facts.must_end and stop.is_stuck:
-        state = _with(state, state.stopping.ended._replace(may_run_on=True))
+        state = _with_stop_result(state, state.stopping.ended._replace(may_run_on=True))
         return Transition(Mode.ENDED, state, "keeps the work lock, because a resource may still be active")
     text = f"blocked: {stop.left}"
     if stop.is_unchecked:
@@ -179,7 +182,7 @@ def _after_last_snapshot(state: RuleState, facts: Facts) -> RuleState:
     return state._replace(stopped_s=stopped_s, progress=StartProgress())
 
 
-def _gone(state: RuleState) -> Transition:
+def _begin_release(state: RuleState) -> Transition:
     if state.stopping.ends_work:
         return Transition(Mode.RELEASING, state, "releases the work lock, because all resources have stopped")
     return Transition(Mode.RELEASING, state, "releases its unpinned locks, because no resource is active")
@@ -232,6 +235,7 @@ def _default_timeout_s(state: RuleState, facts: Facts) -> float:
 
 
 def releasing(state: RuleState, facts: Facts) -> Decision | Transition:
+    """Release the work lock and the role after a verified stop, and choose the next mode."""
     if facts.role.lease is None and BackgroundTask.FREE_LOCKS not in facts.busy and facts.stray:
         return clear(state, facts, facts.stray)
     if state.stopping.is_for_order and not facts.lock.is_owed and _can_hand_over(state, facts):
@@ -241,27 +245,28 @@ def releasing(state: RuleState, facts: Facts) -> Decision | Transition:
     status = SupervisorStatus(f"has stopped {facts.definition.text}", _phase(state, facts))
     if facts.lock.failures:
         status = status._replace(text=f"waits for the voters: {facts.lock.news}", level=INFO)
-    resting = Decision(state, status, NO_TIMERS, ResourceRequest(ResourceGoal.MONITOR))
-    if decision := _releasing_role(resting, facts):
+    idle_decision = Decision(state, status, NO_TIMERS, ResourceRequest(ResourceGoal.MONITOR))
+    if decision := _release_lock_then_role(idle_decision, facts):
         is_stalled = facts.lock.failures and facts.role.lease is None and not facts.must_end
-        return request_rules.without_work(decision, facts) if is_stalled else decision
+        return request_rules.handle_request_while_idle(decision, facts) if is_stalled else decision
     state = RuleState(state.mode, facts.now_s, stopped_s=state.stopped_s)
     if facts.must_end:
         return Transition(Mode.ENDED, state, "exits, because it was asked to")
     if facts.pending:
-        return request_rules.without_work(resting, facts)
+        return request_rules.handle_request_while_idle(idle_decision, facts)
     if state.stopped_s:
         return Transition(Mode.STOPPED, state, "is not a standby, because an operator stopped a unit")
     return Transition(Mode.UNFIT, state, "checks its eligibility, because no resource is active")
 
 
 def handing_over(state: RuleState, facts: Facts) -> Decision | Transition:
+    """Keep the role for the new program, which restarts the service with its new definition."""
     if not _can_hand_over(state, facts):
         return Transition(
             Mode.RELEASING, state, "releases the role, because it cannot pass it to the new supervisor"
         )
     status = SupervisorStatus(f"has stopped {facts.definition.text}", Phase.STOPPING)
-    return request_rules.without_work(
+    return request_rules.handle_request_while_idle(
         Decision(state, status, NO_TIMERS, ResourceRequest(ResourceGoal.MONITOR)), facts
     )
 
@@ -272,13 +277,13 @@ def let_go(state: RuleState, facts: Facts) -> Decision | Transition:
     why = "`polity service remove --keep-running` has not finished"
     if facts.change is not None and facts.change.is_adoption:
         why = "the service runs unmanaged there, because `polity service add` is undoing its adoption"
-    resting = Decision(
+    idle_decision = Decision(
         state, SupervisorStatus(text, Phase.UNFIT, why, INFO), NO_TIMERS, ResourceRequest(ResourceGoal.LET_GO)
     )
-    releasing_role = _releasing_role(resting, facts)
-    if releasing_role is None and facts.must_end:
+    release_step = _release_lock_then_role(idle_decision, facts)
+    if release_step is None and facts.must_end:
         return Transition(Mode.ENDED, state, "exits, because it was asked to")
-    decision = releasing_role or resting
+    decision = release_step or idle_decision
     if facts.role.lease is not None:
         return decision._replace(status=SupervisorStatus(text, Phase.STOPPING))
     if facts.pending is None:
@@ -292,7 +297,7 @@ def ended(state: RuleState, facts: Facts) -> Decision:
     return Decision(state._replace(stopped_s=0.0), SupervisorStatus(text), Timers())
 
 
-def _releasing_role(decision: Decision, facts: Facts) -> Decision | None:
+def _release_lock_then_role(decision: Decision, facts: Facts) -> Decision | None:
     """Release the lock and then the role, even if the first step fails. Return None when both are done."""
     lock = facts.lock
     if any(task in facts.busy for task in _BEFORE_RELEASING):
@@ -302,7 +307,7 @@ def _releasing_role(decision: Decision, facts: Facts) -> Decision | None:
         return decision.with_task(BackgroundTask.RELEASE_LOCK if ends_work else BackgroundTask.FREE_LOCKS)
     if facts.role.lease is not None:
         return decision.with_task(BackgroundTask.RELEASE_ROLE)
-    if lock.is_owed and not (facts.must_end and lock.failures >= _LAST_ATTEMPTS):
+    if lock.is_owed and not (facts.must_end and lock.failures >= _RELEASE_ATTEMPTS_AT_EXIT):
         return decision.with_task(BackgroundTask.FREE_LOCKS)
     return None
 
@@ -320,9 +325,9 @@ def _phase(state: RuleState, facts: Facts) -> Phase:
     return Phase.STOPPED if state.stopped_s and facts.role.lease is None else Phase.STOPPING
 
 
-def _with(state: RuleState, ended: Ended) -> RuleState:
+def _with_stop_result(state: RuleState, ended: Ended) -> RuleState:
     return state._replace(stopping=state.stopping._replace(ended=ended))
 
 
-def _without_order(state: RuleState) -> RuleState:
+def _without_request(state: RuleState) -> RuleState:
     return state._replace(stopping=state.stopping._replace(is_for_order=False))

@@ -1,6 +1,8 @@
 """Defines the rules for the modes before a term.
 
 A node is a standby only while none of the service's resources is active on it, and it is able to run them.
+
+A *stray* is a resource that is active on a node that does not hold the role.
 """
 
 from logging import INFO, WARNING
@@ -32,7 +34,8 @@ def after_manual_start(state: RuleState, facts: Facts) -> RuleState:
 
 
 def stopped(state: RuleState, facts: Facts) -> Decision | Transition:
-    if transition := _end_or_clear(state, facts):
+    """Wait after an operator's stop, until something tries to start the service again."""
+    if transition := _exit_or_clean_up(state, facts):
         return transition
     if not state.stopped_s:
         return Transition(Mode.UNFIT, state, "checks its eligibility, because a unit was asked to start")
@@ -43,11 +46,12 @@ def stopped(state: RuleState, facts: Facts) -> Decision | Transition:
         decision = _monitoring(state, facts, SupervisorStatus(text, Phase.STOPPED)).waking_by(warn_at_s)
     else:
         decision = _monitoring(state, facts, SupervisorStatus(text, Phase.STOPPED, level=WARNING))
-    return request_rules.without_work(decision, facts)
+    return request_rules.handle_request_while_idle(decision, facts)
 
 
 def unfit(state: RuleState, facts: Facts) -> Decision | Transition:
-    if transition := _end_or_clear(state, facts):
+    """Report why this node is not eligible, and become a standby once it is."""
+    if transition := _exit_or_clean_up(state, facts):
         return transition
     if eligibility_problem := facts.eligibility_problem:
         text = f"does not stand by: {eligibility_problem.why}; {eligibility_problem.hint}"
@@ -67,10 +71,11 @@ def unfit(state: RuleState, facts: Facts) -> Decision | Transition:
             state,
             "becomes a standby, because no resource is active and the node is eligible",
         )
-    return request_rules.without_work(decision, facts)
+    return request_rules.handle_request_while_idle(decision, facts)
 
 
 def standing_by(state: RuleState, facts: Facts) -> Decision | Transition:
+    """Request the role until this node wins it or has to withdraw."""
     if facts.role.lease is not None:
         return Transition(Mode.AWAITING_LOCK, state, "waits for the work lock, because it has the role")
     if why := _why_withdraw(facts):
@@ -80,11 +85,12 @@ def standing_by(state: RuleState, facts: Facts) -> Decision | Transition:
 
 
 def adopting(state: RuleState, facts: Facts) -> Decision | Transition:
+    """Request the role for resources that are already running, without stopping them."""
     assert facts.adoption is not None
     if facts.role.lease is not None:
         return Transition(Mode.AWAITING_LOCK, state, "waits for the work lock, because it has the role")
     if facts.must_end or facts.adoption.obstacle:
-        return Transition(Mode.WITHDRAWING, state, "abandons the adoption", _on_adoption(facts))
+        return Transition(Mode.WITHDRAWING, state, "abandons the adoption", _adoption_failure_log(facts))
     status = SupervisorStatus(f"adopts {facts.definition.text}")
     decision = Decision(state, status, Timers(), tasks=(BackgroundTask.CHECK_ADOPTION,))
     is_ready = facts.adoption.is_checked and not facts.eligibility_problem
@@ -92,12 +98,14 @@ def adopting(state: RuleState, facts: Facts) -> Decision | Transition:
 
 
 def withdrawing(state: RuleState, facts: Facts) -> Decision | Transition:
+    """Wait for the request for the role to end, and then stop any leftover resources."""
     if BackgroundTask.STAND in facts.busy:
         return Decision(state, SupervisorStatus("stops standing by"), Timers())
     return ending.clear(state, facts, "it has not started the service")
 
 
 def awaiting_lock(state: RuleState, facts: Facts) -> Decision | Transition:
+    """Hold the role, and start the service once this node also has the work lock."""
     role = facts.role.lease
     assert role is not None
     if role.lost:
@@ -105,7 +113,7 @@ def awaiting_lock(state: RuleState, facts: Facts) -> Decision | Transition:
     if facts.must_end:
         return ending.clear(state, facts, "the supervisor is exiting", ending.ASKED)
     if facts.adoption and facts.adoption.obstacle:
-        return ending.clear(state, facts, "it cannot adopt")._replace(log_lines=_on_adoption(facts))
+        return ending.clear(state, facts, "it cannot adopt")._replace(log_lines=_adoption_failure_log(facts))
     if why := facts.stray or (facts.eligibility_problem and facts.eligibility_problem.why):
         return ending.clear(state, facts, why)
     if request_rules.loses_seat(facts):
@@ -119,7 +127,7 @@ def awaiting_lock(state: RuleState, facts: Facts) -> Decision | Transition:
         tasks = (BackgroundTask.TAKE_LOCK, BackgroundTask.CHECK_ADOPTION)
         return Decision(state, status, Timers(), tasks=tasks, wake_s=role.deadline_s)
     decision = _monitoring(state, facts, status).with_task(BackgroundTask.TAKE_LOCK)
-    return request_rules.without_work(decision.waking_by(role.deadline_s), facts)
+    return request_rules.handle_request_while_idle(decision.waking_by(role.deadline_s), facts)
 
 
 def _monitoring(state: RuleState, facts: Facts, status: SupervisorStatus) -> Decision:
@@ -129,8 +137,8 @@ def _monitoring(state: RuleState, facts: Facts, status: SupervisorStatus) -> Dec
     return decision.with_task(BackgroundTask.AWAIT_UNPIN) if facts.lock.is_kept_for_pin else decision
 
 
-def _end_or_clear(state: RuleState, facts: Facts) -> Transition | None:
-    if why := _why_clear(facts):
+def _exit_or_clean_up(state: RuleState, facts: Facts) -> Transition | None:
+    if why := _why_clean_up(facts):
         return ending.clear(state, facts, why)
     if facts.must_end and BackgroundTask.NOTE_UNFIT in facts.busy:
         return Transition(Mode.RELEASING, state, "withdraws its `unfit` note, because it is exiting")
@@ -139,7 +147,7 @@ def _end_or_clear(state: RuleState, facts: Facts) -> Transition | None:
     return None
 
 
-def _why_clear(facts: Facts) -> str:
+def _why_clean_up(facts: Facts) -> str:
     return "it may have a work lock to release" if facts.lock.is_owed else facts.stray
 
 
@@ -150,10 +158,10 @@ def _why_withdraw(facts: Facts) -> str:
         return facts.eligibility_problem.why
     if facts.pending and not facts.role.has_won:
         return "a request is pending"
-    return _why_clear(facts)
+    return _why_clean_up(facts)
 
 
-def _on_adoption(facts: Facts) -> tuple[LogLine, ...]:
+def _adoption_failure_log(facts: Facts) -> tuple[LogLine, ...]:
     if facts.adoption is None or not facts.adoption.obstacle:
         return ()
     return (LogLine(WARNING, f"cannot adopt {facts.definition.text}: {facts.adoption.obstacle}"),)

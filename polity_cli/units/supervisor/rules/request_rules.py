@@ -8,16 +8,16 @@ from polity_cli.units.supervisor.rules.facts import Facts, LeaseFacts
 
 WAIT_LIMIT_S = 15.0
 """How long a request may wait: enough for a normal stop or failover, and for two queries that time out."""
-_SHORTEST_GAP_S = 6.0
+_MIN_RELOAD_S = 6.0
 """The minimum time reserved for a reload. Python needs about a second; a crash now delays failover too."""
-_SLOWER = 4
+_SLOWDOWN_FACTOR = 4
 """How many times slower than in its test run the new program may start, as during a large upgrade."""
 
 
 def answered_in_time(decision: Decision, facts: Facts) -> Decision:
     """Refuse a request that no mode has handled in time. A stop caused by the request may take longer."""
-    is_taken_up = decision.replaces or decision.answer is not None or decision.state.stopping.is_for_order
-    if facts.pending is None or is_taken_up:
+    is_handled = decision.replaces or decision.answer is not None or decision.state.stopping.is_for_order
+    if facts.pending is None or is_handled:
         return decision
     if isinstance(facts.pending.order, StepDown) and decision.state.mode is Mode.STOPPING:
         return decision._replace(answer="")
@@ -26,7 +26,7 @@ def answered_in_time(decision: Decision, facts: Facts) -> Decision:
     return decision._replace(answer=f"the supervisor is busy: it {decision.status.text}")
 
 
-def without_work(decision: Decision, facts: Facts) -> Decision:
+def handle_request_while_idle(decision: Decision, facts: Facts) -> Decision:
     """Handle a pending request on a node with no active resources, which may still hold the role."""
     if facts.pending is None:
         return decision
@@ -40,11 +40,11 @@ def without_work(decision: Decision, facts: Facts) -> Decision:
 def replacing(decision: Decision, facts: Facts, *leases: LeaseFacts) -> Decision:
     """Execute the new program once these leases and the timers would outlast its start."""
     assert facts.pending is not None
-    order, _, error = facts.pending
-    assert isinstance(order, Replace)
+    request, _, error = facts.pending
+    assert isinstance(request, Replace)
     if error:
         return decision._replace(answer=error)
-    if not all(has_time_for(order, lease, facts.now_s) for lease in leases):
+    if not all(has_time_for(request, lease, facts.now_s) for lease in leases):
         return decision.with_task(BackgroundTask.PROLONG)
     if facts.timers.wanted != decision.timers:
         return decision.waking_by(facts.now_s)
@@ -57,19 +57,19 @@ def loses_seat(facts: Facts) -> bool:
     """Return whether a pending definition lowers --max below the seat that this node holds."""
     if facts.pending is None or facts.role.lease is None:
         return False
-    order = facts.pending.order
-    return isinstance(order, Replace) and facts.role.lease.seat > order.seats
+    request = facts.pending.order
+    return isinstance(request, Replace) and facts.role.lease.seat > request.seats
 
 
-def has_time_for(order: Replace, lease: LeaseFacts, now_s: float) -> bool:
+def has_time_for(request: Replace, lease: LeaseFacts, now_s: float) -> bool:
     """Return whether the new program would start before its deadline."""
-    return not lease.has_deadline or lease.deadline_s >= now_s + needed_s(order, lease.bounds)
+    return not lease.has_deadline or lease.deadline_s >= now_s + needed_s(request, lease.bounds)
 
 
-def needed_s(order: Replace, bounds: Bounds) -> float:
+def needed_s(request: Replace, bounds: Bounds) -> float:
     """Return how much time a reload needs before the deadline.
 
     A longer new lease reserves more time for stopping, which moves the new program's deadline earlier.
     """
-    growth_s = max(0, order.lease_s - bounds.given_lease_s)
-    return max(_SHORTEST_GAP_S, _SLOWER * order.start_s) + growth_s / 2
+    growth_s = max(0, request.lease_s - bounds.given_lease_s)
+    return max(_MIN_RELOAD_S, _SLOWDOWN_FACTOR * request.start_s) + growth_s / 2

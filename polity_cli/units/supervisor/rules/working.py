@@ -2,6 +2,9 @@
 
 A pin (`run/pins.py`) is a tenure of the work lock, and PINNED means that it has taken effect on this node.
 After an unpin, the node first restarts its timers, and only then proposes a lock that can expire.
+
+A *tenure* is the voters' record of one term of a role or work lock, including its holder. The *permit* is
+a file that exists only while this node may run the service's resources.
 """
 
 from logging import INFO, WARNING
@@ -54,6 +57,7 @@ def begin(state: RuleState, facts: Facts) -> Transition:
 
 
 def running(state: RuleState, facts: Facts) -> Decision | Transition:
+    """Start and monitor the resources, and stop them after a failure or the loss of a lease."""
     role, lock = facts.leases
     step = StartStep(state.progress)
     is_rolling_back = changes.is_rolling_back(facts)
@@ -85,7 +89,9 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
         return ending.stop_work(state, facts, ending.FOR_QUORUM_SHUTDOWN, why, line)
     timers = deadlines.at_work(role, lock)
     lacks_lease = facts.lock.lapses and not lock.tenure.is_leased
-    decision = _working(state, facts, step, timers, is_settled=not lacks_lease).waking_by(timers.systemd_s)
+    decision = _build_decision(state, facts, step, timers, is_settled=not lacks_lease).waking_by(
+        timers.systemd_s
+    )
     decision = decision._replace(rolls_back=rollback_cause)
     if facts.shutdown is ShutdownNotice.NODE:
         # A server that is saving its data fails its health check, and would be killed for that.
@@ -103,6 +109,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
 
 
 def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
+    """Keep the service on this node without a deadline until the pin ends."""
     role, lock = facts.leases
     if transition := _loss_or_end(state, facts):
         return transition
@@ -136,7 +143,9 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
         # An older snapshot could still show a unit that an operator stopped during the pin as running.
         step = step._replace(request=step.request._replace(looks_again=True))
     # Only a snapshot from after the block proves that no service has started.
-    decision = _working(state, facts, step, timers, is_settled=lock.tenure.is_pinned and not begins_block)
+    decision = _build_decision(
+        state, facts, step, timers, is_settled=lock.tenure.is_pinned and not begins_block
+    )
     if lock.tenure.is_pinned:
         decision = decision.with_task(BackgroundTask.READ_PIN)
     if role.other_tenure and not role.other_tenure.is_paused:
@@ -169,7 +178,7 @@ def _loss_or_end(state: RuleState, facts: Facts) -> Transition | None:
     return ending.overdue_at_shutdown(state, facts)
 
 
-def _working(
+def _build_decision(
     state: RuleState, facts: Facts, step: StartStep, timers: Timers, *, is_settled: bool
 ) -> Decision:
     """Build the decision for a start step. `is_settled` means that the mode matches the lock's tenure."""
@@ -191,7 +200,7 @@ def _working(
         status,
         timers,
         members=step.request._replace(since_s=since_s) if has_permit else ResourceRequest(),
-        checking=_checking(readiness, facts) if has_permit and state.mode is Mode.RUNNING else None,
+        checking=_health_check_plan(readiness, facts) if has_permit and state.mode is Mode.RUNNING else None,
         log_lines=(LogLine(WARNING, step.warning),) if step.warning else (),
     )
     if has_restarted or (state.lock_term != lock.tenure.term and facts.timers.wanted != timers):
@@ -215,7 +224,7 @@ def _readiness(earlier: Readiness, step: StartStep, facts: Facts) -> Readiness:
     return Readiness(changed_s, passed_s, started_s, up_since_s)
 
 
-def _checking(readiness: Readiness, facts: Facts) -> HealthCheckPlan:
+def _health_check_plan(readiness: Readiness, facts: Facts) -> HealthCheckPlan:
     may_count = facts.members.is_current or facts.members.is_silent
     has_passed = readiness.passed_s >= readiness.changed_s
     snapshot = facts.members.snapshot
@@ -230,17 +239,17 @@ def _status(state: RuleState, readiness: Readiness, facts: Facts) -> SupervisorS
     text = f"runs {facts.definition.text} for {role.text}"
     if state.mode is Mode.PINNED:
         text += ", pinned with --no-start" if state.blocks_starts else ", pinned"
-    unseen = next(iter(facts.definition.disk_layers), "")
+    first_layer = next(iter(facts.definition.disk_layers), "")
     if not facts.has_storage:
         return SupervisorStatus(
             text,
             Phase.STARTING,
             "this node does not have exclusive access to the disk yet",
-            missing_layer=unseen,
+            missing_layer=first_layer,
         )
     if facts.members.is_silent:
         return SupervisorStatus(
-            text, Phase.STARTING, "systemd is not reporting the state of the units", missing_layer=unseen
+            text, Phase.STARTING, "systemd is not reporting the state of the units", missing_layer=first_layer
         )
     if snapshot is None:
         return SupervisorStatus(text)
