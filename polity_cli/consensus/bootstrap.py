@@ -16,6 +16,8 @@ complete; if their clusters are joined later, the cluster ids distinguish the tw
 
 The value of the register is a tenure of term 1, whose holder is the record's digest in hex and whose claim is
 the cluster's id. The record itself is sent separately, because it may not fit into one message.
+
+A *record* is one version of the voter list. A voter *enters* a record when it starts to use it.
 """
 
 from collections.abc import Collection, Iterable
@@ -33,8 +35,8 @@ from polity_cli.consensus.reconfiguration_state import ask_again_s
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 
 # Repeated waits grow up to this multiple of the first wait.
-LONGEST_WAIT = 4
-LONGEST_YIELD = 4
+MAX_WAIT_FACTOR = 4
+MAX_YIELD_FACTOR = 4
 YIELD_S = (1.0, 3.0)
 """A bootstrap takes 1 to 3 s. A new roll call within that time would only interrupt it."""
 ENTER_ASKS = 3
@@ -166,7 +168,7 @@ def on_reply(
         if reply.reason == m.FOUNDED:
             return _done(state, BootstrapVerdict.ALREADY, polity=reply.polity, digest=reply.digest)
         if reply.reason == m.NO_RECORD and state.phase is BootstrapPhase.ACCEPT:
-            return _enter(state, BootstrapPhase.OFFER, now_s)
+            return _enter_phase(state, BootstrapPhase.OFFER, now_s)
         return Step(state)
     # Replies arrive one by one, so the other voters are probably busy: wait longer before resending.
     state = state._replace(wake_at_s=max(state.wake_at_s, now_s + state.wait_s))
@@ -205,7 +207,7 @@ def wake(
         return _done(state, BootstrapVerdict.FOUNDED, record=state.record)
     # Wait longer each time, because more requests only make slow voters slower. ENTER does not need a longer
     # wait: voters that miss the record get it from the next operation.
-    factor = 1 if state.phase is BootstrapPhase.ENTER else min(state.asks, LONGEST_WAIT)
+    factor = 1 if state.phase is BootstrapPhase.ENTER else min(state.asks, MAX_WAIT_FACTOR)
     state = state._replace(asks=state.asks + 1, wake_at_s=now_s + state.wait_s * factor)
     return Step(state, _messages(state), again=True)
 
@@ -241,7 +243,7 @@ def _messages(state: Bootstrap) -> tuple[m.Query, ...]:
             return tuple(page._replace(chosen=is_chosen) for page in state.offer)
 
 
-def _enter(state: Bootstrap, phase: BootstrapPhase, now_s: float) -> Step[Bootstrap]:
+def _enter_phase(state: Bootstrap, phase: BootstrapPhase, now_s: float) -> Step[Bootstrap]:
     state = state._replace(
         phase=phase,
         done_by=frozenset(),
@@ -262,13 +264,13 @@ def _roll_call(state: Bootstrap, now_s: float, rng: Randomness) -> Step[Bootstra
         roll_calls=state.roll_calls + 1,
         promises=(),
     )
-    return _enter(state, BootstrapPhase.ROLL_CALL, now_s)
+    return _enter_phase(state, BootstrapPhase.ROLL_CALL, now_s)
 
 
 def _yield(state: Bootstrap, now_s: float, rng: Randomness) -> Step[Bootstrap]:
     low, high = YIELD_S
     # Each roll call outbids the other nodes. A growing back-off lets one node finish.
-    wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (state.roll_calls - 1), LONGEST_YIELD)
+    wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (state.roll_calls - 1), MAX_YIELD_FACTOR)
     wait_s *= state.wait_s / ask_again_s(len(state.nodes))  # slow voters make a bootstrap take longer
     return Step(state._replace(phase=BootstrapPhase.YIELD, wake_at_s=now_s + wait_s))
 
@@ -288,7 +290,7 @@ def _count_node(state: Bootstrap, node: str, now_s: float, rng: Randomness, code
         case BootstrapPhase.OFFER:
             return _accept(state._replace(stored_digest=state.digest), now_s)
         case BootstrapPhase.ACCEPT:
-            return _enter(state, BootstrapPhase.ENTER, now_s)
+            return _enter_phase(state, BootstrapPhase.ENTER, now_s)
         case _:
             return _done(state, BootstrapVerdict.FOUNDED, record=state.record)
 
@@ -304,7 +306,7 @@ def _recover(state: Bootstrap, now_s: float, codec: Codec) -> Step[Bootstrap]:
     for digest in accepted:
         if digest not in known:
             record_fetch = epochs.RecordFetch(state.attempt, digest)
-            return _enter(state._replace(record_fetch=record_fetch), BootstrapPhase.LEARN, now_s)
+            return _enter_phase(state._replace(record_fetch=record_fetch), BootstrapPhase.LEARN, now_s)
     answered = {promise.voter: promise for _, promise in state.promises}
     for digest in dict.fromkeys(accepted):
         record = known[digest]
@@ -327,11 +329,11 @@ def _propose(state: Bootstrap, record: Electorate, now_s: float, codec: Codec) -
     if state.digest == state.stored_digest:
         # An earlier attempt has sent the record to all nodes. A node that has lost it refuses the accept.
         return _accept(state, now_s)
-    return _enter(state, BootstrapPhase.OFFER, now_s)
+    return _enter_phase(state, BootstrapPhase.OFFER, now_s)
 
 
 def _accept(state: Bootstrap, now_s: float) -> Step[Bootstrap]:
-    return _enter(state._replace(proposed=True), BootstrapPhase.ACCEPT, now_s)
+    return _enter_phase(state._replace(proposed=True), BootstrapPhase.ACCEPT, now_s)
 
 
 def _on_page(state: Bootstrap, page: m.Page, now_s: float, codec: Codec) -> Step[Bootstrap]:
@@ -340,7 +342,7 @@ def _on_page(state: Bootstrap, page: m.Page, now_s: float, codec: Codec) -> Step
     if learned is None:
         return Step(state)
     if isinstance(learned, epochs.RecordFetch):
-        return _enter(state._replace(record_fetch=learned), BootstrapPhase.LEARN, now_s)
+        return _enter_phase(state._replace(record_fetch=learned), BootstrapPhase.LEARN, now_s)
     return _recover(state._replace(found=(*state.found, (page.digest, learned))), now_s, codec)
 
 

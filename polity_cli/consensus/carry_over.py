@@ -45,7 +45,7 @@ _PAUSE_SHARE = 0.25
 ASKS = 5
 """The number of unanswered requests after which the voters are assumed to be too old for batches."""
 
-_LONGEST_WAIT = 8
+_MAX_WAIT_FACTOR = 8
 _HEAD_BYTES = 64
 """An upper bound for the size of a request or reply without its roles."""
 _REGISTER_BYTES = 90
@@ -98,7 +98,7 @@ def on_reply(
     carry = before._replace(
         agreed=tuple(known.items()), outbid=frozenset(outbid), highest_round=highest_round
     )
-    change = _replace_carry(change, before, carry)
+    change = _replace_batch(change, before, carry)
     decided = _decided(change, carry)
     if any(role not in decided and role not in outbid for role in carry.roles):
         return Step(change)
@@ -125,8 +125,10 @@ def wake(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfi
             step = _advance(change, carry, _decided(change, carry), now_s, rng)
             change, more = step.state, step.send
         else:
-            again = _asked(change, carry, now_s) if carry.attempt else _prepare(change, carry, now_s, rng)
-            change, more = _replace_carry(change, carry, again), messages(change, again)
+            again = (
+                _after_sending(change, carry, now_s) if carry.attempt else _prepare(change, carry, now_s, rng)
+            )
+            change, more = _replace_batch(change, carry, again), messages(change, again)
         send += more
     return Step(_with_wake_time(change), tuple(send), again=True)
 
@@ -161,18 +163,18 @@ def messages(change: Reconfiguration, carry: RoleCopyBatch) -> tuple[m.Query, ..
 def _prepare(change: Reconfiguration, carry: RoleCopyBatch, now_s: float, rng: Randomness) -> RoleCopyBatch:
     attempt = rng.id()
     ballot = Ballot(max(carry.highest_round + 1, rng.round_floor()), attempt)
-    return _asked(
+    return _after_sending(
         change, RoleCopyBatch(carry.roles, ballot.round, attempt, ballot, started_at_s=now_s), now_s
     )
 
 
-def _asked(change: Reconfiguration, carry: RoleCopyBatch, now_s: float) -> RoleCopyBatch:
+def _after_sending(change: Reconfiguration, carry: RoleCopyBatch, now_s: float) -> RoleCopyBatch:
     """Return the state of the batch after its messages were sent.
 
     The wait grows each time, because more requests only make slow voters slower.
     """
     asks = carry.asks + 1
-    return carry._replace(asks=asks, wake_at_s=now_s + change.wait_s * min(asks, _LONGEST_WAIT))
+    return carry._replace(asks=asks, wake_at_s=now_s + change.wait_s * min(asks, _MAX_WAIT_FACTOR))
 
 
 def _decided(change: Reconfiguration, carry: RoleCopyBatch) -> frozenset[str]:
@@ -194,7 +196,7 @@ def _advance(
     if not decided and not change.message_bytes:
         wait_s = change.wait_s * (1 + rng.jitter())
         later = RoleCopyBatch(carry.roles, carry.highest_round, wake_at_s=now_s + wait_s)
-        return Step(_with_wake_time(_replace_carry(change, carry, later)))
+        return Step(_with_wake_time(_replace_batch(change, carry, later)))
     roles = tuple(role for role in carry.roles if role in decided)
     deferred = tuple((carry.highest_round, role) for role in carry.roles if role not in decided)
     change = change.with_roles(apart=(*change.roles.apart, *deferred))
@@ -206,7 +208,7 @@ def _advance(
         change = change.with_roles(
             carried=(*change.roles.carried, *roles), forgotten=(*change.roles.forgotten, *forgotten)
         )
-        return Step(_with_wake_time(_replace_carry(change, carry)))
+        return Step(_with_wake_time(_replace_batch(change, carry)))
     tenures = []
     for role in roles:
         promises = {voter: agreed[role] for voter, agreed in carry.agreed if role in agreed}
@@ -216,8 +218,8 @@ def _advance(
             first.tenure if is_unanimous else tally.current_of(promises, change.electorate, carry.ballot)
         )
     accept = carry._replace(roles=roles, tenures=tuple(tenures), agreed=(), outbid=frozenset(), asks=0)
-    accept = _asked(change, accept, now_s)
-    return Step(_with_wake_time(_replace_carry(change, carry, accept)), messages(change, accept))
+    accept = _after_sending(change, accept, now_s)
+    return Step(_with_wake_time(_replace_batch(change, carry, accept)), messages(change, accept))
 
 
 def _one_by_one(change: Reconfiguration, roles: Waiting) -> Reconfiguration:
@@ -225,7 +227,7 @@ def _one_by_one(change: Reconfiguration, roles: Waiting) -> Reconfiguration:
     return change._replace(message_bytes=0).with_roles(waiting=roles, carries=(), apart=())
 
 
-def _replace_carry(change: Reconfiguration, carry: RoleCopyBatch, *new: RoleCopyBatch) -> Reconfiguration:
+def _replace_batch(change: Reconfiguration, carry: RoleCopyBatch, *new: RoleCopyBatch) -> Reconfiguration:
     """Replace a batch by the `new` batches, or remove it if there are none."""
     carries = (new if old is carry else (old,) for old in change.carries)
     return change.with_roles(carries=tuple(chain.from_iterable(carries)))
@@ -246,9 +248,9 @@ def _size(role: str, tenure: Tenure | None = None) -> int:
     return _REGISTER_BYTES + sum(len(text.encode()) for text in texts)
 
 
-def _batch_size(roles: Waiting, most_bytes: int) -> int:
+def _batch_size(roles: Waiting, max_bytes: int) -> int:
     """Return how many of the first roles fit into one request and its reply."""
-    room = most_bytes - _HEAD_BYTES
+    room = max_bytes - _HEAD_BYTES
     for count, (_, role) in enumerate(roles[:ROLES_AT_ONCE]):
         room -= _size(role)
         if room < 0:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from polity_cli.consensus import messages as m
 
-_MOST_LISTED = 6
+_MAX_LISTED = 6
 
 
 def _name(role: str) -> str:
@@ -12,8 +12,8 @@ def _name(role: str) -> str:
 
 
 def _listed(texts: Sequence[str]) -> str:
-    more = len(texts) - _MOST_LISTED
-    return ", ".join(texts[:_MOST_LISTED]) + (f" and {more} more" if more > 0 else "")
+    more = len(texts) - _MAX_LISTED
+    return ", ".join(texts[:_MAX_LISTED]) + (f" and {more} more" if more > 0 else "")
 
 
 def describe(message: m.Message | m.Reply) -> str:

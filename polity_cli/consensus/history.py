@@ -8,6 +8,8 @@ and tenures that were decided before these voters were added.
 
 An entry is known to be chosen if it was announced, or if a later chosen tenure names it as a predecessor. The
 current tenure is known from a query.
+
+A *tenure* is one term of a role with its holder, and its *claim* is the ID of the operation that created it.
 """
 
 from collections import defaultdict
@@ -137,6 +139,7 @@ def unhealthy_streak(entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
     streak: list[HistoryEntry] = []
     later = None
     for entry in entries:
+        # A transfer skips one term, so only a step of more than two terms is a gap in the log.
         if later is None or (streak and entry.term < later.term - 2):
             unhealthy_at = entry.at
         if unhealthy_at - entry.at > _RECOVERED_S:

@@ -14,6 +14,8 @@ from polity_cli.consensus.tenure import VACANT, Tenure
 
 
 class Purpose(Enum):
+    """What an operation is meant to do."""
+
     ELECT = "elect"
     RECALL = "recall"
     TRANSFER = "transfer"
@@ -33,23 +35,28 @@ class OperationPhase(Enum):
 
 
 class Verdict(Enum):
+    """How an operation has ended."""
+
     WON = "won"
     HELD = "held"
+    """The node already held the role."""
     LOST = "lost"
     RECALLED = "recalled"
     TRANSFERRED = "transferred"
     FORGOTTEN = "forgotten"
     VACANT = "vacant"
     GUARD = "guard"
+    """Nothing was changed, because a precondition such as the expected holder or term did not hold."""
     TAKEN = "taken"
     """The wanted slot or a later slot was already used."""
     USED = "used"
     ANSWER = "answer"
+    """A query has found the current tenure."""
     NO_QUORUM = "no_quorum"
     UNKNOWN = "unknown"
 
 
-_SLACK = 1.5
+_LATENCY_FACTOR = 1.5
 _LONGEST_ASK_AGAIN_S = 2.0
 _QUICK_ANSWER_S = 0.05
 
@@ -77,7 +84,7 @@ class RetryTiming(NamedTuple):
         """
         if 0 < answer_s < _QUICK_ANSWER_S:  # on direct connections, competing proposers finish quickly too
             return self._replace(grace_s=0.03, yield_min_s=0.012, yield_max_s=0.03)
-        factor = max(1.0, min(answer_s * _SLACK, _LONGEST_ASK_AGAIN_S) / self.ask_again_s)
+        factor = max(1.0, min(answer_s * _LATENCY_FACTOR, _LONGEST_ASK_AGAIN_S) / self.ask_again_s)
         return self._replace(
             ask_again_s=factor * self.ask_again_s,
             grace_s=factor * self.grace_s,

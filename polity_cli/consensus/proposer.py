@@ -52,7 +52,7 @@ from polity_cli.consensus.operation import (
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import Tenure
 
-_LONGEST_WAIT = 8
+_MAX_WAIT_FACTOR = 8
 
 
 def start(
@@ -208,7 +208,7 @@ def _wait_factor(op: Proposer) -> int:
     A hook starts a process for each request. Voters that have fallen behind would never catch up if all
     operations kept resending at the initial rate.
     """
-    return max(1, min(max(op.attempts, op.asks - 1), _LONGEST_WAIT))
+    return max(1, min(max(op.attempts, op.asks - 1), _MAX_WAIT_FACTOR))
 
 
 def _read(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
@@ -323,22 +323,22 @@ def _after_stand(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         verdict = verdicts.verdict(op, newest)
         assert verdict is not None, "a NO names a holder"
         return _done(op, verdict, newest, no=noes)
-    most = tally.most_votes(states, op.base.ballot)
-    if op.electorate.is_fast_quorum(most) and most != yes:
+    leading_votes = tally.most_votes(states, op.base.ballot)
+    if op.electorate.is_fast_quorum(leading_votes) and leading_votes != yes:
         # Another candidate has won this term. A term has one tenure, so this stand cannot win any more.
-        winner = states[min(most)].tenure
+        winner = states[min(leading_votes)].tenure
         verdict = verdicts.verdict(op, winner)
         assert verdict is not None, "a candidate's tenure has a holder"
-        return _done(op, verdict, winner, no=most)
+        return _done(op, verdict, winner, no=leading_votes)
     silent = frozenset(e.voter for e in op.electorate.voters) - frozenset(states)
     promised = tally.promises(states, op.ballot)
     if _is_quorum(op, promised):
         # The missing votes may still give some candidate a fast quorum: wait briefly for them.
-        if not op.electorate.is_fast_quorum(most | (silent & op.alive), at_least=op.order.at_least):
+        if not op.electorate.is_fast_quorum(leading_votes | (silent & op.alive), at_least=op.order.at_least):
             return _accept(op, now_s, rng)
         return Step(op._replace(wake_at_s=min(op.wake_at_s, now_s + op.pace.grace_s)))
     reachable = (
-        op.electorate.is_fast_quorum(most | silent),
+        op.electorate.is_fast_quorum(leading_votes | silent),
         op.electorate.is_quorum(noes | silent),
         _is_quorum(op, promised | silent),
     )

@@ -73,11 +73,13 @@ from polity_cli.consensus.reconfiguration_steps import (
 
 Next = Step[Reconfiguration]
 
-LONGEST_WAIT = 4
+MAX_WAIT_FACTOR = 4
 """Repeated waits grow up to this multiple of the first wait."""
 ASKS = 4
+"""How often a Paxos request is sent before the change backs off."""
 ENTER_ASKS = 3
 LIST_ASKS = 3
+"""How often a list is requested before the change falls back to a simpler method."""
 
 
 def start(
@@ -200,14 +202,14 @@ def wake(
         if change.phase is Phase.SURVEY or (change.phase is Phase.LEASE and change.roles.leases):
             return _start_afresh(change, Phase.LEASE, now_s, rng, codec)
     if change.phase is Phase.ENTER and asks >= ENTER_ASKS and change.successor.is_quorum(done_by):
-        return _entered(change, now_s, rng, codec)
+        return _after_entering(change, now_s, rng, codec)
     if change.phase in (Phase.PREPARE, Phase.LEARN, Phase.ACCEPT) and asks >= ASKS:
         return back_off(change, now_s, rng)
     change = change.with_asking(asks=asks + 1)
     # Wait longer each time, because more requests only make slow voters slower. Do not wait longer for the
     # last voters to enter a record: they are probably dead.
     is_waiting_for_the_last = change.phase is Phase.ENTER and change.successor.is_quorum(done_by)
-    wait_s = change.wait_s * (1 if is_waiting_for_the_last else min(asks + 1, LONGEST_WAIT))
+    wait_s = change.wait_s * (1 if is_waiting_for_the_last else min(asks + 1, MAX_WAIT_FACTOR))
     return Step(change.with_asking(wake_at_s=now_s + wait_s), messages(change, codec), again=True)
 
 
@@ -237,10 +239,10 @@ def _count_if_entered(
     change = change.with_done(reply.voter)
     everybody = all(e.voter in change.asking.done_by for e in record.voters)
     enough = record.is_quorum(change.asking.done_by) if record.is_joint else everybody
-    return _entered(change, now_s, rng, codec) if enough else Step(change)
+    return _after_entering(change, now_s, rng, codec) if enough else Step(change)
 
 
-def _entered(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
+def _after_entering(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
     alive = frozenset(e.voter for e in change.successor.voters)  # until `wake` gets Serf's view
     change = change._replace(electorate=change.successor, alive=alive).with_proposal(record=None, attempts=0)
     return _list(change, now_s, rng, codec) if change.electorate.is_joint else finish(change, Verdict.CHANGED)

@@ -16,7 +16,7 @@ Registers = dict[str, m.Register]
 
 _ASK_AGAIN_S = 0.5
 """More than a round trip by Serf, with a gossip tick in each direction."""
-_MANY = 50
+_MANY_VOTERS = 50
 """With this many voters, requests are resent half as often, because one node has to process all replies."""
 _MANY_ROLES_BYTES = 10_000
 """Only direct connections carry messages of this size. Serf's messages are much shorter."""
@@ -24,7 +24,7 @@ _MANY_ROLES_BYTES = 10_000
 
 def ask_again_s(voters: int) -> float:
     """Return how long to wait for the replies of this many voters before resending a request."""
-    return _ASK_AGAIN_S * (1 + voters / _MANY)
+    return _ASK_AGAIN_S * (1 + voters / _MANY_VOTERS)
 
 
 class ReconfigurationPhase(Enum):

@@ -10,7 +10,7 @@ from polity_cli.consensus.tenure import ELECTORATE, Tenure
 
 _YIELD_S = (0.5, 2.0)
 """The back-off range: one to four resend intervals, enough for another coordinator to finish its step."""
-_LONGEST_YIELD = 4
+_MAX_YIELD_FACTOR = 4
 """Repeated back-offs grow up to this multiple of the first back-off."""
 
 
@@ -97,7 +97,7 @@ def back_off(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Rec
     """Wait for another node that is changing the membership."""
     low, high = _YIELD_S
     # Each PREPARE outbids the other nodes. A growing back-off lets one coordinator finish.
-    wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (change.proposal.attempts - 1), _LONGEST_YIELD)
+    wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (change.proposal.attempts - 1), _MAX_YIELD_FACTOR)
     return Step(change._replace(phase=Phase.YIELD).with_asking(wake_at_s=now_s + wait_s))
 
 

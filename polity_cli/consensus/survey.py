@@ -18,7 +18,7 @@ QUICK_ASKS = 4
 
 Gossip also goes to dead nodes: with three of five nodes dead, a live node missed 14 of 90 requests.
 """
-_LONGEST_WAIT = 8
+_MAX_WAIT_FACTOR = 8
 
 
 class SurveyOutcome(NamedTuple):
@@ -127,7 +127,7 @@ def wait_factor(asks: int) -> int:
     A voter that is still silent after the quick requests may have fallen behind. A hook starts a process for
     each request, so the voter would never catch up at the initial rate.
     """
-    return min(2 ** max(0, asks - QUICK_ASKS), _LONGEST_WAIT)
+    return min(2 ** max(0, asks - QUICK_ASKS), _MAX_WAIT_FACTOR)
 
 
 def _enter_epoch(survey: Survey, electorate: Electorate, now_s: float, rng: Randomness) -> Step[Survey]:

@@ -41,9 +41,9 @@ class RoleUse(NamedTuple):
     def name(self, role: str) -> str:
         """Return the name of the record. The schedule is omitted if it does not fit."""
         name = f"{stem_of(role)}{self.kind} {self.seats}"
-        whole = f"{name} {self.zone or _NO_ZONE} {self.line}"
-        fits = whole.isascii() and whole.isprintable() and len(whole) <= MAX_ROLE_BYTES
-        return whole if self.line and fits else name
+        full_name = f"{name} {self.zone or _NO_ZONE} {self.line}"
+        fits = full_name.isascii() and full_name.isprintable() and len(full_name) <= MAX_ROLE_BYTES
+        return full_name if self.line and fits else name
 
 
 def stem_of(role: str) -> str:
@@ -52,15 +52,15 @@ def stem_of(role: str) -> str:
 
 
 def is_in_force(record: Tenure) -> bool:
-    return _changes(record) % 2 == 1
+    return _toggle_count(record) % 2 == 1
 
 
 def next_slot(record: Tenure) -> str:
     """Return the slot that activates an inactive record, or deactivates an active one."""
-    return str(_changes(record) + 1)
+    return str(_toggle_count(record) + 1)
 
 
-def _changes(record: Tenure) -> int:
+def _toggle_count(record: Tenure) -> int:
     return int(record.slot) if record.slot.isdecimal() else 0
 
 
