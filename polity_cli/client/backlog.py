@@ -50,38 +50,39 @@ class Backlog:
         self._is_fixed = is_fixed
         self.is_seen = has_other_senders()
         """Whether there is evidence of a backlog: another local command, or a slow reply."""
-        self._question: m.Query | None = None
+        self._query: m.Query | None = None
         self._is_stand = False
         self._answered: set[str] = set()
-        self._started_s = self._asked_s = self._progress_s = clock()
+        self._started_s = self._sent_at_s = self._last_reply_at_s = clock()
 
-    def asked(self, question: m.Query, *, again: bool) -> None:
+    def asked(self, query: m.Query, *, again: bool) -> None:
+        """Record that a query was sent. `again` marks a retransmission."""
         if not again:
-            self._question = question
+            self._query = query
             self._answered = set()
-        self._is_stand = isinstance(question, m.Stand) and not again
-        self._asked_s = self._clock()
+        self._is_stand = isinstance(query, m.Stand) and not again
+        self._sent_at_s = self._clock()
 
     def listened(self, received: Received | None) -> None:
         """Record the result of a wait: a reply, or None if none arrived."""
         now_s = self._clock()
         if received and self._is_answer(received.reply) and received.node not in self._answered:
-            if self._is_likely and not self._answered and now_s > self._asked_s + _SLOW_ANSWER_S:
+            if self._is_likely and not self._answered and now_s > self._sent_at_s + _SLOW_ANSWER_S:
                 self.is_seen = True
             self._answered.add(received.node)
-            self._progress_s = now_s
+            self._last_reply_at_s = now_s
         self.is_seen = self.is_seen or self._has_other_senders()
-        if now_s < self._progress_s + self._limit_s:
+        if now_s < self._last_reply_at_s + self._limit_s:
             self._on_wait()
 
     def _is_answer(self, reply: m.Reply) -> bool:
-        question = self._question
-        if question is None or reply.attempt != question.attempt:
+        query = self._query
+        if query is None or reply.attempt != query.attempt:
             return False
-        if isinstance(question, m.Accept) and isinstance(
+        if isinstance(query, m.Accept) and isinstance(
             reply, m.State
         ):  # late promises carry the same attempt ID
-            return reply.accepted >= question.ballot or reply.promised > question.ballot
+            return reply.accepted >= query.ballot or reply.promised > query.ballot
         return True
 
     @property
@@ -94,7 +95,9 @@ class Backlog:
         """The earliest time at which an operation may time out."""
         if self._is_fixed or not self.is_seen:
             return -inf
-        return min(self._progress_s + self._limit_s, self._started_s + _MAX_TIMEOUT_FACTOR * self._limit_s)
+        return min(
+            self._last_reply_at_s + self._limit_s, self._started_s + _MAX_TIMEOUT_FACTOR * self._limit_s
+        )
 
     def repeat_at_s(self, voters: frozenset[str]) -> float:
         """Return the earliest time to resend a query that too few of the `voters` have answered."""
@@ -103,7 +106,7 @@ class Backlog:
         # A query to the local hook cannot be lost, and all hooks have a similar backlog. So if the local hook
         # has not replied, a retry is pointless. `Stand` is the exception: the local hook receives it only
         # after another node has replied.
-        is_at_own_hook = not self._answered and self._node in voters and not self._is_stand
-        if is_at_own_hook and (self.is_seen or self._is_likely):
-            return self._asked_s + 2 * self._limit_s / 3
-        return max(self._asked_s, self._progress_s) + self._limit_s / 3 if self.is_seen else -inf
+        awaits_own_hook = not self._answered and self._node in voters and not self._is_stand
+        if awaits_own_hook and (self.is_seen or self._is_likely):
+            return self._sent_at_s + 2 * self._limit_s / 3
+        return max(self._sent_at_s, self._last_reply_at_s) + self._limit_s / 3 if self.is_seen else -inf

@@ -68,14 +68,14 @@ def two_polities(mine: bytes, polities: Mapping[str, bytes], warning: str = "") 
     `mine` is the ID of the cluster that the request was for. `polities` maps each responding node to its ID.
     """
 
-    def of(polity: bytes) -> str:
+    def describe(polity: bytes) -> str:
         nodes = sorted(node for node, cluster_id in polities.items() if cluster_id == polity)
         return f"{', '.join(nodes) or 'no node that answered'} in {polity.hex()}"
 
     others = sorted(set(polities.values()) - {mine, m.NO_POLITY})
     return TwoPolities(
         f"{'two' if len(others) == 1 else len(others) + 1} separate polity clusters are connected through "
-        f"Serf: {of(mine)}, which received this request; {'; '.join(map(of, others))}",
+        f"Serf: {describe(mine)}, which received this request; {'; '.join(map(describe, others))}",
         hint=f"{warning}disconnect the clusters, or give one of them a different namespace. To keep only "
         "one, run `polity dissolve` on each node of the other, and then `polity voters sync` in the "
         "one you keep. If you have used `polity voters rescue`, keep the rescued cluster",
@@ -171,7 +171,9 @@ class Broadcaster:
         sent = unsent or step.state
         while True:
             state = step.state
-            if state.outcome is None and (self.clock() >= self._end_s(deadline) or self.stop.is_set()):
+            if state.outcome is None and (
+                self.clock() >= self._extended_deadline_s(deadline) or self.stop.is_set()
+            ):
                 # Drop unsent messages at the deadline, so that they cannot take effect later.
                 state = machine.give_up(sent if step.send else state).state
             if state.outcome is not None:
@@ -203,7 +205,7 @@ class Broadcaster:
                 wake_at_s = self.backlog.repeat_at_s(frozenset(e.node for e in state.voters))
             if now_s >= wake_at_s:
                 return machine.wake(state, now_s, self.rng, alive, electorate_codec)
-        received = self.listen(min(wake_at_s, self._end_s(deadline)))
+        received = self.listen(min(wake_at_s, self._extended_deadline_s(deadline)))
         if received is None:
             return Step(state)
         self.watch(Replied(*received, state.counts(*received)))
@@ -211,7 +213,7 @@ class Broadcaster:
             self.check_polities(polity, warning(_may_take_effect(machine, state)))
         return machine.on_reply(state, *received, self.clock(), self.rng, electorate_codec)
 
-    def _end_s(self, deadline: Deadline) -> float:
+    def _extended_deadline_s(self, deadline: Deadline) -> float:
         return deadline.at_s if self.backlog is None else max(deadline.at_s, self.backlog.give_up_at_s)
 
     def answers(
@@ -222,32 +224,33 @@ class Broadcaster:
         Before each send, `is_over` is called with the number of sends so far. If it returns True, the query
         ends.
         """
-        asks = 0
-        ask_at = self.clock()
+        sends = 0
+        resend_at_s = self.clock()
         answered: set[str] = set()
         while True:
             now_s = self.clock()
-            end_s = self._end_s(deadline)
-            if asks and now_s >= ask_at and self.network.may_be_unsent:
-                ask_at = now_s + self.ask_again_s()
-            due_s = ask_at
-            if self.backlog is not None and asks and not answered and now_s >= ask_at:
+            end_s = self._extended_deadline_s(deadline)
+            if sends and now_s >= resend_at_s and self.network.may_be_unsent:
+                resend_at_s = now_s + self.ask_again_s()
+            due_s = resend_at_s
+            if self.backlog is not None and sends and not answered and now_s >= resend_at_s:
                 due_s = self.backlog.repeat_at_s(frozenset())
-            if now_s >= end_s or self.stop.is_set() or (now_s >= due_s and is_over(asks)):
+            if now_s >= end_s or self.stop.is_set() or (now_s >= due_s and is_over(sends)):
                 return
             if now_s >= due_s:
-                self.ask(query, again=asks > 0)
-                asks += 1
-                due_s = ask_at = now_s + self.ask_again_s() * survey.wait_factor(asks)
+                self.ask(query, again=sends > 0)
+                sends += 1
+                due_s = resend_at_s = now_s + self.ask_again_s() * survey.wait_factor(sends)
             received = self.listen(min(due_s, end_s))
             if received is not None and received.reply.attempt == query.attempt:
                 self.watch(Replied(received.node, received.reply, True))
                 if received.node not in answered:  # others may answer soon
                     answered.add(received.node)
-                    ask_at = max(ask_at, self.clock() + self.ask_again_s())
+                    resend_at_s = max(resend_at_s, self.clock() + self.ask_again_s())
                 yield received
 
     def ask(self, message: m.Query, *, again: bool) -> None:
+        """Send a query to the voters. `again` marks a retransmission."""
         self._attempts.add(message.attempt)
         self.rollbacks.asked(message.attempt)
         self.network.ask(message, again=again)

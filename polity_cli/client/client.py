@@ -38,12 +38,15 @@ _SAVE_EVERY_S = 10.0
 Each save takes the voter's write lock and a disk sync, and more recent numbers add little protection.
 """
 _SAVE_TIMEOUT_S = 0.5
-"""A command should not wait long for a locked ledger after it has printed its answer."""
+"""How long a save waits for the ledger's lock.
+
+A command should not wait long for a locked ledger after it has printed its answer.
+"""
 _CACHE_S = 10.0
 """How long to cache data that rarely changes: role name spellings, serial numbers seen by other processes,
 and the voter list on a node without a ledger.
 """
-_KEPT_WHEN_IDLE = _KEPT_PER_SESSION = 4
+_MIN_POOL_SIZE = _POOL_SIZE_PER_SESSION = 4
 """The size limits of the connection pool, which grows with concurrent sessions and shrinks afterwards."""
 
 
@@ -71,15 +74,15 @@ class Client:
         self._uses_ledger = uses_ledger
         self._is_closed = self._is_disk_hung = False
         self._electorate: Electorate | None = None
-        self._learned_s = self._saved_s = self._refreshed_s = -inf
+        self._electorate_seen_at_s = self._saved_s = self._refreshed_s = -inf
         self._spellings: dict[str, str] = {}
         self._serials: dict[Source, int] = {}
-        self._unsaved_on = ""
+        self._node_with_unsaved_serials = ""
         """The local node's name while there are unsaved serial numbers, and otherwise empty."""
-        self._start_empty()
+        self._reset_pool()
         _clients.add(self)
 
-    def _start_empty(self) -> None:
+    def _reset_pool(self) -> None:
         self._lock = threading.Lock()
         self._idle: list[Connections] = []
         self._sessions = 0
@@ -103,8 +106,8 @@ class Client:
             sources = self._sources
             self._sources = {}
         try:
-            if self._unsaved_on:
-                self._sync_serials(self._unsaved_on)
+            if self._node_with_unsaved_serials:
+                self._sync_serials(self._node_with_unsaved_serials)
         finally:
             for connections in idle:
                 connections.close()
@@ -180,15 +183,15 @@ class Client:
                     explain_blocked_port(session, error)
                 raise
             finally:
-                self._learn_from(session, is_holder=holding is not None)
+                self._cache_session_state(session, is_holder=holding is not None)
             is_healthy = True
         except PolityError as error:
             is_healthy = not isinstance(error, SerfError | LedgerError)
             if isinstance(error, TwoPolities | NoQuorum):
-                self._learned_s = -inf
+                self._electorate_seen_at_s = -inf
             raise
         finally:
-            self._take_back(connections, is_healthy)
+            self._return_to_pool(connections, is_healthy)
 
     def follow(
         self,
@@ -226,7 +229,7 @@ class Client:
         )
 
     def note_end(self, node: str, role: str, term: int, polity: bytes) -> None:
-        """Like `Session.note_end`, but this needs no Serf agent."""
+        """Record with the local voter that all commands up to this term have exited. Needs no Serf agent."""
         with suppress(LedgerError), closing(self.dialer.ledger(self.settings, node)) as ledger:
             save_end(self.dialer.agent(self.settings, node), ledger.current(), role, term, polity)
 
@@ -243,31 +246,33 @@ class Client:
             self._sessions += 1
         connections = None
         try:
-            while (connections := self._pop(holding)) and not connections.prepare(settings, limit_s, holding):
+            while (connections := self._pop_idle(holding)) and not connections.prepare(
+                settings, limit_s, holding
+            ):
                 connections.close()
             if connections is None:
                 serf = None if holding else self._given_serf
                 connections = Connections(self.dialer, settings, limit_s, holding, serf)
                 connections.prepare(settings, limit_s, holding)
         except BaseException:
-            self._take_back(connections, is_healthy=False)
+            self._return_to_pool(connections, is_healthy=False)
             raise
         return connections
 
-    def _pop(self, holding: HolderTerms | None) -> Connections | None:
+    def _pop_idle(self, holding: HolderTerms | None) -> Connections | None:
         with self._lock:
             reusable = next((idle for idle in reversed(self._idle) if idle.suits(holding)), None)
             if reusable is not None:
                 self._idle.remove(reusable)
         return reusable
 
-    def _take_back(self, connections: Connections | None, is_healthy: bool) -> None:
+    def _return_to_pool(self, connections: Connections | None, is_healthy: bool) -> None:
         unwanted: list[Connections] = []
         with self._lock:
             self._sessions -= 1
             if connections is not None:
                 (self._idle if is_healthy else unwanted).append(connections)
-            max_idle = 0 if self._is_closed else _KEPT_WHEN_IDLE + _KEPT_PER_SESSION * self._sessions
+            max_idle = 0 if self._is_closed else _MIN_POOL_SIZE + _POOL_SIZE_PER_SESSION * self._sessions
             while len(self._idle) > max_idle:
                 unwanted.append(self._idle.pop(0))
         for connections in unwanted:
@@ -302,14 +307,14 @@ class Client:
 
     def _is_current(self, learned: Electorate, ledger: Ledger | None) -> bool:
         if ledger is None:
-            return self.dialer.clock() < self._learned_s + _CACHE_S
+            return self.dialer.clock() < self._electorate_seen_at_s + _CACHE_S
         me = ledger.me()  # much quicker than reading the record
         return (me.polity, me.epoch) == (learned.polity, learned.epoch)
 
-    def _learn_from(self, session: Session, *, is_holder: bool) -> None:
+    def _cache_session_state(self, session: Session, *, is_holder: bool) -> None:
         if session.records.current is not None and session.voters.polities:
             self._electorate = session.records.current
-            self._learned_s = self.dialer.clock()
+            self._electorate_seen_at_s = self.dialer.clock()
         self._learn_serials(session.voters.rollbacks.new_serials(), session.node, is_holder=is_holder)
 
     def _learn_serials(self, new: Mapping[Source, int], node: str, *, is_holder: bool) -> None:
@@ -320,9 +325,9 @@ class Client:
         now_s = self.dialer.clock()
         if new:
             self._add_serials(new)
-            self._unsaved_on = node
+            self._node_with_unsaved_serials = node
         may_save = not (is_holder and self._uses_ledger)
-        is_due = may_save and self._unsaved_on and now_s >= self._saved_s + _SAVE_EVERY_S
+        is_due = may_save and self._node_with_unsaved_serials and now_s >= self._saved_s + _SAVE_EVERY_S
         if self._is_service and (is_due or ROLLED_BACK in new.values()):
             self._saved_s = now_s
             self.dialer.in_background("polity serials", partial(self._sync_serials, node))
@@ -334,7 +339,7 @@ class Client:
 
     def _sync_serials(self, node: str) -> None:
         """Exchange serial numbers with the ledger. After a failure, only some rollbacks go undetected."""
-        self._unsaved_on = ""
+        self._node_with_unsaved_serials = ""
         if self._is_disk_hung:
             return
         with suppress(LedgerError), closing(self.dialer.ledger(self.settings, node, _SAVE_TIMEOUT_S)) as own:
@@ -343,15 +348,15 @@ class Client:
                 if new := {source: n for source, n in self._serials.items() if n > saved.get(source, 0)}:
                     ledger.remember(new)
 
-    def _leave_to_parent(self) -> None:
+    def _drop_inherited_connections(self) -> None:
         """Drop the inherited connections after a fork, because the parent is still using them."""
         for sources in self._sources.values():
             sources.news.close_inherited()
         _inherited.append((self._idle, self._sources, self._serf))
         self._serf = None
         self._given_serf = None
-        self._unsaved_on = ""
-        self._start_empty()
+        self._node_with_unsaved_serials = ""
+        self._reset_pool()
 
 
 @contextmanager
@@ -363,7 +368,7 @@ def open_session(settings: Settings, limit_s: float = SERF_LIMIT_S) -> Iterator[
 
 def _after_fork() -> None:
     for client in _clients:
-        client._leave_to_parent()
+        client._drop_inherited_connections()
 
 
 _clients: WeakSet[Client] = WeakSet()

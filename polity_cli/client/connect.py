@@ -23,7 +23,10 @@ from polity_cli.voter.ledger import BUSY_TIMEOUT_S, Ledger, ledger_path
 from polity_cli.voter.schema import DiskFull
 
 SERF_LIMIT_S = 10.0
-"""Serf answers within milliseconds, but a starved machine may not run it for seconds."""
+"""The timeout of a call to Serf.
+
+Serf answers within milliseconds, but a starved machine may not run it for seconds.
+"""
 _TOKEN_LIMIT_S = 0.25
 """The timeout for reading the token.
 
@@ -78,7 +81,7 @@ class OwnLedger:
         self._node = node
         self._busy_timeout_s = busy_timeout_s
         self._ledger: Ledger | None = None
-        self._file = 0, 0
+        self._file_id = 0, 0
 
     def current(self) -> Ledger | None:
         """Return the open ledger, or None if there is none that this user can write. Raises LedgerError."""
@@ -87,10 +90,10 @@ class OwnLedger:
         except OSError:
             self.close()
             return None
-        if self._ledger is None or self._file != (file_stat.st_dev, file_stat.st_ino):
+        if self._ledger is None or self._file_id != (file_stat.st_dev, file_stat.st_ino):
             self.close()
             self._ledger = self._open()
-            self._file = (file_stat.st_dev, file_stat.st_ino)
+            self._file_id = (file_stat.st_dev, file_stat.st_ino)
         return self._ledger
 
     def close(self) -> None:

@@ -18,7 +18,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.transport.direct import is_served
 from polity_cli.voter.identity import Identity
 
-_WITHOUT_SERF_S = 4.0
+_SERF_RETRY_S = 4.0
 """How long a holder waits before it retries a failed Serf agent. If Serf hangs, each try delays a renewal."""
 
 
@@ -51,7 +51,7 @@ class Connections:
         self.settings = settings
         self._clock = dialer.clock
         self._owns_serf = serf is None
-        self._has_serfs_name = holding is None
+        self._is_name_from_serf = holding is None
         with ExitStack() as opened:
             self.serf = serf or _connect(dialer, settings, limit_s, holding)
             if self._owns_serf:
@@ -76,21 +76,21 @@ class Connections:
         A holder needs a Serf connection whose timeout it may change. Other sessions need a node name that
         came from Serf.
         """
-        return self._has_serfs_name if holding is None else self._owns_serf and self.node == holding.node
+        return self._is_name_from_serf if holding is None else self._owns_serf and self.node == holding.node
 
     def prepare(self, settings: Settings, limit_s: float, holding: HolderTerms | None) -> bool:
         """Prepare for a session. Returns False if these connections should be replaced."""
-        self._limit_serf(min(limit_s, SERF_LIMIT_S))
+        self._set_serf_timeout(min(limit_s, SERF_LIMIT_S))
         self.network.start_session([voter.node for voter in holding.electorate.voters] if holding else ())
         needs_serf = True
         if self.network.connect_agent() and holding is not None:
-            self._limit_serf(holding.serf_limit_s)
-            needs_serf = self._clock() >= self._opened_s + _WITHOUT_SERF_S
+            self._set_serf_timeout(holding.serf_limit_s)
+            needs_serf = self._clock() >= self._opened_s + _SERF_RETRY_S
         return destination(settings) == destination(self.settings) and (
             self.network.has_serf or not needs_serf
         )
 
-    def _limit_serf(self, limit_s: float) -> None:
+    def _set_serf_timeout(self, limit_s: float) -> None:
         if self._owns_serf:
             self.serf.set_timeout(limit_s)
 

@@ -1,4 +1,7 @@
-"""Finds out which nodes are drained (`consensus/drain_marks.py`)."""
+"""Finds out which nodes are drained (`consensus/drain_marks.py`).
+
+A node is drained while it holds its *mark*, a role that is hidden from users.
+"""
 
 from math import inf
 from time import monotonic
@@ -13,9 +16,9 @@ from polity_cli.consensus.work_locks import check_no_lock
 from polity_cli.errors import BadInput, Drained
 from polity_cli.system.clock import Deadline
 
-_AGENTS_S = 10.0
+_CACHE_WITH_AGENT_S = 10.0
 """How long to cache a quorum's answer about a drain, unless the local ledger changes."""
-_HOOKS_S = 30.0
+_CACHE_WITH_HOOKS_S = 30.0
 """The same for hooks, which can handle fewer queries."""
 
 
@@ -45,6 +48,7 @@ def seems_drained(session: Session, node: str = "") -> bool:
 
 
 def drained(node: str) -> Drained:
+    """Return the error for an attempt to give a role to a drained node."""
     # Do not suggest an undrain command: pasting it could undrain a node that is about to reboot.
     return Drained(f"{node} is drained", hint="run `polity status` to see when and why it was drained")
 
@@ -65,9 +69,9 @@ def list_drained(session: Session, deadline: Deadline) -> dict[str, Tenure]:
     The result is empty if the voters are too old to support lists. Raises NoQuorum.
     """
     electorate = session.electorate(deadline=deadline)
-    stem = drain_marks.PREFIX
+    prefix = drain_marks.PREFIX
     listed = queries.list_holders(
-        session.voters, electorate, deadline=deadline, after=stem, until=f"{stem}\x7f"
+        session.voters, electorate, deadline=deadline, after=prefix, until=f"{prefix}\x7f"
     )
     session.records.follow(electorate)
     tenures, unsettled = listed or ({}, [])
@@ -81,7 +85,7 @@ class DrainWatch:
     """Checks for a `polity run` process whether its node is drained or leaving."""
 
     def __init__(self) -> None:
-        self._hint = VACANT
+        self._local_mark = VACANT
         self._is_drained = False
         self._ask_at_s = -inf
         self._check_tag_at_s = -inf
@@ -96,12 +100,12 @@ class DrainWatch:
         if must_ask or monotonic() >= self._check_tag_at_s:
             self._check_tag_at_s = -inf  # a node that is leaving must fail every check
             session.check_not_leaving(node)
-            self._check_tag_at_s = monotonic() + _AGENTS_S
+            self._check_tag_at_s = monotonic() + _CACHE_WITH_AGENT_S
         hint = own_voter.confirmed(session, mark_of(node))
-        is_outdated = hint != self._hint or monotonic() >= self._ask_at_s
+        is_outdated = hint != self._local_mark or monotonic() >= self._ask_at_s
         if must_ask or (is_outdated and (self._is_drained or hint.holder == node)):
             self._is_drained = is_drained(session, node, deadline, role=role)
-            self._hint = hint
-            self._ask_at_s = monotonic() + (_AGENTS_S if session.has_agent else _HOOKS_S)
+            self._local_mark = hint
+            self._ask_at_s = monotonic() + (_CACHE_WITH_AGENT_S if session.has_agent else _CACHE_WITH_HOOKS_S)
         if self._is_drained:
             raise drained(node)

@@ -1,4 +1,8 @@
-"""Fetches the voter list, and checks which voters are responding."""
+"""Fetches the voter list, and checks which voters are responding.
+
+In identifiers, the voter list is the `electorate`, and one version of it is a `record`. A *roll call* asks
+every voter which version it uses.
+"""
 
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
@@ -68,9 +72,11 @@ def newest_electorate(
     if any(page.polity not in (NO_POLITY, electorate.polity) for page in pages.values()):
         raise two_polities(electorate.polity, {node: page.polity for node, page in pages.items()})
     session.records.adopt(electorate)
-    ahead = max((page for page in pages.values() if page.digest), key=lambda page: page.epoch, default=None)
-    if ahead is not None and ahead.epoch > electorate.epoch:
-        record = queries.learn_record(session.voters, ahead.digest, deadline=deadline)
+    newest_page = max(
+        (page for page in pages.values() if page.digest), key=lambda page: page.epoch, default=None
+    )
+    if newest_page is not None and newest_page.epoch > electorate.epoch:
+        record = queries.learn_record(session.voters, newest_page.digest, deadline=deadline)
         if record is not None and record.epoch > electorate.epoch and record.polity == electorate.polity:
             session.records.adopt(record)
             electorate = record

@@ -88,12 +88,14 @@ def error_of(
             lack += f"; no answer from {silent}" if silent else ""
             return NoQuorum(f"no quorum for {role}: {lack}", lack=lack, hint=TRY_AGAIN)
         case Verdict.UNKNOWN:
-            doing = {Purpose.ELECT: "election", Purpose.FORGET: "removal"}.get(purpose, purpose.value)
+            operation_name = {Purpose.ELECT: "election", Purpose.FORGET: "removal"}.get(
+                purpose, purpose.value
+            )
             why = f"; no answer from {silent}" if silent else ""
             if tenure is not None:
                 why = f"; the role has since moved on to term {tenure.term}"
             return OutcomeUnknown(
-                f"it is not known whether the {doing} for {role} took effect{why}",
+                f"it is not known whether the {operation_name} for {role} took effect{why}",
                 # A query alone is not conclusive, because its quorum may consist of voters that recorded
                 # nothing.
                 hint="some voters may have recorded it, and "
@@ -112,6 +114,7 @@ def error_of(
 
 
 def paused(role: str, tenure: Tenure) -> Paused:
+    """Return the error for an election for a paused role."""
     hint = (
         "`polity status` shows when and why it was paused; to continue, run `polity resume "
         f"{shell_word(role)}`"

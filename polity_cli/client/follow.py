@@ -23,7 +23,7 @@ _READ_OFTEN_S = 0.05
 """The ledger polling interval when a handover may be imminent. Hooks send no notifications."""
 _READ_RARELY_S = 0.5
 """The polling interval at other times, chosen to keep the cost low."""
-_MOST_SUBSCRIBED = 1024
+_MAX_SUBSCRIPTIONS = 1024
 """The subscription limit of one follower: a quarter of what the agent allows per process."""
 
 
@@ -91,7 +91,7 @@ class Follower:
         Roles beyond the subscription limit are polled in the ledger, to leave subscriptions for other
         followers.
         """
-        if role not in self._roles and len(self._roles) < _MOST_SUBSCRIBED:
+        if role not in self._roles and len(self._roles) < _MAX_SUBSCRIPTIONS:
             self._sources.news.subscribe(self._subscription, role)
         self._roles.add(role)
 
@@ -129,31 +129,33 @@ class Follower:
         with self._sources.reading, suppress(LedgerError):  # the caller's next query finds the change
             self._has_ledger = (ledger := self._sources.ledger.current()) is not None
             if ledger is not None:
-                return self._read(ledger, self._roles.intersection(news) if self.is_served else self._roles)
+                return self._read_changes(
+                    ledger, self._roles.intersection(news) if self.is_served else self._roles
+                )
         return news
 
-    def _read(self, ledger: Ledger, roles: Collection[str]) -> dict[str, int]:
+    def _read_changes(self, ledger: Ledger, roles: Collection[str]) -> dict[str, int]:
         """Return the roles that changed in the ledger.
 
         A vote is reported once when it is cast, and again only if it is confirmed.
         """
         if self._with_queue:
             queues = ((role, ledger.queue(role)) for role in roles)
-            found = {
+            states = {
                 role: (self._term_of(queue.tenure), (queue.tenure, queue.places)) for role, queue in queues
             }
-            return self._new_in(found)
+            return self._record_changes(states)
         if self._follows_all:
             registers = ledger.registers(limit=-1)
         else:
             registers = [(role, ledger.register(role)) for role in roles]
         terms = {role: (register.tenure.term, register.confirmed.term) for role, register in registers}
-        return self._new_in({role: (max(both), both) for role, both in terms.items()})
+        return self._record_changes({role: (max(both), both) for role, both in terms.items()})
 
     def _term_of(self, tenure: Tenure) -> int:
         return MAX_TERM if tenure.holder == self._sources.node else tenure.term
 
-    def _new_in(self, found: Mapping[str, tuple[int, object]]) -> dict[str, int]:
+    def _record_changes(self, states: Mapping[str, tuple[int, object]]) -> dict[str, int]:
         before = self._seen
-        self._seen = self._seen | {role: state for role, (_, state) in found.items()}
-        return {role: term for role, (term, state) in found.items() if state != before.get(role)}
+        self._seen = self._seen | {role: state for role, (_, state) in states.items()}
+        return {role: term for role, (term, state) in states.items() if state != before.get(role)}

@@ -48,10 +48,13 @@ _HOLDER_LATE_S = 2.5
 _LONGEST_YIELD_S = 60.0
 """The maximum time between admitting two candidates, even if the holders are still late."""
 _RUNNABLE_PER_CORE = 20
+"""A machine counts as overloaded with more runnable processes than this for each core."""
 _HEARTBEAT_FORMAT = struct.Struct("dd?")
 
 
 class Caller(Enum):
+    """The kind of command, which determines at which gate it waits, and with what priority."""
+
     CANDIDATE = "waits at the first gate, in random order"
     OTHER = "waits at the first gate, before most candidates"
     HOLDER = "waits at the holders' gate: first come, first served"
@@ -80,46 +83,48 @@ def admitted(
         return
     if had_agent and caller is not Caller.CANDIDATE:
         caller = Caller.HURRIED
-    first, holders = (_Gate(session.file_of(kind)) for kind in ("gate", "holders"))
-    own = holders if caller is Caller.HOLDER else first
+    main_gate, holders_gate = (_Gate(session.file_of(kind)) for kind in ("gate", "holders"))
+    own_gate = holders_gate if caller is Caller.HOLDER else main_gate
     started_s = monotonic()
-    precedence = _Precedence(first, holders)
+    precedence = _Precedence(main_gate, holders_gate)
     rank_s: float | None = None
     try:
         with suppress(OSError):
             while caller is not Caller.HURRIED:
                 is_yielding = caller is Caller.CANDIDATE and precedence.must_yield()
-                if not is_yielding and own.enter():
+                if not is_yielding and own_gate.enter():
                     break
                 if rank_s is None:
                     rank_s = started_s + (
                         _SHUFFLE_S * voters.rng.jitter() if caller is Caller.CANDIDATE else 0
                     )
                 if is_yielding:
-                    own.step_aside()
+                    own_gate.leave_queue()
                 else:
-                    own.enqueue(rank_s)
+                    own_gate.enqueue(rank_s)
                 if voters.stop.is_set() or (left_s := started_s + wait_s - monotonic()) <= 0:
                     break
                 on_wait(f"other polity commands on {session.node} are ahead in the queue")
-                voters.stop.wait(min(left_s, _POLL_FIRST_S if own.is_next else _POLL_S))
-                own.replace_if_stalled()
+                voters.stop.wait(min(left_s, _POLL_FIRST_S if own_gate.is_next else _POLL_S))
+                own_gate.replace_if_stalled()
         voters.backlog = Backlog(
             session.node,
             min(limit_s, DEFAULT_TIMEOUT_S),
             voters.clock,
-            has_other_senders=lambda: rank_s is not None or first.has_others() or holders.has_others(),
-            on_wait=lambda: own.heartbeat(is_candidate=caller is Caller.CANDIDATE),
+            has_other_senders=lambda: (
+                rank_s is not None or main_gate.has_others() or holders_gate.has_others()
+            ),
+            on_wait=lambda: own_gate.heartbeat(is_candidate=caller is Caller.CANDIDATE),
             has_new_agent=lambda: not had_agent and session.connections.network.connect_agent(),
             is_likely=expects_backlog,
             is_fixed=is_fixed,
         )
-        own.heartbeat(is_candidate=caller is Caller.CANDIDATE)
+        own_gate.heartbeat(is_candidate=caller is Caller.CANDIDATE)
         yield
     finally:
         voters.backlog = None
-        first.close()
-        holders.close()
+        main_gate.close()
+        holders_gate.close()
 
 
 def _is_starved(limit_s: float) -> bool:
@@ -153,16 +158,16 @@ class _Gate:
         self._path = path
         self._fd: int | None = None
         self._rank = 0
-        self._is_inside = False
+        self._is_admitted = False
         self._heartbeat = _Heartbeat()
-        self._came_s = self._sign_seen_s = monotonic()
+        self._arrived_at_s = self._heartbeat_seen_at_s = monotonic()
 
     def enqueue(self, rank_s: float) -> None:
         """Queue behind the commands with an earlier rank, unless already queued. Raises OSError."""
         if not self._rank:
             self._take_rank(2 + max(0, int(rank_s * _RANKS_PER_S)))
 
-    def step_aside(self) -> None:
+    def leave_queue(self) -> None:
         """Leave the queue, so that later commands can pass. Raises OSError."""
         if self._rank:
             lock_byte(self._file(), self._rank, unlocks=True)
@@ -173,18 +178,18 @@ class _Gate:
         """Enter the gate if it is free and no command is ahead, and return True if so. Raises OSError."""
         fd = self._file()
         self.is_next = locked_byte(fd, 1, self._rank or None) is None
-        self._is_inside = self.is_next and lock_byte(fd, 0)
-        if self._is_inside:
-            self.step_aside()
-        return self._is_inside
+        self._is_admitted = self.is_next and lock_byte(fd, 0)
+        if self._is_admitted:
+            self.leave_queue()
+        return self._is_admitted
 
     def heartbeat(self, *, is_candidate: bool = False) -> None:
         """Write a heartbeat. A command whose wait timed out keeps its rank, so it writes heartbeats too."""
-        if self._is_inside or self._rank:
+        if self._is_admitted or self._rank:
             with suppress(OSError):  # on a full disk, one more command gets in every few seconds
                 os.pwrite(
                     self._file(),
-                    _HEARTBEAT_FORMAT.pack(monotonic(), monotonic() - self._came_s, is_candidate),
+                    _HEARTBEAT_FORMAT.pack(monotonic(), monotonic() - self._arrived_at_s, is_candidate),
                     0,
                 )
 
@@ -200,19 +205,20 @@ class _Gate:
         """Replace the file if the admitted command has stalled, and queue in the new one. Raises OSError."""
         if (heartbeat := self.sign()) != self._heartbeat or not self.has_others():
             self._heartbeat = heartbeat
-            self._sign_seen_s = monotonic()
+            self._heartbeat_seen_at_s = monotonic()
         fd = self._file()
-        if os.fstat(fd).st_nlink and monotonic() > self._sign_seen_s + _STALLED_S:
+        if os.fstat(fd).st_nlink and monotonic() > self._heartbeat_seen_at_s + _STALLED_S:
             with suppress(FileNotFoundError):
                 os.unlink(self._path)
         if not os.fstat(fd).st_nlink:
             self.close()
-            self._sign_seen_s = monotonic()
+            self._heartbeat_seen_at_s = monotonic()
             if self._rank:
                 self._take_rank(self._rank)
                 sleep(_POLL_S)  # give the others time to queue again
 
     def has_others(self) -> bool:
+        """Return whether another command is admitted or waiting."""
         try:
             if self._fd is not None and not os.fstat(self._fd).st_nlink and not self._rank:
                 self.close()
@@ -252,12 +258,12 @@ class _Precedence:
     The candidate therefore waits only until no holder has been late for a while.
     """
 
-    def __init__(self, first: _Gate, holders: _Gate) -> None:
-        self._first = first
-        self._holders = holders
-        self._came_s = self._candidate_s = monotonic()
-        self._behind_s = -inf
-        self._first_heartbeat = self._holders_sign = _Heartbeat()
+    def __init__(self, main_gate: _Gate, holders_gate: _Gate) -> None:
+        self._main_gate = main_gate
+        self._holders_gate = holders_gate
+        self._arrived_at_s = self._candidate_seen_at_s = monotonic()
+        self._holder_late_at_s = -inf
+        self._main_heartbeat = self._holders_heartbeat = _Heartbeat()
 
     def must_yield(self) -> bool:
         """Return whether the candidate must let the holders go first.
@@ -265,17 +271,17 @@ class _Precedence:
         Call this at each poll. Raises OSError.
         """
         now_s = monotonic()
-        if (heartbeat := self._first.sign()) != self._first_heartbeat and heartbeat.is_candidate:
-            self._first_heartbeat = heartbeat
-            self._candidate_s = now_s
-        is_busy = self._holders.has_others()
+        if (heartbeat := self._main_gate.sign()) != self._main_heartbeat and heartbeat.is_candidate:
+            self._main_heartbeat = heartbeat
+            self._candidate_seen_at_s = now_s
+        is_busy = self._holders_gate.has_others()
         if (
             is_busy
-            and (heartbeat := self._holders.sign()) != self._holders_sign
+            and (heartbeat := self._holders_gate.sign()) != self._holders_heartbeat
             and heartbeat.stay_s > _HOLDER_LATE_S
         ):
-            self._holders_sign = heartbeat
-            self._behind_s = now_s
+            self._holders_heartbeat = heartbeat
+            self._holder_late_at_s = now_s
         # Between two slow renewals the gate is empty for a moment.
-        since_s = max(self._behind_s, self._came_s if is_busy else -inf)
-        return now_s < min(since_s + 2 * _HOLDER_LATE_S, self._candidate_s + _LONGEST_YIELD_S)
+        since_s = max(self._holder_late_at_s, self._arrived_at_s if is_busy else -inf)
+        return now_s < min(since_s + 2 * _HOLDER_LATE_S, self._candidate_seen_at_s + _LONGEST_YIELD_S)

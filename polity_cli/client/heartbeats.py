@@ -29,6 +29,7 @@ class SentHeartbeat:
         self._verdicts: dict[bytes, bytes] = {}
 
     def count(self, node: str, reply: m.Reply) -> None:
+        """Record which leases a voter has accepted, if this is a valid reply to the heartbeat."""
         if (
             isinstance(reply, m.BeatReply)
             and (reply.attempt, reply.polity, reply.epoch) == self.message[:3]
@@ -53,8 +54,8 @@ class SentHeartbeat:
         """Return the leases that a quorum has accepted."""
         return [
             lease
-            for at, lease in enumerate(self.message.leases if self.has_quorum else ())
-            if self._electorate.is_quorum([voter for voter, kept in self._verdicts.items() if kept[at]])
+            for index, lease in enumerate(self.message.leases if self.has_quorum else ())
+            if self._electorate.is_quorum([voter for voter, kept in self._verdicts.items() if kept[index]])
         ]
 
 
@@ -74,7 +75,7 @@ class HeartbeatSender:
         self._rng = rng
         self._serials = serials
         self._link: AgentLink | None = None
-        self._number = 0
+        self._request_number = 0
         self._rollbacks = RollbackDetector({})
 
     def send(self, electorate: Electorate, leases: Sequence[RunningLease]) -> SentHeartbeat:
@@ -90,7 +91,7 @@ class HeartbeatSender:
         self._rollbacks.asked(heartbeat.message.attempt)
         if self._link.is_open:
             data = codec.encode(heartbeat.message, self._rollbacks.serial_entries(), most=REPLY_BYTES)
-            self._number = self._link.ask(data, sorted(heartbeat.silent))
+            self._request_number = self._link.ask(data, sorted(heartbeat.silent))
         return heartbeat
 
     def listen(self, heartbeat: SentHeartbeat, timeout_s: float) -> bool:
@@ -100,13 +101,13 @@ class HeartbeatSender:
         """
         assert self._link is not None
         self._link.wait(timeout_s)
-        has_heard = False
+        has_received = False
         while (answer := self._link.next()) is not None:
             number, node, data = answer
-            has_heard = True
+            has_received = True
             if number == NOTICE and node:
                 heartbeat.doubted.add(node)
-            elif number == self._number:
+            elif number == self._request_number:
                 heartbeat.silent.discard(node)
                 with suppress(codec.Garbled):
                     reply = codec.decode_reply(data or b"", REPLY_BYTES)
@@ -114,7 +115,7 @@ class HeartbeatSender:
                         heartbeat.count(node, reply)
         if not self._link.is_open:
             heartbeat.silent.clear()
-        return has_heard
+        return has_received
 
     def close(self) -> None:
         if self._link is not None:

@@ -44,11 +44,11 @@ def library_errors() -> Iterator[None]:
     try:
         yield
     except PolityError as error:
-        link: BaseException | None = error
-        while isinstance(link, PolityError):
-            link.args = (reworded(str(link)),)
-            link.hint = reworded(link.hint)
-            link = link.__cause__ or link.__context__
+        cause: BaseException | None = error
+        while isinstance(cause, PolityError):
+            cause.args = (reworded(str(cause)),)
+            cause.hint = reworded(cause.hint)
+            cause = cause.__cause__ or cause.__context__
         raise
 
 

@@ -53,16 +53,16 @@ def run_operation(
         voters.on_outcome(order.purpose, op.outcome.verdict, voters.clock() - started_s)
     voters.electorate = op.electorate
     if op.outcome.chosen is not None:
-        news = m.Announce(op.electorate.polity, op.electorate.epoch, order.role, *op.outcome.chosen)
+        announcement = m.Announce(op.electorate.polity, op.electorate.epoch, order.role, *op.outcome.chosen)
         # The outcome does not depend on the announcement, and the next query repeats it.
         with suppress(SerfError):
-            voters.network.announce(news)
-            voters.watch(Sent(news, False))
-    voters.check_polities(electorate.polity, _decided_anyway(order.role, op.outcome))
+            voters.network.announce(announcement)
+            voters.watch(Sent(announcement, False))
+    voters.check_polities(electorate.polity, _describe_outcome(order.role, op.outcome))
     return op.outcome
 
 
-def _decided_anyway(role: str, outcome: Outcome) -> str:
+def _describe_outcome(role: str, outcome: Outcome) -> str:
     """Describe the outcome of an operation on a role, for the start of the hint of TwoPolities."""
     tenure = outcome.tenure
     if outcome.may_take_effect or tenure is None:

@@ -1,6 +1,8 @@
 """Reads the local voter's state, which may be out of date, without contacting other nodes.
 
 If this user cannot write to the ledger, the functions return empty results. All may raise LedgerError.
+
+A role's *register* is all that the voter stores about it, and a *tenure* is one term with its holder.
 """
 
 from polity_cli.client.local import entered_record, known_roles, stored_name, tenure_in
@@ -50,7 +52,7 @@ def tenures(session: Session) -> dict[str, Tenure]:
 
 
 def history(session: Session, name: str, limit: int, before: int = MAX_TERM) -> list[HistoryEntry]:
-    """See `Ledger.history`."""
+    """Return up to `limit` log entries of a role with terms below `before`, newest first."""
     return session.ledger.history(name, before, limit) if session.ledger else []
 
 

@@ -5,9 +5,9 @@ from polity_cli.serf.types import Ack
 from polity_cli.system.clock import Deadline
 
 _PING_S = 1.5
-"""Enough time for gossip to reach one node out of a hundred."""
+"""The timeout of one ping. It is enough time for gossip to reach one node out of a hundred."""
 _PINGS = 2
-"""A ping and its acknowledgement travel by UDP, so one of them can be lost."""
+"""The number of attempts. A ping and its acknowledgement travel by UDP, so one of them can be lost."""
 
 
 def is_unreachable(session: Session, node: str, deadline: Deadline) -> bool:

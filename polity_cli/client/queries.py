@@ -1,4 +1,8 @@
-"""Implements the requests that change no role: voter list, role lists, logs, leases and roll calls."""
+"""Implements the requests that change no role: voter list, role lists, logs, leases and roll calls.
+
+In identifiers, the voter list is the `electorate` or `record`, and a `tenure` is one term of a role with its
+holder. A role is *unsettled* if the replies so far do not prove its current tenure.
+"""
 
 from collections.abc import Callable, Collection
 from typing import TypeVar
@@ -22,7 +26,7 @@ from polity_cli.wire import codec, electorate_codec
 R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.LeaseList, m.State)
 
 NOBODY_ANSWERED = "no voter of this cluster answered"
-_MOST_ASKS = 6
+_MAX_SENDS = 6
 _FEW_UNSETTLED = 2
 """Up to this many unsettled roles, a query for each role is as quick as waiting for more answers."""
 _OLD_VERSION_S = 3.0
@@ -43,8 +47,8 @@ def learn_electorate(
 
     def is_over(asks: int) -> bool:
         # Voters that Serf shows alive may only be slow.
-        has_most = 2 * len(unfounded) > len(tagged) or not tagged
-        return (asks >= 3 and has_most) or (asks >= _MOST_ASKS and bool(unfounded))
+        has_majority = 2 * len(unfounded) > len(tagged) or not tagged
+        return (asks >= 3 and has_majority) or (asks >= _MAX_SENDS and bool(unfounded))
 
     for first in voters.answers(m.Fetch(voters.rng.id(), b"", 0), deadline, is_over):
         match first.reply:
@@ -53,7 +57,7 @@ def learn_electorate(
                 if unfounded >= tagged:
                     break
             case m.Page(pages=pages) if pages and first.node not in unreadable:
-                record = _complete(voters, first, deadline, unreadable)
+                record = _fetch_remaining_pages(voters, first, deadline, unreadable)
                 if record is not None:
                     return record
     if unreadable:
@@ -84,7 +88,7 @@ def learn_record(voters: Broadcaster, digest: bytes, *, deadline: Deadline) -> E
     for first in voters.answers(m.Fetch(voters.rng.id(), digest, 0), deadline, lambda asks: asks >= 3):
         match first.reply:
             case m.Page(digest=found, pages=pages) if found == digest and pages:
-                record = _complete(voters, first, deadline, unreadable)
+                record = _fetch_remaining_pages(voters, first, deadline, unreadable)
                 if record is not None:
                     return record
     return None
@@ -148,7 +152,7 @@ def list_holders(
             if is_first_page and deadline.left_s():
                 return None
             raise
-        page = _listing(voters, answers, deadline)
+        page = _merge_register_lists(voters, answers, deadline)
         if page is None:
             return None
         tenures |= page.tenures
@@ -160,7 +164,9 @@ def list_holders(
         is_first_page = False
 
 
-def _listing(voters: Broadcaster, answers: list[m.RegisterList], deadline: Deadline) -> Listing | None:
+def _merge_register_lists(
+    voters: Broadcaster, answers: list[m.RegisterList], deadline: Deadline
+) -> Listing | None:
     """Merge the answers of a quorum, and wait for more answers if many roles remain unsettled.
 
     A voter that is new or was away knows few roles, so its short list tends to arrive first.
@@ -278,12 +284,12 @@ def renew(
     deadline: Deadline,
 ) -> None:
     """Record a lease with a quorum; see `run/handover.py`. Raises NoQuorum."""
-    _leases(voters, electorate, lambda head: m.Renew(*head, role, node, term, lasts_s), deadline)
+    _send_lease_query(voters, electorate, lambda head: m.Renew(*head, role, node, term, lasts_s), deadline)
 
 
 def leases(voters: Broadcaster, electorate: Electorate, role: str, *, deadline: Deadline) -> list[m.Lease]:
     """Return the latest lease of a role that each voter of a quorum knows. Raises NoQuorum."""
-    return _leases(voters, electorate, lambda head: m.AskLease(*head, role), deadline)
+    return _send_lease_query(voters, electorate, lambda head: m.AskLease(*head, role), deadline)
 
 
 def list_leases(voters: Broadcaster, electorate: Electorate, *, deadline: Deadline) -> list[m.LeaseList]:
@@ -293,7 +299,7 @@ def list_leases(voters: Broadcaster, electorate: Electorate, *, deadline: Deadli
     return _ask_quorum(voters, lambda head: m.ListLeases(*head), m.LeaseList, deadline, "try again")
 
 
-def _leases(
+def _send_lease_query(
     voters: Broadcaster, electorate: Electorate, ask: Callable[[Head], m.LeaseQuery], deadline: Deadline
 ) -> list[m.Lease]:
     voters.start()
@@ -317,7 +323,7 @@ def roll_call(
     present: dict[str, m.Page] = {}
 
     def is_over(asks: int) -> bool:
-        return asks >= (survey.QUICK_ASKS if present.keys() >= set(awaited) else _MOST_ASKS)
+        return asks >= (survey.QUICK_ASKS if present.keys() >= set(awaited) else _MAX_SENDS)
 
     for node, reply in voters.answers(m.Fetch(voters.rng.id(), b"", 0), deadline, is_over):
         if isinstance(reply, m.Page):
@@ -327,7 +333,7 @@ def roll_call(
     return present
 
 
-def _complete(
+def _fetch_remaining_pages(
     voters: Broadcaster, first: Received, deadline: Deadline, unreadable: set[str]
 ) -> Electorate | None:
     """Fetch the other pages of the record of which `first` is the first page, from any node.
@@ -363,11 +369,11 @@ def _ask_quorum(
     ask: Callable[[Head], m.Query],
     kind: type[R],
     deadline: Deadline,
-    otherwise: str,
+    advice: str,
 ) -> list[R]:
     """Return the answers of a quorum, in the newest epoch that one of its voters knows.
 
-    `ask` builds the query from its first fields. Raises NoQuorum, with `otherwise` as the advice in its hint.
+    `ask` builds the query from its first fields. Raises NoQuorum, with `advice` as the advice in its hint.
     """
     assert voters.electorate is not None
     alive = voters.alive(voters.electorate.voters)
@@ -396,5 +402,5 @@ def _ask_quorum(
     raise NoQuorum(
         f"{have} of {len(last.voters)} voters answered, {last.progress.need} are needed; "
         f"no answer from {', '.join(silent)}",
-        hint=f"see `polity voters`; {otherwise}",
+        hint=f"see `polity voters`; {advice}",
     )

@@ -83,11 +83,11 @@ def change_electorate(
     ).outcome
     assert outcome is not None
     voters.electorate = outcome.electorate
-    voters.check_polities(electorate.polity, _changed_anyway(outcome))
+    voters.check_polities(electorate.polity, _describe_outcome(outcome))
     return outcome
 
 
-def _changed_anyway(outcome: ReconfigurationOutcome) -> str:
+def _describe_outcome(outcome: ReconfigurationOutcome) -> str:
     """Describe the outcome of the change, for the start of the hint of TwoPolities."""
     if outcome.verdict is ReconfigurationVerdict.CHANGED:
         return (

@@ -37,7 +37,7 @@ class ElectorateRecords:
         self._is_pinned = pinned is not None
         self._is_fetched = False
         """The record came from other voters, and this node's voter has not been offered it yet."""
-        self._unfounded: set[str] = set()
+        self._not_bootstrapped: set[str] = set()
         """The nodes that have answered the latest `find` without a record."""
         self.current: Electorate | None = None
         if pinned is not None:
@@ -75,8 +75,10 @@ class ElectorateRecords:
     def find(self, deadline: Deadline) -> Electorate | None:
         """Return the current voter list, fetching it if necessary. Returns None before the bootstrap."""
         if self.stored() is None:
-            self._unfounded = set()
-            fetched = queries.learn_electorate(self._voters, deadline=deadline, unfounded=self._unfounded)
+            self._not_bootstrapped = set()
+            fetched = queries.learn_electorate(
+                self._voters, deadline=deadline, unfounded=self._not_bootstrapped
+            )
             if fetched is not None:
                 self._check_for_other_polities(fetched)
                 self.current = fetched
@@ -87,10 +89,10 @@ class ElectorateRecords:
         """Like `find`, but raise NotFounded before the bootstrap, or NoQuorum if that is uncertain."""
         electorate = self.find(deadline)
         if electorate is None:
-            raise self._no_record()
+            raise self._missing_record_error()
         return electorate
 
-    def _no_record(self) -> NotFounded | NoQuorum:
+    def _missing_record_error(self) -> NotFounded | NoQuorum:
         """Return the error for a missing voter list.
 
         A voter that lost its ledger replies like one that was never bootstrapped, so one reply is not enough.
@@ -101,8 +103,8 @@ class ElectorateRecords:
             for node in members
             if node.votes and node.status in (MemberStatus.ALIVE, MemberStatus.FAILED)
         }
-        answered = sorted(self._unfounded)
-        silent = sorted(tagged - self._unfounded)
+        answered = sorted(self._not_bootstrapped)
+        silent = sorted(tagged - self._not_bootstrapped)
         if silent:
             return (NoQuorum if len(silent) >= len(answered) else NotFounded)(
                 f"no cluster state was found on {', '.join(answered)}, and {', '.join(silent)} did not "

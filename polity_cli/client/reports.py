@@ -16,7 +16,7 @@ from polity_cli.wire.report import CLEAR, REPORT, NodeReport, WorkReport
 
 NOW_S = 0.1
 """The `fresh_s` value that requests current data. It allows for network latency."""
-_PAUSES_S = 0.01, 0.25
+_RETRY_DELAYS_S = 0.01, 0.25
 """The first and longest retry delays for a stale report. A healthy disk needs only the first."""
 
 
@@ -49,12 +49,12 @@ def read_reports(
             elif report.clock_at:
                 reports[node] = report, monotonic()
         rounds += 1
-        if awaited and session.stop.wait(min(backoff_s(rounds, *_PAUSES_S), deadline.left_s())):
+        if awaited and session.stop.wait(min(backoff_s(rounds, *_RETRY_DELAYS_S), deadline.left_s())):
             break
     now_s = monotonic()
     return {
-        node: report._replace(clock_at=report.clock_at + now_s - heard_s)
-        for node, (report, heard_s) in sorted(reports.items())
+        node: report._replace(clock_at=report.clock_at + now_s - received_at_s)
+        for node, (report, received_at_s) in sorted(reports.items())
     }
 
 

@@ -38,7 +38,7 @@ class RoleNames:
         self._node = node
         self.spellings: dict[str, str] = {}
         """Names as they were typed, and as the voters know them. Sessions may share this dictionary."""
-        self._elected: dict[str, str] = {}
+        self._election_forms: dict[str, str] = {}
         """For a name that nodes have held in two forms: the form that is held, and the form for elections."""
 
     def all(self, deadline: Deadline) -> tuple[str, ...]:
@@ -50,7 +50,7 @@ class RoleNames:
 
     def for_elections(self, name: str) -> str:
         """Return the form of `name` that elections use. It differs only if nodes have held two forms."""
-        return self._elected.get(name, name)
+        return self._election_forms.get(name, name)
 
     def name_of(
         self,
@@ -68,14 +68,14 @@ class RoleNames:
         if role in self.spellings:
             return self.spellings[role]
         resolver = Resolver(
-            lambda: self._listed(role, deadline), lambda form: self._tenure_of(form, deadline)
+            lambda: self._names_with_same_prefix(role, deadline), lambda form: self._tenure_of(form, deadline)
         )
         forms = resolver.held_forms(role)
         if not forms:
             check_visible(role, "role name")
         name = current_form(role, forms, holder=holder, forgets=forgets)
         if len(forms) > 1:
-            self._elected[name] = next(iter(forms))
+            self._election_forms[name] = next(iter(forms))
         # Do not cache ASCII names, because a long-running process may see any number of them.
         elif not role.isascii():
             self.remember_name(role, name)
@@ -85,13 +85,13 @@ class RoleNames:
         """Record the name under which the voters know a role, which saves asking them."""
         self.spellings |= {role: name, name: name}
 
-    def _listed(self, role: str, deadline: Deadline) -> Iterator[str]:
+    def _names_with_same_prefix(self, role: str, deadline: Deadline) -> Iterator[str]:
         """Yield the voters' names that start like a form of `role`."""
         if electorate := self._records.find(deadline):
             for start in starts_of(role):
                 yield from queries.list_roles(self._voters, electorate, beyond_ascii=start, deadline=deadline)
 
-    def _known(self, deadline: Deadline) -> Sequence[str]:
+    def _non_ascii_names(self, deadline: Deadline) -> Sequence[str]:
         """Return the non-ASCII role names, as far as this node can find them quickly."""
         if self._ledger is not None:
             return self._ledger.roles_beyond_ascii()
@@ -118,7 +118,9 @@ class RoleNames:
         return None
 
     def _look_alike(self, role: str, deadline: Deadline) -> str | None:
-        resolver = Resolver(lambda: self._known(deadline), lambda name: self._tenure_of(name, deadline))
+        resolver = Resolver(
+            lambda: self._non_ascii_names(deadline), lambda name: self._tenure_of(name, deadline)
+        )
         return resolver.look_alike(role)
 
     def check_new(self, role: str, deadline: Deadline) -> None:
@@ -133,8 +135,8 @@ class RoleNames:
         has_look_alike = ledger is not None and bool(look_alikes(role, ledger.roles_beyond_ascii()))
         if not (is_quoted(role) or has_look_alike):
             return
-        is_founded = self._records.find(deadline) is not None
-        if is_founded and not self._tenure_of(role, deadline).is_unused:
+        is_bootstrapped = self._records.find(deadline) is not None
+        if is_bootstrapped and not self._tenure_of(role, deadline).is_unused:
             return
         if is_quoted(role):
             raise BadInput(

@@ -52,7 +52,7 @@ class SeatChoice:
     def _seats_to_elect(self, take_over: bool) -> list[Seat]:
         """Return this node's seats, then the vacant ones. If there are none, return one to get its error."""
         vacant = [seat for seat in self.seating.seats if seat.tenure.is_vacant]
-        candidates = [*self._own(), *vacant]
+        candidates = [*self._own_seats(), *vacant]
         if take_over:
             members = self._session.members()
             candidates += [seat for seat in self.seating.held if gone_word(seat.tenure, members)]
@@ -62,20 +62,22 @@ class SeatChoice:
 
     def _seats_to_resign(self) -> list[Seat]:
         """Return this node's seats. If it has none, return another seat to get its error."""
-        if own := self._own():
+        if own := self._own_seats():
             return own
         others = self.seating.held or self.seating.seats
         return others[:1]
 
-    def _own(self) -> list[Seat]:
+    def _own_seats(self) -> list[Seat]:
         return [seat for seat in self.seating.seats if seat.tenure.holder == self._session.node]
 
-    def _run(self, seat: Seat, yes: tuple[Verdict, ...], deadline: Deadline, retry: bool) -> Outcome:
+    def _run(
+        self, seat: Seat, success_verdicts: tuple[Verdict, ...], deadline: Deadline, retry: bool
+    ) -> Outcome:
         self.name = seat.role
         outcome = self._operation(seat.role, deadline=deadline, retry=retry)
         if outcome.tenure is not None:
             seat = seat._replace(tenure=outcome.tenure)
             self.seating.seats[seat.number - 1] = seat
-        if outcome.verdict in yes:
+        if outcome.verdict in success_verdicts:
             self.changed.append(seat)
         return outcome

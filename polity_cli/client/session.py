@@ -390,15 +390,15 @@ class Session:
         return self._run(order, deadline)
 
     def name_of(self, role: str, *, holder: str | None = None, deadline: Deadline) -> str:
-        """See `RoleNames.name_of`."""
+        """Return the Unicode form of a role's name that the voters store (`RoleNames.name_of`)."""
         return self.names.name_of(role, holder=holder, deadline=deadline)
 
     def meant_instead(self, role: str, outcome: Outcome, deadline: Deadline) -> str | None:
-        """See `RoleNames.meant_instead`."""
+        """Return a role in use that looks like `role`, if the operation found `role` unused."""
         return self.names.meant_instead(role, outcome, deadline)
 
     def note_on_case(self, role: str, won: Tenure) -> str:
-        """See `RoleNames.note_on_case`."""
+        """Return a warning if this election created a role that differs from another only in case."""
         return self.names.note_on_case(role, won)
 
     def who_is_meant(
@@ -462,8 +462,8 @@ class Session:
         return dict(sorted(tenures.items(), key=lambda item: item[0].encode()))
 
     def list_holders(self, deadline: Deadline) -> tuple[dict[str, Tenure], Sequence[str]] | None:
-        """See `queries.list_holders`."""
-        with self._following(deadline) as electorate:
+        """Return all known tenures and the roles that need a separate query, or None if listing fails."""
+        with self._tracking_electorate(deadline) as electorate:
             return queries.list_holders(self.voters, electorate, deadline=deadline)
 
     def is_listing_quicker(self, count: int) -> bool:
@@ -495,7 +495,7 @@ class Session:
         if current is None:
             name, outcome = self.who_is_meant(role, deadline=deadline)
             current = outcome.tenure
-        with self._following(deadline) as electorate:
+        with self._tracking_electorate(deadline) as electorate:
             return queries.list_tenures(
                 self.voters,
                 electorate,
@@ -519,7 +519,7 @@ class Session:
     def renew(self, role: str, term: int, lasts_s: int, *, deadline: Deadline) -> None:
         """Have a quorum record a lease: this node may run a command for `role` in `term` for `lasts_s`."""
         role = self.names.name_of(role, deadline=deadline)
-        with self._following(deadline) as electorate:
+        with self._tracking_electorate(deadline) as electorate:
             queries.renew(self.voters, electorate, role, self.node, term, lasts_s, deadline=deadline)
 
     def renew_place(self, role: str, place: Place | UnfitNote, lasts_s: int, *, deadline: Deadline) -> None:
@@ -529,29 +529,29 @@ class Session:
         """
         name = place.name(role)
         term = place.ticket if lasts_s else place.ticket + 1
-        with self._following(deadline) as electorate:
+        with self._tracking_electorate(deadline) as electorate:
             queries.renew(self.voters, electorate, name, place.holder, term, lasts_s, deadline=deadline)
 
     def place_leases(self, role: str, place: Place, *, deadline: Deadline) -> list[Lease]:
         """Like `leases`, for a place in the queue of `role`."""
-        with self._following(deadline) as electorate:
+        with self._tracking_electorate(deadline) as electorate:
             return queries.leases(self.voters, electorate, place.name(role), deadline=deadline)
 
     def leases(self, role: str, *, deadline: Deadline) -> list[Lease]:
         """Return the latest lease of `role` that each voter of a quorum knows."""
         role = self.names.name_of(role, deadline=deadline)
-        with self._following(deadline) as electorate:
+        with self._tracking_electorate(deadline) as electorate:
             return queries.leases(self.voters, electorate, role, deadline=deadline)
 
     def list_leases(self, deadline: Deadline) -> list[tuple[RunningLease, ...]]:
-        """See `queries.list_leases`."""
-        with self._following(deadline) as electorate:
+        """Return the unexpired leases and queue entries that each voter of a quorum knows."""
+        with self._tracking_electorate(deadline) as electorate:
             return [
                 answer.leases for answer in queries.list_leases(self.voters, electorate, deadline=deadline)
             ]
 
     @contextmanager
-    def _following(self, deadline: Deadline) -> Iterator[Electorate]:
+    def _tracking_electorate(self, deadline: Deadline) -> Iterator[Electorate]:
         """Yield the voter list for a query, and afterwards adopt any newer list that the query saw."""
         electorate = self.records.require(deadline)
         yield electorate
@@ -603,8 +603,8 @@ class Session:
     def _run_exactly(
         self, order: Order, deadline: Deadline, quorum_func: Callable[[int], int] | None = None
     ) -> Outcome:
-        with self._following(deadline) as electorate:
-            wanted = None if quorum_func is None else _votes_by(quorum_func)
+        with self._tracking_electorate(deadline) as electorate:
+            wanted = None if quorum_func is None else _required_votes_function(quorum_func)
             at_least = 0 if wanted is None else wanted(electorate)
             population = max(voter_set.n for voter_set in electorate.voter_sets)
             if at_least > population:
@@ -617,12 +617,14 @@ class Session:
                 self.voters,
                 order._replace(at_least=at_least),
                 electorate,
-                local=None if order.purpose is Purpose.QUERY else self._hint(order.role, electorate),
+                local=None
+                if order.purpose is Purpose.QUERY
+                else self._local_register(order.role, electorate),
                 deadline=deadline,
                 at_least_of=wanted,
             )
 
-    def _hint(self, role: str, electorate: Electorate) -> Register | None:
+    def _local_register(self, role: str, electorate: Electorate) -> Register | None:
         """Return the role's register from this node's ledger, which may save the operation a round trip.
 
         Returns None unless this node's voter is listed in `electorate` and is in the same epoch. An election
@@ -639,11 +641,12 @@ class Session:
         return register if is_current and electorate.node_of(me.voter) == self.node else None
 
 
-def _votes_by(quorum_func: Callable[[int], int]) -> Callable[[Electorate], int]:
+def _required_votes_function(quorum_func: Callable[[int], int]) -> Callable[[Electorate], int]:
     return lambda electorate: max(quorum_func(voter_set.n) for voter_set in electorate.voter_sets)
 
 
 def save_end(agent: AgentAddress, ledger: Ledger | None, role: str, term: int, polity: bytes) -> None:
+    """Record in the local ledger, directly or through the agent, that a term's commands have exited."""
     if ledger is None or agent.is_known:  # the agent then has another state directory
         report_end(agent, role, term, polity)
     if ledger is not None:

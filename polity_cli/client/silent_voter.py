@@ -9,7 +9,10 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.endpoint import peers_of
 
 _PROBE_S = 1.0
-"""Enough for a direct connection. It is short, because the command has usually timed out already."""
+"""The timeout for reaching the other agents.
+
+It is enough for a direct connection. It is short, because the command has usually timed out already.
+"""
 _EXPLANATION = (
     "this is running inside a Serf event handler. Serf runs one handler at a time, so this node's hook "
     "cannot vote while Serf waits for that handler. Start `polity agent --vote` on each voter, or detach the "

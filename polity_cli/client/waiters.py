@@ -1,4 +1,7 @@
-"""Reads the queue of standbys for a role from one voter. To act on it, use `merged_queues.py`."""
+"""Reads the queue of standbys for a role from one voter. To act on it, use `merged_queues.py`.
+
+A *place* is the entry of one waiting process in that queue.
+"""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -61,12 +64,12 @@ def places_by_voter(
                 return
 
 
-def _should_give_up(session: Session, most_sends: int, sends: int) -> bool:
+def _should_give_up(session: Session, max_sends: int, sends: int) -> bool:
     """Return whether to stop waiting for replies.
 
     Slow voters are worth waiting for, because a standby that does not know the queue causes more load.
     """
-    return sends >= most_sends and not session.connections.network.expects_answers
+    return sends >= max_sends and not session.connections.network.expects_answers
 
 
 def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> bool | None:
