@@ -3,6 +3,9 @@
 A file next to the ledger has the start of each absence, so that a grace period continues across processes.
 Its modification time is the time of the last check. Serf forgets absent nodes after a day or a restart, after
 which only the voters know who left (`voter/departures.py`).
+
+A node is *replaceable* if it was started with `polity agent --vote`, so that a spare may take its place when
+it is gone. Its Serf tag for that appears as `Node.auto`. All other voters are *permanent*.
 """
 
 import json
@@ -33,7 +36,11 @@ class Absences(NamedTuple):
         return frozenset(node for node, status, _ in self.seen if status == MemberStatus.LEFT)
 
     def after(self, pause_s: float) -> "Absences":
-        """Return the absences that still count if the last check was `pause_s` seconds ago."""
+        """Return the absences that still count if the last check was `pause_s` seconds ago.
+
+        After a long gap, the timers of the nodes that have left restart. An orderly shutdown of the whole
+        cluster makes nodes leave, and they must not be removed while it starts again.
+        """
         if abs(pause_s) <= _MAX_CHECK_GAP_S:
             return self
         return Absences(tuple(absence for absence in self.seen if absence[1] != MemberStatus.LEFT))
@@ -91,14 +98,14 @@ class VoterMemory:
         """
         remembered = self._replaceable.read()
         permanent = {node.name for node in members if node.votes and not node.auto}
-        marked = {node.name for node in members if node.auto}
-        listed = ((remembered.union(reported) - permanent) | marked).intersection(voters)
+        tagged_replaceable = {node.name for node in members if node.auto}
+        listed = ((remembered.union(reported) - permanent) | tagged_replaceable).intersection(voters)
         if listed != remembered:
             with suppress(OSError):
                 self._replaceable.write(listed)
                 for name in remembered.difference(voters):  # these names are rarely used again
                     self._departures.forget(name)
-        return frozenset(listed | marked)
+        return frozenset(listed | tagged_replaceable)
 
     def absences(self, members: Iterable[Node], voters: Collection[str], now_s: float) -> Absences:
         """Return and record the current absences."""

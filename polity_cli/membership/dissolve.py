@@ -26,7 +26,10 @@ from polity_cli.voter.backup import replace_voter
 from polity_cli.voter.ledger import Ledger
 
 _ROLL_CALL_S = 3.0
-"""Long enough for hooks to reply, while leaving most of the timeout for reading the roles."""
+"""The timeout for asking the voters which cluster they belong to.
+
+It is long enough for hooks to reply, while leaving most of the timeout for reading the roles.
+"""
 
 
 class RoleState(NamedTuple):
@@ -101,7 +104,7 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
             + manual_page("operations/nodes.md"),
         )
     base = f"{path}.dissolved-{strftime('%Y-%m-%dT%H-%M-%SZ', gmtime())}"
-    kept = ArchivedFiles(base, f"{base}.roles.json")
+    archived = ArchivedFiles(base, f"{base}.roles.json")
     report = {
         "node": node,
         "voter": ledger.me().voter.hex(),
@@ -110,18 +113,18 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
         "roles": rows(inventory),
     }
     try:
-        files.create(kept.roles, f"{json.dumps(report, indent=2)}\n".encode())
+        files.create(archived.roles, f"{json.dumps(report, indent=2)}\n".encode())
     except OSError as error:
         raise LedgerError(
             f"cannot write the list of roles: {error}",
-            hint=f"nothing was changed; free some space for {kept.roles}",
+            hint=f"nothing was changed; free some space for {archived.roles}",
         ) from error
     try:
-        replace_voter(ledger, kept.ledger, polity=inventory.polity)
+        replace_voter(ledger, archived.ledger, polity=inventory.polity)
     except LedgerError:
-        os.unlink(kept.roles)
+        os.unlink(archived.roles)
         raise
-    return kept
+    return archived
 
 
 def rows(inventory: Inventory) -> list[dict[str, object]]:

@@ -1,4 +1,7 @@
-"""Bootstraps a cluster, by having the nodes with the voter tag agree on the first voter list."""
+"""Bootstraps a cluster, by having the nodes with the voter tag agree on the first voter list.
+
+In identifiers, to `found` a cluster is to bootstrap it, as in the command `polity found`.
+"""
 
 from collections.abc import Iterable, Mapping
 
@@ -23,8 +26,11 @@ from polity_cli.wire import electorate_codec
 DEFAULT_MIN_VOTES = 2
 """A cluster that shrinks to three voters can still lose one, and a single voter never decides alone."""
 _AGENT_START_S = 8.0
-"""Enough for a `polity agent --vote &` on the previous line of a script to set its tag, which it delays
-by a few seconds if Serf has just started."""
+"""How long to wait for enough nodes to get the voter tag.
+
+It is enough for a `polity agent --vote &` on the previous line of a script to set its tag, which it delays by
+a few seconds if Serf has just started.
+"""
 _TAG_SPREAD_S = 2.0
 """Enough for gossip to bring a new tag to every node."""
 
@@ -123,6 +129,7 @@ def found_if_planned(session: Session, *, deadline: Deadline) -> Electorate | No
 
 
 def future_voters(members: Iterable[Node]) -> list[Node]:
+    """Return the nodes that a bootstrap includes: those that have the voter tag and have not left Serf."""
     return [
         node
         for node in members

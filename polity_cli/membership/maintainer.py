@@ -1,4 +1,8 @@
-"""Runs the agent's membership loops, which reconnect to missing voters and update the voter list."""
+"""Runs the agent's membership loops, which reconnect to missing voters and update the voter list.
+
+In identifiers, the voter list is the `electorate`. A voter is *replaceable* (`Node.auto`) if it was started
+with `polity agent --vote`, so that a spare may take its place. All others are *permanent*.
+"""
 
 import random
 import threading
@@ -171,7 +175,7 @@ class MembershipMaintainer:
             if electorate := found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S)):
                 logger.info("bootstrapped the cluster with %d voters", len(electorate.voters))
             return True
-        return self._review(session)
+        return self._review_fault_tolerance(session)
 
     def _refresh_voter_list(self, session: Session) -> None:
         """Fetch the voter list if this node may have missed a change. A replaced voter is not notified."""
@@ -193,7 +197,7 @@ class MembershipMaintainer:
                 fetch_electorate(session, Deadline(DEFAULT_TIMEOUT_S))
                 self._has_fetched = has_live_quorum(members, session.electorate())
 
-    def _review(self, session: Session) -> bool:
+    def _review_fault_tolerance(self, session: Session) -> bool:
         """Log the fault tolerance, and schedule the next replacement. Returns False if a change is due."""
         electorate = reread_electorate(session)
         facts = observe(session, electorate, self._settings.state_dir, time())

@@ -2,6 +2,8 @@
 
 Every voter regularly collects them without sending queries. Only the node whose turn it is to make a change
 verifies those facts, because each query may start a hook on every node.
+
+A voter is *replaceable* (`Node.auto`) if a spare may take its place, and otherwise *permanent*.
 """
 
 from collections.abc import Collection

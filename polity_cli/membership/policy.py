@@ -27,7 +27,10 @@ from polity_cli.consensus.voter_change import VoterChange, change_for
 from polity_cli.serf.member_status import MemberStatus
 
 REPLACE_AFTER_S = 10.0
-"""Long enough for Serf to restart, and short enough to finish before a deployment stops the next node."""
+"""How long a replaceable voter may be absent before a spare replaces it.
+
+It is long enough for Serf to restart, and short enough to finish before a deployment stops the next node.
+"""
 
 
 class Absence(NamedTuple):
@@ -60,7 +63,7 @@ def next_change(facts: VoterFacts, settings: ReconcileSettings) -> VoterChange |
     """
     listed = nodes_of(facts.voters)
     leaving = sorted(facts.leaving & listed)
-    available = _available(facts)
+    available = _available_candidates(facts)
     spares = [
         Enrolled(voter, node) for node, voter in available.items() if node in facts.replaceable - listed
     ]
@@ -68,17 +71,19 @@ def next_change(facts: VoterFacts, settings: ReconcileSettings) -> VoterChange |
         voters, _ = _swap(facts.voters, leaving, spares)
         return _difference(facts.voters, _remove_leaving(voters, leaving, [], facts))
 
-    gone = _gone_for(0.0, facts, settings)
-    due = _gone_for(REPLACE_AFTER_S, facts, settings)
-    overdue = _gone_for(settings.leave_grace_s, facts, settings)
+    gone = _voters_gone_for(0.0, facts, settings)
+    due = _voters_gone_for(REPLACE_AFTER_S, facts, settings)
+    overdue = _voters_gone_for(settings.leave_grace_s, facts, settings)
     expired = _expired_permanent(facts, settings)
 
     others = {node: voter for node, voter in available.items() if Enrolled(voter, node) not in spares}
-    voters = _with(facts.voters, change_for(facts.voters, answering=others, gone=frozenset(expired)).add)
+    voters = _with_voters(
+        facts.voters, change_for(facts.voters, answering=others, gone=frozenset(expired)).add
+    )
     # A spare that is added anyway replaces a missing voter at once, so that the quorum does not grow.
-    missing = [*gone, *_silent(facts, settings)] if voters.n < settings.max_voters else due
+    missing = [*gone, *_unresponsive_voters(facts, settings)] if voters.n < settings.max_voters else due
     voters, spares = _swap(voters, [*missing, *leaving, *expired], spares)
-    voters = _with(voters, spares[: max(0, settings.max_voters - voters.n)])
+    voters = _with_voters(voters, spares[: max(0, settings.max_voters - voters.n)])
 
     voters = _remove_permanent(voters, expired, facts.voters.may_fail)
     voters = _remove_leaving(voters, leaving, gone, facts)
@@ -106,7 +111,7 @@ def can_shrink(voters: VoterSet) -> bool:
     return remaining >= FEWEST_VOTERS and voters.rule(remaining) < remaining
 
 
-def _available(facts: VoterFacts) -> dict[str, bytes]:
+def _available_candidates(facts: VoterFacts) -> dict[str, bytes]:
     """Return the candidates that may get a vote now. That excludes any node with a copied ledger."""
     ids = list(facts.responding.values())
     excluded = facts.leaving | (facts.drained - nodes_of(facts.voters))
@@ -120,7 +125,7 @@ def _available(facts: VoterFacts) -> dict[str, bytes]:
     return available
 
 
-def _gone_for(default_s: float, facts: VoterFacts, settings: ReconcileSettings) -> list[str]:
+def _voters_gone_for(default_s: float, facts: VoterFacts, settings: ReconcileSettings) -> list[str]:
     """Return the replaceable voters that have been gone for `default_s`, or for an explicitly set time."""
     result = []
     for node, absence in _absent_voters(facts):
@@ -131,7 +136,7 @@ def _gone_for(default_s: float, facts: VoterFacts, settings: ReconcileSettings) 
     return result
 
 
-def _silent(facts: VoterFacts, settings: ReconcileSettings) -> list[str]:
+def _unresponsive_voters(facts: VoterFacts, settings: ReconcileSettings) -> list[str]:
     """Return the replaceable voters that do not respond. In a fast deployment, Serf notices too late."""
     if settings.explicit:
         return []
@@ -162,12 +167,12 @@ def _grace_s(absence: Absence, settings: ReconcileSettings) -> float:
 def _swap(voters: VoterSet, nodes: Iterable[str], spares: list[Enrolled]) -> tuple[VoterSet, list[Enrolled]]:
     """Replace as many of the nodes as there are spares. Returns the new list and the unused spares."""
     replaced = list(dict.fromkeys(nodes))[: len(spares)]
-    return _with(_without(voters, replaced), spares[: len(replaced)]), spares[len(replaced) :]
+    return _with_voters(_without_nodes(voters, replaced), spares[: len(replaced)]), spares[len(replaced) :]
 
 
 def _remove_permanent(voters: VoterSet, nodes: Iterable[str], may_fail: int) -> VoterSet:
     for node in nodes:
-        smaller = _without(voters, [node])
+        smaller = _without_nodes(voters, [node])
         if smaller.may_fail >= may_fail:
             voters = smaller
     return voters
@@ -179,7 +184,7 @@ def _remove_leaving(voters: VoterSet, leaving: Iterable[str], dead: list[str], f
     staying = {node: voter for node, voter in facts.responding.items() if node not in may_reboot}
     for node in leaving:
         if node in nodes_of(voters) and can_shrink(voters):
-            smaller = _remove_dead(_without(voters, [node]), dead)
+            smaller = _remove_dead(_without_nodes(voters, [node]), dead)
             if failures_tolerated(smaller, staying) >= 0:
                 voters = smaller
     return voters
@@ -190,7 +195,7 @@ def _remove_dead(voters: VoterSet, dead: Iterable[str]) -> VoterSet:
     smaller = voters
     for node in dead:
         if can_shrink(smaller):
-            smaller = _without(smaller, [node])
+            smaller = _without_nodes(smaller, [node])
             if smaller.q < voters.q:
                 voters = smaller
     return voters
@@ -200,18 +205,18 @@ def _trim(voters: VoterSet, facts: VoterFacts, max_voters: int) -> VoterSet:
     removable = sorted((nodes_of(voters) & facts.replaceable) - facts.drained, reverse=True)
     for node in sorted(removable, key=lambda node: node in facts.responding):
         if voters.n > max_voters and can_shrink(voters):
-            smaller = _without(voters, [node])
+            smaller = _without_nodes(voters, [node])
             if node not in facts.responding or failures_tolerated(smaller, facts.responding) > 0:
                 voters = smaller
     return voters
 
 
-def _with(voters: VoterSet, new: Collection[Enrolled]) -> VoterSet:
-    kept = _without(voters, [entry.node for entry in new]).voters
+def _with_voters(voters: VoterSet, new: Collection[Enrolled]) -> VoterSet:
+    kept = _without_nodes(voters, [entry.node for entry in new]).voters
     return voters._replace(voters=tuple(sorted([*kept, *new])))
 
 
-def _without(voters: VoterSet, nodes: Collection[str]) -> VoterSet:
+def _without_nodes(voters: VoterSet, nodes: Collection[str]) -> VoterSet:
     return voters._replace(voters=tuple(entry for entry in voters.voters if entry.node not in nodes))
 
 

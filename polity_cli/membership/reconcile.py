@@ -39,7 +39,7 @@ _TIMEOUT_S = 120.0
 """The timeout is long, because nobody waits for a reconciliation and hooks are slow to copy many roles."""
 _TURN_S = 3.0
 """A node waits this long for each node with an earlier turn, so that it sees that node's change begin."""
-_MOST_TURNS = 10
+_MAX_TURNS = 10
 _CHANGE_S = 15.0
 """How long another node has to complete a change that it has started."""
 _POLL_S = 0.25
@@ -62,16 +62,16 @@ def reconcile(
     `wait(seconds)` sleeps, and returns True if the caller wants to stop. Raises PolityError.
     """
 
-    def in_time() -> Deadline:
+    def next_deadline() -> Deadline:
         return deadline or Deadline(_TIMEOUT_S)
 
-    def look(electorate: Electorate) -> VoterFacts:
+    def observe_now(electorate: Electorate) -> VoterFacts:
         return observe(session, electorate, state_dir, now_s())
 
-    electorate = session.electorate(deadline=in_time())
+    electorate = session.electorate(deadline=next_deadline())
     is_changed = False
     while True:
-        facts = look(electorate)
+        facts = observe_now(electorate)
         _log_absences(facts)
         if not is_due(electorate, facts, limits):
             return is_changed
@@ -81,15 +81,17 @@ def reconcile(
         if (newest := reread_electorate(session)).epoch != electorate.epoch:
             electorate = newest
             continue
-        voter_status = voter_list(session, deadline=in_time())
+        voter_status = voter_list(session, deadline=next_deadline())
         if voter_status.electorate.epoch != electorate.epoch:
             electorate = voter_status.electorate
         elif electorate.is_joint:
-            is_changed |= _carry_out(session, electorate, None, in_time())
+            is_changed |= _apply_change(session, electorate, None, next_deadline())
             electorate = reread_electorate(session)
         else:
-            change = _plan(session, look(electorate), voter_status, limits, in_time())
-            return (change is not None and _carry_out(session, electorate, change, in_time())) or is_changed
+            change = _plan(session, observe_now(electorate), voter_status, limits, next_deadline())
+            return (
+                change is not None and _apply_change(session, electorate, change, next_deadline())
+            ) or is_changed
 
 
 def is_due(electorate: Electorate, facts: VoterFacts, limits: ReconcileSettings) -> bool:
@@ -109,7 +111,7 @@ def _wait_for_turn(
     session: Session, electorate: Electorate, facts: VoterFacts, wait: Callable[[float], bool]
 ) -> bool:
     """Give nodes with an earlier turn time to make the change. Returns False if the caller wants to stop."""
-    delay_s = _TURN_S * _turn(session, facts) + _CHANGE_S * electorate.is_joint
+    delay_s = _TURN_S * _turn_number(session, facts) + _CHANGE_S * electorate.is_joint
     if not facts.replaceable:
         return not wait(delay_s)
     # The next change may be due within seconds, so do not wait for one that has already been made.
@@ -121,7 +123,7 @@ def _wait_for_turn(
     return True
 
 
-def _turn(session: Session, facts: VoterFacts) -> int:
+def _turn_number(session: Session, facts: VoterFacts) -> int:
     """Return how many nodes have their turn before this one. Voters go first, in order of name."""
     listed = nodes_of(facts.voters)
     has_new_ledger = facts.voters.node_of(facts.responding.get(session.node, b"")) is None
@@ -129,7 +131,7 @@ def _turn(session: Session, facts: VoterFacts) -> int:
         return 0  # no other node knows that a change is due
     alive = sorted((node.name not in listed, node.name) for node in session.members() if node.is_live_voter)
     names = [name for _, name in alive]
-    return min(names.index(session.node) if session.node in names else len(names), _MOST_TURNS)
+    return min(names.index(session.node) if session.node in names else len(names), _MAX_TURNS)
 
 
 def _plan(
@@ -157,7 +159,7 @@ def _plan(
     return change
 
 
-def _carry_out(
+def _apply_change(
     session: Session, electorate: Electorate, change: VoterChange | None, deadline: Deadline
 ) -> bool:
     """Make a change, or complete the one in progress. Returns False if another node was faster."""
@@ -206,7 +208,7 @@ def reconcile_until_settled(
     voter list was changed.
     """
 
-    def awaits_leaver() -> bool:
+    def awaits_departed_voter() -> bool:
         """Return whether a voter has left, may still come back, and is removed if it does not."""
         electorate = reread_electorate(session)
         may_return = frozenset(
@@ -226,11 +228,11 @@ def reconcile_until_settled(
     try:
         polity = own_polity()
         while True:
-            is_awaited = awaits_leaver()
+            is_awaited = awaits_departed_voter()
             is_changed |= reconcile(session, limits, state_dir=state_dir, wait=wait)
             if not is_awaited:
                 return is_changed
-            while awaits_leaver():
+            while awaits_departed_voter():
                 if wait(limits.tend_every_s) or (polity and own_polity() != polity):
                     return is_changed
     finally:

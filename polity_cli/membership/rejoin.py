@@ -55,7 +55,10 @@ _MAX_PROBES = 16
 _ANSWER_S = 1.5
 """The time for a node to accept a connection or to answer a query. TCP repeats a lost SYN after 1 s."""
 _JOIN_S = 45.0
-"""A join queues behind Serf's `retry_join`, which waits 10 s for each of three silent addresses."""
+"""The timeout of a join.
+
+A join queues behind Serf's `retry_join`, which waits 10 s for each of three silent addresses.
+"""
 _ASK_EVERY_S = 60.0
 """The minimum interval between queries for an address. Each reaches every node, and none may know it."""
 _LOCK_TIMEOUT_S = 0.1
@@ -99,7 +102,8 @@ class SerfView(NamedTuple):
         return [node_of(member, self.namespace) for member in self.members]
 
     @property
-    def is_caller(self) -> bool:
+    def should_reconnect(self) -> bool:
+        """Whether this node contacts absent voters, according to the rules at the top of this file."""
         if self.node in spares_in(self.nodes, self.electorate):
             return False
         return self.node in self.voters or self.voters.isdisjoint(self.alive)
@@ -160,15 +164,15 @@ class Rejoiner:
         """
         view = self.view()
         self._book = updated(self._book, view)
-        avoided = self._avoided(view)
-        if view.is_caller:
+        avoided = self._voters_to_avoid(view)
+        if view.should_reconnect:
             for name in view.listed_voters - self._book.keys() - avoided:
                 if address := self._ask_for_address(name, view) or self._snapshot.addresses.get(name):
                     self._book[name] = address
         if self._book != self._file.read():
             with suppress(OSError):  # on a full disk, the copy in memory is still usable
                 self._file.write(self._book)
-        absent = self._absent(view, avoided)
+        absent = self._addresses_to_try(view, avoided)
         if absent:
             logger.debug(
                 "voter list: reconnecting to %s, because Serf shows only %s alive", absent, sorted(view.alive)
@@ -176,7 +180,7 @@ class Rejoiner:
         self._join_any(absent, view.alive.values())
         return bool(absent)
 
-    def _avoided(self, view: SerfView) -> set[str]:
+    def _voters_to_avoid(self, view: SerfView) -> set[str]:
         """Return the replaceable voters that have left on purpose, unless the quorum needs them."""
         members = view.nodes
         replaceable = self._memory.replaceable(members, view.listed_voters) & view.listed_voters
@@ -187,26 +191,28 @@ class Rejoiner:
         }
         return departed & replaceable if view.has_quorum else set()
 
-    def _absent(self, view: SerfView, avoided: Collection[str]) -> list[str]:
+    def _addresses_to_try(self, view: SerfView, avoided: Collection[str]) -> list[str]:
         """Return the addresses to try.
 
         Each source is sampled separately, so that a long list of other nodes cannot crowd out the voters.
         """
-        if not view.is_caller:
+        if not view.should_reconnect:
             return []
         alive = view.alive
-        kinds = [
+        sources = [
             [address for name, address in self._book.items() if name not in alive and name not in avoided]
         ]
-        if not view.has_quorum and (kinds[0] or view.listed_voters or len(alive) == 1):
+        if not view.has_quorum and (sources[0] or view.listed_voters or len(alive) == 1):
             # A seed may be a host name, which follows a node to a new address.
-            kinds += [
+            sources += [
                 self._config.entries("retry_join"),
                 self._config.entries("start_join"),
                 self._snapshot.alive,
             ]
-        others = [sorted(set(kind) - set(alive.values())) for kind in kinds]
-        return [address for kind in others for address in random.sample(kind, min(len(kind), _MAX_PROBES))]
+        others = [sorted(set(source) - set(alive.values())) for source in sources]
+        return [
+            address for source in others for address in random.sample(source, min(len(source), _MAX_PROBES))
+        ]
 
     @cached_property
     def _config(self) -> SerfConfig:
@@ -244,11 +250,11 @@ class Rejoiner:
         Serf joins one address at a time and waits 10 s for each, so silent addresses would hold up the rest.
         """
         for address in set(addresses) - self._probes.keys():
-            self._probes[address] = run_in_thread("probe", partial(_listening, address, alive))
+            self._probes[address] = run_in_thread("probe", partial(_listening_addresses, address, alive))
         # A name may take half a minute to look up. Its probe then counts in a later round.
         done = futures.wait(self._probes.values(), _ANSWER_S).done
         self._probes = {address: probe for address, probe in self._probes.items() if probe not in done}
-        for address in {found for probe in done for found in probe.result()}.difference(alive):
+        for address in {resolved for probe in done for resolved in probe.result()}.difference(alive):
             try:
                 self._serf.join([address], timeout_s=_JOIN_S)
             except (SerfRequestError, SerfTimeout) as error:
@@ -259,7 +265,7 @@ class Rejoiner:
                 logger.info("rejoined the node at %s", address)
 
 
-def _listening(address: str, alive: Collection[str]) -> list[str]:
+def _listening_addresses(address: str, alive: Collection[str]) -> list[str]:
     """Resolve `address`, and return the addresses that accept connections, except those in `alive`."""
     result = []
     for host, port in _resolved(address):
@@ -272,5 +278,5 @@ def _listening(address: str, alive: Collection[str]) -> list[str]:
 def _resolved(address: str) -> Iterator[tuple[str, int]]:
     with suppress(BadInput, OSError, UnicodeError):
         host, port = parse_address(address.rpartition("/")[2], GOSSIP_PORT)  # Serf allows NODE/ADDRESS
-        for *_, found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
-            yield str(found[0]), port
+        for *_, resolved in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+            yield str(resolved[0]), port

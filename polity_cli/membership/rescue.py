@@ -42,7 +42,7 @@ from polity_cli.voter.backup import copy_ledger, ledgers_in
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import electorate_codec
 
-_STAMP = "%Y%m%dT%H%M%SZ"
+_TIMESTAMP_FORMAT = "%Y%m%dT%H%M%SZ"
 
 
 class LatestTenure(NamedTuple):
@@ -103,7 +103,7 @@ def find_ledger(state_dir: str, namespace: str, node: str | None) -> tuple[str, 
         return node, ledger_path(state_dir, namespace, node)
     ledgers = ledgers_in(state_dir, namespace)
     if not ledgers:
-        raise _missing(state_dir, namespace)
+        raise _missing_ledger_error(state_dir, namespace)
     if len(ledgers) > 1:
         raise BadInput(
             f"several nodes have ledgers in {state_dir}: {', '.join(sorted(ledgers))}",
@@ -153,19 +153,19 @@ def carry_out(
             rng=rng or SystemRandomness(),
             codec=electorate_codec,
         )
-        mark = f"rescue-{strftime(_STAMP, now)}-{new.me.polity.hex()}"
-        kept, record = f"{path}.before-{mark}", f"{path.removesuffix('.ledger')}.{mark}.json"
+        suffix = f"rescue-{strftime(_TIMESTAMP_FORMAT, now)}-{new.me.polity.hex()}"
+        kept, record = f"{path}.before-{suffix}", f"{path.removesuffix('.ledger')}.{suffix}.json"
         try:
             copy_ledger(path, kept)
             transaction.become(new.me, new.record, dict(new.registers))
-            done = Rescued(before, _read_content(ledger, node), kept, record)
-            _write(record, _report(done, strftime("%Y-%m-%dT%H:%M:%SZ", now)))
+            rescued = Rescued(before, _read_content(ledger, node), kept, record)
+            _write(record, _report(rescued, strftime("%Y-%m-%dT%H:%M:%SZ", now)))
         except PolityError:
             # The ledger stays in use and the copy gets out of date, so it must never be restored.
             with suppress(OSError):
                 os.unlink(kept)
             raise
-        return done
+        return rescued
 
 
 def reports_on(path: str, polity: bytes) -> list[tuple[str, dict[str, object]]]:
@@ -188,7 +188,7 @@ def reports_on(path: str, polity: bytes) -> list[tuple[str, dict[str, object]]]:
     return reports
 
 
-def _missing(state_dir: str, namespace: str) -> Unfit:
+def _missing_ledger_error(state_dir: str, namespace: str) -> Unfit:
     return Unfit(
         f"there is no ledger for the namespace {namespace} in {state_dir}",
         hint="set the directory with --state-dir or POLITY_STATE_DIR, and run this command as the user "
@@ -229,12 +229,12 @@ def _read_content(ledger: Ledger, node: str) -> LedgerContent:
     roles = []
     # List drains and work locks too. They survive a rescue, and would otherwise keep the only remaining node
     # idle with no explanation.
-    marks = [
+    reserved_roles = [
         role
         for role in ledger.roles(limit=-1)
         if is_reserved(role) and rules.newest(ledger.register(role))[0].holder
     ]
-    for role in (*known_roles(ledger), *marks):
+    for role in (*known_roles(ledger), *reserved_roles):
         register = ledger.register(role)
         tenure, known = rules.newest(register)
         ballots = str(register.accepted), str(register.promised)
@@ -242,8 +242,8 @@ def _read_content(ledger: Ledger, node: str) -> LedgerContent:
     return LedgerContent(ledger.path, node, me, electorate_codec.decode_record(data), tuple(roles))
 
 
-def _report(done: Rescued, when: str) -> dict[str, object]:
-    before, after = done.before, done.after
+def _report(rescued: Rescued, when: str) -> dict[str, object]:
+    before, after = rescued.before, rescued.after
     return {
         "what": "polity voters rescue",
         "when": when,
@@ -257,10 +257,10 @@ def _report(done: Rescued, when: str) -> dict[str, object]:
         "old_polity": before.me.polity.hex(),
         "old_epoch": before.me.epoch,
         "old_voters": [{"node": e.node, "voter": e.voter.hex()} for e in before.electorate.voters],
-        "kept": done.kept,
+        "kept": rescued.kept,
         "roles": [
             {"role": row.role, "holder": row.holder, "term": row.term, "old_term": term, "known": row.known}
-            for row, term in done.changes()
+            for row, term in rescued.changes()
         ],
     }
 

@@ -20,7 +20,10 @@ from polity_cli.transport.endpoint import Endpoint, events_tag, tag_name
 from polity_cli.transport.serf_queries import VOTER_TAG
 
 _CHECK_EVERY_S = 20.0
-"""A change of the node's tags normally triggers the check, but Serf drops log lines when it is busy."""
+"""The interval between regular checks of the tags.
+
+A change of the node's tags normally triggers the check, but Serf drops log lines when it is busy.
+"""
 _RETRY_S = 1.0
 _ENDPOINT_TIMEOUT_S = 5.0
 """The direct port opens within a second. If it does not, the voter tag is set without it."""

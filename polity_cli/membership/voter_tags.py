@@ -37,7 +37,7 @@ class VoterTags:
 
         Raises BadConfiguration if the tags cannot be set.
         """
-        wanted = self._wanted(tags) if self._may_vote else self._left_over(tags)
+        wanted = self._wanted_tags(tags) if self._may_vote else self._leftover_deletions(tags)
         changes = {name: value for name, value in wanted.items() if tags.get(name, "") != value}
         additions = {name: value for name, value in changes.items() if value}
         if excess := excess_bytes({**tags, **additions}):
@@ -47,7 +47,7 @@ class VoterTags:
             )
         return changes
 
-    def _wanted(self, tags: Mapping[str, str]) -> dict[str, str]:
+    def _wanted_tags(self, tags: Mapping[str, str]) -> dict[str, str]:
         namespace = self._settings.namespace
         if (value := tags.get(namespace, "")) not in ("", VOTER_TAG):
             raise BadConfiguration(
@@ -72,7 +72,7 @@ class VoterTags:
         self._has_withdrawn |= not value and self._auto_tag in tags
         return {namespace: "" if self._has_withdrawn else VOTER_TAG, self._auto_tag: LEAVING}
 
-    def _left_over(self, tags: Mapping[str, str]) -> dict[str, str]:
+    def _leftover_deletions(self, tags: Mapping[str, str]) -> dict[str, str]:
         """Delete the tags of an earlier agent with --vote. A spare must not become a permanent voter."""
         if self._auto_tag not in tags:
             return {}

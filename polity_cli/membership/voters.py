@@ -183,12 +183,12 @@ def plan(change: VoterChange, voter_list: VoterList) -> VoterSetPlan:
     present = {voter for node, voter in voter_list.present if electorate.node_of(voter) in (None, node)}
     present |= {entry.voter for entry in change.add if entry.node in voter_list.spares}  # asked separately
     present -= {bytes.fromhex(row.voter) for row in voter_list.voters if row.disk_fault}
-    now = set(electorate.current.voters)
+    current_voters = set(electorate.current.voters)
     return VoterSetPlan(
         electorate,
         target,
-        tuple(sorted(e.node for e in set(target.voters) - now)),
-        tuple(sorted(e.node for e in now - set(target.voters))),
+        tuple(sorted(e.node for e in set(target.voters) - current_voters)),
+        tuple(sorted(e.node for e in current_voters - set(target.voters))),
         electorate.current.count(present),
         target.count(present),
     )
@@ -277,20 +277,20 @@ def change_to_sync(
     members = session.members()
     tagged = {node.name for node in members if node.is_live_voter and not node.is_leaving}
     tagged -= {*voter_status.disk_faults, *voter_status.spares}
-    mine = voter_status.electorate
+    current_list = voter_status.electorate
     answering = {
         node: voter
         for node, voter in voter_status.present
-        if node in tagged and mine.node_of(voter) in (None, node)
+        if node in tagged and current_list.node_of(voter) in (None, node)
     }
-    staying = {entry.node for entry in mine.goal.voters}.difference(gone)
+    staying = {entry.node for entry in current_list.goal.voters}.difference(gone)
     for spare in voter_status.spares:
-        if len(staying | answering.keys()) >= max(max_voters, mine.goal.n):
+        if len(staying | answering.keys()) >= max(max_voters, current_list.goal.n):
             break
         with suppress(Unfit):
             asked = voter_list(session, deadline=deadline, awaited=[spare])
             answering[spare] = change_to_add(session, [spare], asked).add[0].voter
-    return change_for(mine.goal, answering=answering, gone=frozenset(gone))
+    return change_for(current_list.goal, answering=answering, gone=frozenset(gone))
 
 
 def carry_out(
