@@ -12,6 +12,8 @@ ELECTORATE.
 The bound's term is lower than that of any real lease, so the lease from a voter change replaces it and cannot
 be hidden by it. This may shorten the bound, which is safe: the change's message covers all commands from
 earlier epochs (`consensus/lease_list.py`), and agents accept no heartbeats in a joint epoch.
+
+ELECTORATE is the name of the voter list's register. A lease with that name applies to all roles.
 """
 
 from collections.abc import Iterator, Mapping
@@ -21,6 +23,7 @@ from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.tenure import ELECTORATE
 
 TERM = -1
+"""The term that marks the row of ELECTORATE as a bound."""
 NOTES = places.AFTER_ALL, "\x03"
 """The names of all notes lie between these two."""
 
@@ -38,6 +41,7 @@ class KeptLease:
         """False once the note is about to be deleted."""
 
     def rest(self, now_ms: int) -> RunningLease:
+        """Return the lease with its remaining time instead of its full duration."""
         return self.lease._replace(left_ms=max(0, self.until_ms - now_ms))
 
 
@@ -78,8 +82,8 @@ def left_ms(rows: Leases) -> int:
 
 def real_ms(rows: Leases) -> int:
     """Return the remaining time of the real lease of ELECTORATE."""
-    added_ms, term, whole_ms = rows.get(ELECTORATE, (None, 0, 0))
-    return max(0, whole_ms - int(added_ms or 0)) if term == TERM else whole_ms
+    added_ms, term, total_ms = rows.get(ELECTORATE, (None, 0, 0))
+    return max(0, total_ms - int(added_ms or 0)) if term == TERM else total_ms
 
 
 def raised(rows: Leases, least_ms: int) -> RunningLease:
@@ -88,8 +92,8 @@ def raised(rows: Leases, least_ms: int) -> RunningLease:
     In place of a node the row has the milliseconds that the bound adds to the real lease. That number stays
     true when any version ages the row, or resumes it after a reboot.
     """
-    whole_ms = max(left_ms(rows), least_ms)
-    return RunningLease(ELECTORATE, str(whole_ms - real_ms(rows)), TERM, whole_ms)
+    total_ms = max(left_ms(rows), least_ms)
+    return RunningLease(ELECTORATE, str(total_ms - real_ms(rows)), TERM, total_ms)
 
 
 def lowered(rows: Leases) -> RunningLease | None:
@@ -107,9 +111,9 @@ def seen_through(rows: Leases, kept: Mapping[str, KeptLease], now_ms: int) -> Le
     for noted in notes(rows):
         known = kept.get(noted.role)
         lease = known.rest(now_ms) if known is not None and known.lease == noted else noted
-        rest_ms = min(lease.left_ms, left_ms(rows))
-        if (lease.term, rest_ms) >= leases.get(lease.role, (None, 0, 0))[1:]:
-            leases[lease.role] = lease.node, lease.term, rest_ms
+        remaining_ms = min(lease.left_ms, left_ms(rows))
+        if (lease.term, remaining_ms) >= leases.get(lease.role, (None, 0, 0))[1:]:
+            leases[lease.role] = lease.node, lease.term, remaining_ms
     if ELECTORATE in leases:
         leases[ELECTORATE] = leases[ELECTORATE][0], 0, real_ms(rows)
     return leases

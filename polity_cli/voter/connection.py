@@ -60,35 +60,35 @@ class LedgerConnection(sqlite3.Connection):
             _forks.connections.add(self)
 
     def execute(self, sql: str, values: Any = (), /) -> Rows:  # type: ignore[override]
-        self._enter()
+        self._acquire()
         try:
             return Rows(super().execute(sql, values))
         finally:
-            self._leave()
+            self._release_if_idle()
 
     def executemany(self, sql: str, rows: Iterable[Any], /) -> Rows:  # type: ignore[override]
-        self._enter()
+        self._acquire()
         try:
             return Rows(super().executemany(sql, rows))
         finally:
-            self._leave()
+            self._release_if_idle()
 
     def close(self) -> None:
         if not self.is_closed:
-            self._enter()
+            self._acquire()
             try:
                 super().close()
                 self.is_closed = True
             finally:
-                self._leave()
+                self._release_if_idle()
 
-    def _enter(self) -> None:
+    def _acquire(self) -> None:
         if self._thread not in (None, threading.get_ident()):
             raise sqlite3.ProgrammingError("the connection belongs to another thread")
         if not self._is_using:
             self._is_using = self.in_use.acquire()
 
-    def _leave(self) -> None:
+    def _release_if_idle(self) -> None:
         if self.is_closed or not self.in_transaction:
             self._is_using = False
             self.in_use.release()

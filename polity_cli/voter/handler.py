@@ -43,7 +43,7 @@ def respond(
 ) -> bytes | None:
     """Handle a decoded message and the serial numbers that came with it; see `answer`."""
     if ledger.is_rolled_back(serial_entries):
-        reply = _abstain(ledger, message)
+        reply = _rolled_back_refusal(ledger, message)
     elif isinstance(message, m.ListRegisters):
         return _list_registers(ledger, message, reply_bytes)
     elif isinstance(message, m.ListLeases):
@@ -86,11 +86,11 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
             me = ledger.me()
             return m.RunEnd(message.attempt, *me[:3], ledger.last_end(message.role), me.serial)
         case m.Renew() | m.RenewMany() | m.AskLease():
-            return _lease(ledger, message)
+            return _handle_lease_query(ledger, message)
         case m.Beat():
             return None  # heartbeats are handled only in the agent's memory (`heartbeats.py`)
         case m.AskQueue() | m.AskExcerpt():
-            return _queue(ledger, message)
+            return _handle_queue_query(ledger, message)
         case m.PrepareMany() | m.AcceptMany():
             return _receive_many(ledger, message)
         case m.Read():
@@ -110,7 +110,7 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
 
 def _receive_many(ledger: Ledger, message: m.ManyQuery) -> m.Reply:
     """Handle a message about several roles in one transaction, each part as if it had come alone."""
-    refusal = _refuse(ledger.me(), message)  # first, to avoid reading the registers in vain
+    refusal = _epoch_refusal(ledger.me(), message)  # first, to avoid reading the registers in vain
     if refusal is not None:
         return refusal
     parts = message.parts
@@ -125,7 +125,7 @@ def _receive_many(ledger: Ledger, message: m.ManyQuery) -> m.Reply:
         return after
 
     me = ledger.change_registers([part.role for part in parts], change)
-    return _refuse(me, message) or m.RegisterList(
+    return _epoch_refusal(me, message) or m.RegisterList(
         message.attempt, *me[:3], tuple(after.items()), False, me.serial
     )
 
@@ -137,7 +137,7 @@ def _reason_of(message: m.Message, register: m.Register) -> str:
     return ""
 
 
-def _abstain(ledger: Ledger, message: m.Message) -> m.Reply | None:
+def _rolled_back_refusal(ledger: Ledger, message: m.Message) -> m.Reply | None:
     """Reply for a voter whose ledger was rolled back: such a voter no longer knows what it has promised."""
     if isinstance(message, m.Announce):
         return None
@@ -150,7 +150,7 @@ def _list_roles(ledger: Ledger, query: m.ListRoles) -> m.Reply:
         me = transaction.me
         rows = ledger.roles(query.after, limit=_ROLES_PER_REPLY)
         leased_s = ledger.leased_s()
-    refusal = _refuse(me, query)
+    refusal = _epoch_refusal(me, query)
     if refusal is not None:
         return refusal
     roles: list[str] = []
@@ -187,7 +187,7 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
     """
     me, electorate = ledger.view(ELECTORATE)
     limit = min(reply_bytes // _MIN_BYTES_PER_ROLE[type(query)], _MAX_LISTED_ROLES)
-    refusal = _refuse(me, query)
+    refusal = _epoch_refusal(me, query)
     if refusal is not None:
         return refusal
     reply: m.Reply
@@ -200,7 +200,7 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
         more = len(roles) == limit
         leased_s = ledger.leased_s()
         reply = m.BallotList(*head, roles, more, electorate.promised, leased_s, me.serial)
-    return _refuse(ledger.me(), query) or reply
+    return _epoch_refusal(ledger.me(), query) or reply
 
 
 def _with_horizon(
@@ -231,7 +231,7 @@ def _encode_what_fits(reply: m.RegisterList | m.BallotList | m.Queue | m.Excerpt
                 reply = reply._replace(registers=reply.registers[:count], more=True)
 
 
-def _queue(ledger: Ledger, query: m.QueueQuery) -> m.Queue | m.Excerpt | None:
+def _handle_queue_query(ledger: Ledger, query: m.QueueQuery) -> m.Queue | m.Excerpt | None:
     me = ledger.me()
     queue = ledger.queue(query.role)
     if me.polity != query.polity:
@@ -247,7 +247,7 @@ def _list_tenures(ledger: Ledger, query: m.ListTenures) -> m.Reply:
     with ledger.transaction(query.role) as transaction:
         me = transaction.me
         entries = ledger.history(query.role, query.before, limit=_TENURES_PER_REPLY + 1)
-    refusal = _refuse(me, query)
+    refusal = _epoch_refusal(me, query)
     if refusal is not None:
         return refusal
     # Send as many tenures as fit. A single tenure always fits, however long it is.
@@ -270,13 +270,13 @@ def _list_leases(ledger: Ledger, query: m.ListLeases, reply_bytes: int) -> m.Rep
     new one.
     """
     me = ledger.me()
-    return _refuse(me, query) or m.LeaseList(
+    return _epoch_refusal(me, query) or m.LeaseList(
         query.attempt, *me[:3], lease_list.fitting(ledger.running_leases(), reply_bytes), me.serial
     )
 
 
-def _lease(ledger: Ledger, query: m.LeaseQuery) -> m.Reply:
-    refusal = _refuse(ledger.me(), query)
+def _handle_lease_query(ledger: Ledger, query: m.LeaseQuery) -> m.Reply:
+    refusal = _epoch_refusal(ledger.me(), query)
     if refusal is not None:
         return refusal
     if not isinstance(query, m.AskLease):
@@ -285,12 +285,14 @@ def _lease(ledger: Ledger, query: m.LeaseQuery) -> m.Reply:
     # The steps above were separate transactions. Epochs only grow, so if the epoch is still the same, it was
     # the same in all of them.
     me = ledger.me()
-    return _refuse(me, query) or m.Lease(
+    return _epoch_refusal(me, query) or m.Lease(
         query.attempt, *me[:3], lease.node, lease.term, lease.left_s, lease.older_s, me.serial
     )
 
 
-def _refuse(identity: VoterIdentity, query: m.ListQuery | m.ManyQuery | m.LeaseQuery) -> m.Refusal | None:
+def _epoch_refusal(
+    identity: VoterIdentity, query: m.ListQuery | m.ManyQuery | m.LeaseQuery
+) -> m.Refusal | None:
     """Return a refusal if the query is for a different cluster or epoch, and otherwise None."""
     if (query.polity, query.epoch) == (identity.polity, identity.epoch):
         return None

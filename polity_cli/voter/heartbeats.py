@@ -76,7 +76,7 @@ class HeartbeatVoter:
         self._lock = threading.Lock()
         self._wanted: dict[str, RunningLease] = {}
         """The leases that lack a note, or need a later bound."""
-        self._wanted_in = m.NO_POLITY, 0
+        self._wanted_epoch = m.NO_POLITY, 0
         self._wake = Stop()
 
     def answer(self, data: bytes) -> bytes:
@@ -89,8 +89,8 @@ class HeartbeatVoter:
 
     def _answer(self, reader: Ledger, heartbeat: m.Beat, serial_entries: bytes) -> m.Reply:
         now_ms = _now_ms()
-        recorded = self._record(heartbeat.leases, now_ms)
-        view = self._read(reader, heartbeat.leases)
+        recorded = self._renew_in_memory(heartbeat.leases, now_ms)
+        view = self._refresh_cache(reader, heartbeat.leases)
         me = view.me
         if serial_entries not in view.serial_entries:
             if reader.is_rolled_back(serial_entries):
@@ -108,7 +108,7 @@ class HeartbeatVoter:
             _log_refusals(heartbeat, verdicts, view, is_in_epoch=is_in_epoch)
         return m.BeatReply(heartbeat.attempt, *me[:3], verdicts, me.serial)
 
-    def _record(self, leases: tuple[RunningLease, ...], now_ms: int) -> list[bool]:
+    def _renew_in_memory(self, leases: tuple[RunningLease, ...], now_ms: int) -> list[bool]:
         """Renew the leases that are in memory, and return which ones were.
 
         This is harmless if the heartbeat is then rejected.
@@ -122,7 +122,7 @@ class HeartbeatVoter:
                     kept.until_ms = now_ms + lease.left_ms
         return recorded
 
-    def _read(self, reader: Ledger, leases: tuple[RunningLease, ...]) -> _LedgerCache:
+    def _refresh_cache(self, reader: Ledger, leases: tuple[RunningLease, ...]) -> _LedgerCache:
         with reader.snapshot() as version:
             if (view := self._view) is None or view.version != version:
                 now_ms = _now_ms()
@@ -141,9 +141,9 @@ class HeartbeatVoter:
         is_noted = is_recorded and lease in view.notes
         if not is_noted or margin_ms < 1000 * STALL_S:
             with self._lock:
-                if self._wanted_in != (view.me.polity, view.me.epoch):
+                if self._wanted_epoch != (view.me.polity, view.me.epoch):
                     self._wanted = {}
-                    self._wanted_in = (view.me.polity, view.me.epoch)
+                    self._wanted_epoch = (view.me.polity, view.me.epoch)
                 self._wanted[lease.role] = lease
                 self._wake.set()
         return is_noted and margin_ms >= 0
@@ -225,7 +225,7 @@ class HeartbeatVoter:
         with self._lock:
             wanted = {} if is_last else self._wanted
             self._wanted = {}
-            epoch = self._wanted_in
+            epoch = self._wanted_epoch
             now_ms = _now_ms()
             for role, entry in kept.items():
                 is_replaced = wanted.get(role, entry.lease) != entry.lease
@@ -282,8 +282,8 @@ def _may_be_kept(lease: RunningLease, register: m.Register) -> bool:
 
     A voter that missed the election may accept the lease, because it would not report a later tenure either.
     """
-    is_usual = lease.role > bound.NOTES[1] and 0 < lease.left_ms <= 1000 * MAX_HEARTBEAT_LEASE_S
-    return is_usual and all(
+    is_valid = lease.role > bound.NOTES[1] and 0 < lease.left_ms <= 1000 * MAX_HEARTBEAT_LEASE_S
+    return is_valid and all(
         tenure.term < lease.term or (tenure.term, tenure.holder) == (lease.term, lease.node)
         for tenure in (register.tenure, register.confirmed)
     )

@@ -67,10 +67,10 @@ class Identity:
         """Raise Unfit if this machine is a copy, and otherwise update the record. The voter calls this."""
         self.refuse_copy()
         old = self._read()
-        now = _marks()
+        now = _read_identifiers()
         new = now
         if old is not None:  # a network interface may be missing early in a boot
-            new = Marks(*(mark or kept for mark, kept in zip(now, old, strict=True)))
+            new = Marks(*(identifier or kept for identifier, kept in zip(now, old, strict=True)))
             new = new._replace(first_host=old.first_host)
         if new != old:
             with suppress(OSError):  # a vote must not depend on it
@@ -78,8 +78,8 @@ class Identity:
 
     def claim(self) -> None:
         """Record that this machine is the node's. Creates no state directory. Raises OSError."""
-        if os.path.isdir(os.path.dirname(self.path)) and self._read() != (marks := _marks()):
-            self._write(marks)
+        if os.path.isdir(os.path.dirname(self.path)) and self._read() != (identifiers := _read_identifiers()):
+            self._write(identifiers)
 
     def doubt(self) -> str:
         """Describe a change that could mean either a clone or a moved machine, or return "" if none."""
@@ -90,7 +90,7 @@ class Identity:
 
     @property
     def is_named_like_host(self) -> bool:
-        return _is_alike(os.uname().nodename, self.node)
+        return _is_same_host_name(os.uname().nodename, self.node)
 
     def hint(self, join: str = "") -> str:
         """Return a hint with the two possible fixes.
@@ -112,18 +112,20 @@ class Identity:
         machine.
         """
         host = _host()
-        return bool(host and recorded) and not _is_alike(host, recorded) and not self.is_named_like_host
+        return (
+            bool(host and recorded) and not _is_same_host_name(host, recorded) and not self.is_named_like_host
+        )
 
     def _read(self) -> Marks | None:
-        fields = dict(line.partition("=")[::2] for line in _text(self.path).splitlines())
+        fields = dict(line.partition("=")[::2] for line in _read_text(self.path).splitlines())
         return Marks(*map(fields.__getitem__, Marks._fields)) if fields.keys() >= set(Marks._fields) else None
 
-    def _write(self, marks: Marks) -> None:
-        text = "".join(f"{name}={mark}\n" for name, mark in marks._asdict().items())
+    def _write(self, identifiers: Marks) -> None:
+        text = "".join(f"{name}={identifier}\n" for name, identifier in identifiers._asdict().items())
         files.replace(self.path, os.fsencode(text), 0o644)
 
 
-def _marks() -> Marks:
+def _read_identifiers() -> Marks:
     host = _host()
     return Marks(host, _machine_id(), " ".join(_mac_addresses()), host)
 
@@ -142,7 +144,7 @@ def _machine_id() -> str:
     If the file is a mount point, systemd has generated an ID for this boot only. machine-id(5) asks programs
     to store only a hash.
     """
-    text = "" if _is_mounted(_MACHINE_ID_FILE) else _text(_MACHINE_ID_FILE)
+    text = "" if _is_mounted(_MACHINE_ID_FILE) else _read_text(_MACHINE_ID_FILE)
     if text in ("", "uninitialized"):
         return ""
     return hashlib.sha256(b"polity " + os.fsencode(text)).hexdigest()[:32]
@@ -152,10 +154,10 @@ def _mac_addresses() -> list[str]:
     """Return the MAC addresses of physical and emulated interfaces. A hypervisor changes them for a clone."""
     with suppress(OSError):
         return sorted(
-            _text(f"{_INTERFACES}/{name}/address")
+            _read_text(f"{_INTERFACES}/{name}/address")
             for name in os.listdir(_INTERFACES)
             if os.path.exists(f"{_INTERFACES}/{name}/device")
-            and _text(f"{_INTERFACES}/{name}/addr_assign_type") == _PERMANENT
+            and _read_text(f"{_INTERFACES}/{name}/addr_assign_type") == _PERMANENT
         )
     return []
 
@@ -167,16 +169,16 @@ def _has_other_interfaces(old: Marks) -> bool:
 
 def _is_mounted(path: str) -> bool:
     """Return whether `path` is a mount point. `os.path.ismount` is wrong for files on an overlay."""
-    return f" {path} " in _text(_MOUNTS)
+    return f" {path} " in _read_text(_MOUNTS)
 
 
-def _is_alike(one: str, other: str) -> bool:
+def _is_same_host_name(one: str, other: str) -> bool:
     """Return whether two names are equal, or one is the other with a domain."""
     short, long = sorted((f"{one.lower()}.", f"{other.lower()}."), key=len)
     return long.startswith(short)
 
 
-def _text(path: str) -> str:
+def _read_text(path: str) -> str:
     with suppress(OSError), open(path, "rb") as file:
         return os.fsdecode(file.read()).strip()
     return ""

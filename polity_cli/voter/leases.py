@@ -81,16 +81,16 @@ def give(db: LedgerDb, query: Renew | RenewMany) -> None:
     """Save each lease of the query, counted from now, if it replaces the stored lease."""
     with db.transaction():
         # The voter may have changed its cluster or epoch while we waited for the write lock.
-        if _is_in(db, query.polity, query.epoch):
+        if _is_in_epoch(db, query.polity, query.epoch):
             for lease in asked_by(query):
-                _give(db, lease)
+                _save_if_newer(db, lease)
 
 
-def _is_in(db: LedgerDb, polity: bytes, epoch: int) -> bool:
+def _is_in_epoch(db: LedgerDb, polity: bytes, epoch: int) -> bool:
     return bool(db.execute("SELECT 1 FROM self WHERE polity = ? AND epoch = ?", (polity, epoch)))
 
 
-def _give(db: LedgerDb, lease: RunningLease) -> None:
+def _save_if_newer(db: LedgerDb, lease: RunningLease) -> None:
     node, term, left_ms = _load(db, "role = ?", lease.role).get(lease.role, (None, 0, 0))
     if node is None and places.is_place(lease.role):
         db.execute(_DELETE_OLD_PLACES, (*_PLACES, _now_ms()))
@@ -142,8 +142,8 @@ def change_notes(db: LedgerDb, change: NoteChange) -> bool:
             # meaningless.
             if rows.pop(name := bound.note_name(lease.role), None):
                 db.execute("DELETE FROM lease WHERE role = ?", (name,))
-                _give(db, lease)
-        may_note = _is_in(db, change.polity, change.epoch) and not is_joint_epoch(change.epoch)
+                _save_if_newer(db, lease)
+        may_note = _is_in_epoch(db, change.polity, change.epoch) and not is_joint_epoch(change.epoch)
         notes = set(bound.notes(rows))
         if may_note and change.wanted:
             db.execute_many(
@@ -166,6 +166,7 @@ def released_notes(db: LedgerDb) -> dict[str, int]:
 
 
 def asked_by(query: Renew | RenewMany) -> tuple[RunningLease, ...]:
+    """Return the leases that a query requests."""
     if isinstance(query, RenewMany):
         return query.leases
     return (RunningLease(query.role, query.node, query.term, query.lasts_s * 1000),)
@@ -182,7 +183,7 @@ def replaces(lease: RunningLease, term: int, left_ms: int) -> bool:
 
 def latest(db: LedgerDb, memory: LeaseMemory, role: str) -> Leased:
     """Return the latest lease of a role, and the time that is left of the lease of ELECTORATE."""
-    leases = _real(db, memory, "role IN (?, ?)", role, bound.note_name(role))
+    leases = _load_resolved(db, memory, "role IN (?, ?)", role, bound.note_name(role))
     node, term, left_ms = leases.get(role, (None, 0, 0))
     _, _, older_ms = leases.get(ELECTORATE, (None, 0, 0))
     return Leased(node, term, _seconds(left_ms), _seconds(older_ms))
@@ -192,7 +193,7 @@ def queue(db: LedgerDb, memory: LeaseMemory, role: str, tenure: Tenure) -> place
     """Return the lease and the waiters of a role, whose newest tenure the caller has read."""
     key = places.key_of(role)
     note = bound.note_name(role)
-    leases = _real(db, memory, "role IN (?, ?) OR role BETWEEN ? AND ?", role, note, key, f"{key}~")
+    leases = _load_resolved(db, memory, "role IN (?, ?) OR role BETWEEN ? AND ?", role, note, key, f"{key}~")
     _, term, left_ms = leases.pop(role, (None, 0, 0))
     leases.pop(ELECTORATE, None)
     last_ticket = max((ticket for _, ticket, _ in leases.values()), default=0)
@@ -216,7 +217,7 @@ def _places(leases: Leases) -> tuple[places.Place, ...]:
 def running(db: LedgerDb, memory: LeaseMemory) -> list[RunningLease]:
     """Return the leases and places that have not expired, ignoring roles that were released since."""
     condition = f"(lasts_s > 0 OR {_IS_NOTE})"
-    leases = _real(db, memory, condition, *bound.NOTES)
+    leases = _load_resolved(db, memory, condition, *bound.NOTES)
     # Read the leases first: in the other order, a role could get a new lease after we saw it released.
     released = dict(db.execute(_SELECT_RELEASED + condition, bound.NOTES, (str, int)))
     return [
@@ -282,7 +283,7 @@ def _last_times(db: LedgerDb, boot: str) -> dict[str, int]:
     return dict(db.execute(sql, (boot,), (str, int)))
 
 
-def _real(db: LedgerDb, memory: LeaseMemory, condition: str, *values: str) -> Leases:
+def _load_resolved(db: LedgerDb, memory: LeaseMemory, condition: str, *values: str) -> Leases:
     """Like `_load`, but with ELECTORATE, and with the leases that the notes and the bound stand for."""
     kept = memory.kept
     rows = _load(db, f"{condition} OR role = ''", *values)

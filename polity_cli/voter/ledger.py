@@ -295,11 +295,11 @@ class Ledger:
         return leases.longest_s(self._db, self.memory)
 
     def snapshot(self) -> AbstractContextManager[int]:
-        """See `LedgerDb.snapshot`."""
+        """Give all reads in a `with` block one consistent view, and yield the version of that view."""
         return self._db.snapshot()
 
     def noted_leases(self) -> tuple[list[RunningLease], int]:
-        """See `leases.noted`."""
+        """Return the leases that an agent may renew in memory, and the milliseconds until all expire."""
         return leases.noted(self._db)
 
     def has_heartbeats(self, role: str) -> bool:
@@ -307,11 +307,14 @@ class Ledger:
         return leases.is_noted(self._db, role)
 
     def released_notes(self) -> dict[str, int]:
-        """See `leases.released_notes`."""
+        """Return the term of the release for each role that was released after its in-memory lease."""
         return leases.released_notes(self._db)
 
     def change_notes(self, change: leases.NoteChange) -> bool:
-        """See `leases.change_notes`. No vote depends on a note, so the serial stays the same."""
+        """Record which leases the agent renews in memory, and return whether the new ones were recorded.
+
+        No vote depends on this, so the serial stays the same.
+        """
         return leases.change_notes(self._db, change)
 
     def is_rolled_back(self, serial_entries: bytes) -> bool:

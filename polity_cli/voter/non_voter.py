@@ -2,6 +2,8 @@
 
 Queries reach every node, but only the voters' replies count. A non-voter therefore ignores a message unless
 it may be addressed to it. To the sender this looks like a lost message, which is always safe.
+
+A *record* is one version of the voter list, and a voter *enters* it when it starts to use it.
 """
 
 from functools import lru_cache

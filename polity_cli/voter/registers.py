@@ -1,4 +1,8 @@
-"""Stores each role's register (table `register`) and history (table `seen`) in the ledger."""
+"""Stores each role's register (table `register`) and history (table `seen`) in the ledger.
+
+A *register* is the role's Paxos state: the promised and accepted ballots, and the accepted and confirmed
+tenures. A *tenure* is one term with its holder.
+"""
 
 from collections.abc import Collection, Mapping
 from time import time
