@@ -55,7 +55,7 @@ def _up_to(most: int) -> Callable[[object], int]:
 
 
 _epoch, _serial, _term = _up_to(2**32), _up_to(m.MAX_SERIAL), _up_to(MAX_TERM)
-_seconds, _milliseconds, _small = _up_to(2**32 - 1), _up_to(1000 * (2**32 - 1)), _up_to(255)
+_seconds, _milliseconds, _byte = _up_to(2**32 - 1), _up_to(1000 * (2**32 - 1)), _up_to(255)
 
 
 def _role(value: object) -> str:
@@ -223,8 +223,8 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     3: (m.Accept, (*_ROLE_HEAD, _ballot, _tenure, _reason)),
     4: (m.Stand, (*_ROLE_HEAD, _ballot, _tenure, _tenure, _ballot, _reason)),
     5: (m.Announce, (_id_or_none, _epoch, _role, _ballot, _tenure)),
-    6: (m.Offer, (_id, _digest, _small, _small, _page, _flag)),
-    7: (m.Fetch, (_id, _digest, _small)),
+    6: (m.Offer, (_id, _digest, _byte, _byte, _page, _flag)),
+    7: (m.Fetch, (_id, _digest, _byte)),
     8: (m.ListRoles, (_id, _id_or_none, _epoch, _role)),
     9: (m.Delta, (_id, _digest, _digest, _page, _flag)),
     10: (m.ListTenures, (*_ROLE_HEAD, _term)),
@@ -241,8 +241,8 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     21: (m.Beat, (_id, _id_or_none, _epoch, _running_leases)),
     24: (m.AskExcerpt, (_id, _id_or_none, _role, _place)),
     33: (m.State, (*_REPLY_HEAD, _ballot, _ballot, _tenure, _ballot, _tenure, _serial)),
-    34: (m.Refusal, (*_REPLY_HEAD, _digest, _small, _serial)),
-    35: (m.Page, (*_REPLY_HEAD, _digest, _small, _small, _page, _serial)),
+    34: (m.Refusal, (*_REPLY_HEAD, _digest, _byte, _serial)),
+    35: (m.Page, (*_REPLY_HEAD, _digest, _byte, _byte, _page, _serial)),
     36: (m.Holding, (*_REPLY_HEAD, _digest, _flag, _serial)),
     37: (m.RoleList, (*_REPLY_HEAD, _roles, _flag, _seconds, _serial)),
     38: (m.TenureList, (*_REPLY_HEAD, _history, _flag, _serial)),

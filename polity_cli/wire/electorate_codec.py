@@ -1,4 +1,7 @@
-"""Encodes voter lists, computes their digests, and splits them into pages."""
+"""Encodes voter lists, computes their digests, and splits them into pages.
+
+A *record* is one version of the voter list (`Electorate`).
+"""
 
 import hashlib
 

@@ -55,14 +55,14 @@ def array(value: object, *sizes: int) -> list[object]:
     return value
 
 
-def check_version(version: object, spoken: int, what: str) -> None:
-    """Raise Garbled unless `version` is the supported one (`spoken`), or FutureVersion if it is newer."""
+def check_version(version: object, supported: int, what: str) -> None:
+    """Raise Garbled unless `version` is the supported one (`supported`), or FutureVersion if it is newer."""
     if type(version) is not int or version < 1:
         raise Garbled(f"not {what} in polity's format")
-    if version < spoken:
-        raise Garbled(f"{what} of version {version}; this program speaks version {spoken}")
-    if version > spoken:
-        raise FutureVersion(f"{what} of version {version}; this program speaks version {spoken}")
+    if version < supported:
+        raise Garbled(f"{what} of version {version}; this program speaks version {supported}")
+    if version > supported:
+        raise FutureVersion(f"{what} of version {version}; this program speaks version {supported}")
 
 
 def each(check: Callable[[object], T]) -> Callable[[object], tuple[T, ...]]:

@@ -1,4 +1,8 @@
-"""Adds a supervisor's inspection results to the report, and detects roles that share a disk or address."""
+"""Adds a supervisor's inspection results to the report, and detects roles that share a disk or address.
+
+The report's keys keep their original names: `work` is a service or job, its `members` are its resources, and
+`flaws` are its problems. `Origin.TIE` marks a managed service.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from enum import Enum, StrEnum, auto

@@ -27,10 +27,10 @@ _LOW_SHARE = 0.05
 _LOW_BYTES = 1 << 30
 """A disk is nearly full below both, so that neither a small nor a huge disk causes a needless warning."""
 _LONGEST_TEXT = 400
-_MOST_MEMBERS = 64
-_MOST_KILLS = 20
-_LARGEST = 2**63
-_LAST_TIME = 2e11
+_MAX_LIST_ITEMS = 64
+_MAX_KILLS = 20
+_MAX_NUMBER = 2**63
+_MAX_TIME = 2e11
 """The highest Unix time that is accepted, which is just below the limit of `datetime`."""
 _LONGEST_NAME = 100
 _PUBLIC_OPTIONS = (
@@ -48,7 +48,9 @@ class Origin(StrEnum):
     """How a role was set up on a node."""
 
     RUN = "run"
+    """By `polity run`."""
     BLOCK = "block"
+    """By a program that uses the Python library."""
     TIE = "tie"
     """By `polity service add`."""
     TIMER = "timer"
@@ -56,6 +58,8 @@ class Origin(StrEnum):
 
 
 class Phase(StrEnum):
+    """The state of a service on one node."""
+
     STANDBY = "standby"
     UNFIT = "unfit"
     STARTING = "starting"
@@ -106,7 +110,7 @@ class LostQuorum(NamedTuple):
     def of(text: str) -> "LostQuorum | None":
         """Parse the format of the `text` property. Returns None for anything else."""
         term, _, at = text.partition(" ")
-        if not (term.isdecimal() and at.isdecimal() and int(at) < _LAST_TIME):
+        if not (term.isdecimal() and at.isdecimal() and int(at) < _MAX_TIME):
             return None
         return LostQuorum(int(term), int(at))
 
@@ -244,7 +248,7 @@ class WorkReport(NamedTuple):
 
     @staticmethod
     def of(data: object) -> "WorkReport":
-        return WorkReport(**_checked(data, WorkReport._field_defaults))
+        return WorkReport(**_valid_fields(data, WorkReport._field_defaults))
 
 
 class NodeReport(NamedTuple):
@@ -303,7 +307,7 @@ class NodeReport(NamedTuple):
     def of(data: Mapping[str, Any]) -> "NodeReport":
         listed = data.get("work")
         work = map(WorkReport.of, listed[:MOST_WORK] if isinstance(listed, list) else ())
-        fields = _checked(data, NodeReport._field_defaults)
+        fields = _valid_fields(data, NodeReport._field_defaults)
         return NodeReport(**fields)._replace(work=tuple(item for item in work if item.role))
 
 
@@ -339,15 +343,15 @@ def options_of(work: WorkReport) -> dict[str, OptionValue]:
 
 def latest_kills(times: Iterable[str]) -> tuple[str, ...]:
     """Return the latest of these Unix times, oldest first, without duplicates and invalid entries."""
-    valid = [text for text in set(times) if text.isdecimal() and 0 < float(text) < _LAST_TIME]
-    return tuple(sorted(valid, key=float)[-_MOST_KILLS:])
+    valid = [text for text in set(times) if text.isdecimal() and 0 < float(text) < _MAX_TIME]
+    return tuple(sorted(valid, key=float)[-_MAX_KILLS:])
 
 
 def _without_defaults(report: WorkReport | NodeReport) -> dict[str, object]:
     return {key: value for key, value in report._asdict().items() if value != report._field_defaults[key]}
 
 
-def _checked(data: object, defaults: Mapping[str, object]) -> dict[str, Any]:
+def _valid_fields(data: object, defaults: Mapping[str, object]) -> dict[str, Any]:
     result: dict[str, Any] = {}
     for key, value in data.items() if isinstance(data, dict) else ():
         match defaults.get(key), value:
@@ -355,9 +359,9 @@ def _checked(data: object, defaults: Mapping[str, object]) -> dict[str, Any]:
                 result[key] = value[:_LONGEST_TEXT]
             case tuple(), list() | tuple():
                 result[key] = tuple(
-                    text[:_LONGEST_TEXT] for text in value[:_MOST_MEMBERS] if isinstance(text, str)
+                    text[:_LONGEST_TEXT] for text in value[:_MAX_LIST_ITEMS] if isinstance(text, str)
                 )
             case (int(), int()) | (float(), int() | float()):
-                if 0 <= value < (_LAST_TIME if key.endswith(("_at", "_s")) else _LARGEST):
+                if 0 <= value < (_MAX_TIME if key.endswith(("_at", "_s")) else _MAX_NUMBER):
                     result[key] = value
     return result
