@@ -72,7 +72,7 @@ class TakeOverElection:
 
         # Usually another candidate has had its turn first, and a read is cheaper than a failed transfer.
         if self._session.tenure_of(name, deadline=deadline, retry=retry).term == old.term:
-            if protection := _protection(self._session, name, old, deadline):
+            if protection := _why_protected(self._session, name, old, deadline):
                 self.refusal = f"the role was not taken over, because {protection}; see `polity status`"
                 return outcome
             outcome = self._replace(name, old, deadline, retry)
@@ -176,7 +176,7 @@ def _sign_of_life(session: Session, role: str, node: str, deadline: Deadline) ->
     return sign
 
 
-def _protection(session: Session, seat: str, old: Tenure, deadline: Deadline) -> str:
+def _why_protected(session: Session, seat: str, old: Tenure, deadline: Deadline) -> str:
     """Return what forbids replacing the holder of a seat, or "". Each answer comes from a quorum."""
     assert old.holder is not None
     role, _ = split_seat(seat)

@@ -11,6 +11,9 @@ it was recorded as a job or a service, it releases the role.
 The manager runs one operation at a time, and observes every role again before the next. Observations are kept
 only in memory, so a restarted manager waits for the full delay again, which is safe. Its clock keeps running
 while the machine is suspended, so observations from before a suspend count as old.
+
+A *tenure* is one term of a role with its holder. A *run* is a process that holds a role for a job, a service
+or a lock, as `polity run` does.
 """
 
 import logging
@@ -55,9 +58,9 @@ _SOON_S = 3.0
 """A routine query is skipped if an action is due within this time, which exceeds `ANSWER_S`."""
 _HISTORY_LIMIT = 10
 """A voter may have recorded several tenures for one term, of which one was chosen."""
-_SYNC_S = 30.0
+_SERF_SYNC_S = 30.0
 """A Serf agent exchanges its whole state with another one this often (memberlist's push/pull)."""
-_USE_S = 5.0
+_USE_CHECK_EVERY_S = 5.0
 """How often to check whether a held role has become a job or a service. No event announces that."""
 
 
@@ -88,7 +91,7 @@ class FailoverManager:
         self._uses: dict[str, _KnownUse] = {}
         self.schedule = QuerySchedule(self._policies, settings.reconcile.tend_every_s)
         self._alive: frozenset[str] = frozenset()
-        self._members_read_s = self._counted_s = float("-inf")
+        self._members_read_s = self._nodes_counted_at_s = float("-inf")
         self._quorum_since_s = boottime_s() - (rules.SETTLE_S if is_settled else 0.0)
         self._observed_s = boottime_s()
 
@@ -120,7 +123,7 @@ class FailoverManager:
         with closing(self._client.follow(node, [*map(composed, self._policies)], self._stop)) as follower:
             while not self._stop.is_set():
                 if boottime_s() > self._observed_s + rules.MAX_GAP_S:
-                    self._distrust_members(_SYNC_S)  # the machine was suspended, and Serf with it
+                    self._distrust_members(_SERF_SYNC_S)  # the machine was suspended, and Serf with it
                 self._observed_s = boottime_s()
                 try:
                     with self._client.session(self._stop) as session, session.ignoring_other_polities():
@@ -145,7 +148,7 @@ class FailoverManager:
             self._checks[role].kill()
             self._forget_check(role)
         for role, (action, due_s) in sorted(due.items(), key=lambda item: item[1][1]):
-            if now_s >= due_s and self._learn_use(session, role):
+            if now_s >= due_s and self._refresh_role_use(session, role):
                 return 0.0
             if now_s >= due_s and self._is_eligible(role, session.node):
                 if self._client.dialer.is_shutting_down():
@@ -155,13 +158,13 @@ class FailoverManager:
                 return 0.0
         for role, view in self._views.items():
             is_own = view.tenure.holder == session.node and not view.tenure.is_of_a_run
-            if is_own and self._learn_use(session, role, again_after_s=_USE_S):
+            if is_own and self._refresh_role_use(session, role, again_after_s=_USE_CHECK_EVERY_S):
                 self._release_to_runs(session, role, view.tenure)
                 return 0.0
         # Skip the query if an action is due soon: the action reads the tenure too, and spares busy voters.
         soon = {role for role, (_, due_s) in due.items() if due_s < now_s + _SOON_S} - self._unfit.keys()
-        if self._counted_s + DEFAULT_INTERVAL_S <= now_s:
-            self.schedule.nodes, self._counted_s = len(session.members()), now_s
+        if self._nodes_counted_at_s + DEFAULT_INTERVAL_S <= now_s:
+            self.schedule.nodes, self._nodes_counted_at_s = len(session.members()), now_s
         queries = [role for role in self.schedule.due(now_s) if role not in soon]
         if queries:
             self._query(session, queries[0])
@@ -190,7 +193,7 @@ class FailoverManager:
         needs_runs = use is not None and use.needs_runs and use.tenure == self._views[role].tenure
         return policy._replace(candidate=False) if needs_runs else policy
 
-    def _learn_use(self, session: Session, role: str, again_after_s: float = float("inf")) -> bool:
+    def _refresh_role_use(self, session: Session, role: str, again_after_s: float = float("inf")) -> bool:
         """Find out whether the role is a job or a service. Returns False if there was no need to ask."""
         tenure, known = self._views[role].tenure, self._uses.get(role)
         if not self._policies[role].may_be_for_runs or tenure.is_unused:
@@ -226,7 +229,9 @@ class FailoverManager:
     def _observe(self, session: Session) -> None:
         """Update the view of each role from its newest tenure and from Serf's status of its holder."""
         newest = {
-            role: newest_tenure for role in self._policies if (newest_tenure := self._newest(session, role))
+            role: newest_tenure
+            for role in self._policies
+            if (newest_tenure := self._newest_tenure(session, role))
         }
         holders = {tenure.holder for tenure, _ in newest.values() if tenure.holder}
         status = session.status_of(holders)
@@ -240,7 +245,7 @@ class FailoverManager:
             self._views[role] = view = rules.update(before, seen, session.node, now_s)
             self._log_change(role, before, view, seen.status)
 
-    def _newest(self, session: Session, role: str) -> tuple[Tenure, object] | None:
+    def _newest_tenure(self, session: Session, role: str) -> tuple[Tenure, object] | None:
         """Return the newest known tenure of a role, and its register in the ledger, or None if not known."""
         known, register = [], None
         if view := own_voter.view(session, own_voter.name_of(session, role)):

@@ -27,9 +27,15 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import backoff_s
 
 VACANCY_DELAY_S = 2.0
-"""Lets an operator's script elect another node after it has recalled a role."""
+"""How long a role stays vacant before candidates request it.
+
+It lets an operator's script elect another node after it has recalled a role.
+"""
 UNLISTED_DELAY_S = 10.0
-"""A Serf agent that has just started may not have heard of the holder's node yet."""
+"""The minimum failover delay if Serf does not list the holder.
+
+A Serf agent that has just started may not have heard of the holder's node yet.
+"""
 SETTLE_S = 5.0
 """How long Serf must show a live quorum before its member list is trusted.
 
@@ -102,12 +108,12 @@ def update(before: RoleView | None, seen: Observation, node: str, now_s: float) 
     if before is not None and before.tenure == seen.tenure:
         # An attempt counts even if it started before this node noticed that the role needs a new holder.
         attempt_s = before.attempt_s if seen.register == before.register else now_s
-    if before is None or not _continues(before, seen.tenure, state, now_s):
+    if before is None or not _is_same_state(before, seen.tenure, state, now_s):
         previous_holder = seen.previous_holder if before is None else before.tenure.holder
         was_held_here = state is HolderState.VACANT and previous_holder == node
         return RoleView(seen.tenure, state, now_s, now_s, seen.register, attempt_s, was_held_here)
-    is_blind = state is not HolderState.VACANT and now_s - before.observed_s > MAX_BLIND_S
-    since_s = now_s if is_blind else before.since_s
+    has_observation_gap = state is not HolderState.VACANT and now_s - before.observed_s > MAX_BLIND_S
+    since_s = now_s if has_observation_gap else before.since_s
     return before._replace(
         state=state, since_s=since_s, observed_s=now_s, register=seen.register, attempt_s=attempt_s
     )
@@ -158,14 +164,14 @@ def stagger_s(node: str, alive: Collection[str], role: str, priority: int) -> fl
     last node of a large cluster does not wait long.
     """
     names = sorted({*alive, node})
-    place = (names.index(node) - sum(role.encode())) % len(names) + 1
-    steps = _steps(place) + priority * (_steps(len(names)) + _FIRST_STEPS)
+    position = (names.index(node) - sum(role.encode())) % len(names) + 1
+    steps = _steps(position) + priority * (_steps(len(names)) + _FIRST_STEPS)
     return steps * _STEP_S
 
 
-def _steps(place: int) -> float:
+def _steps(position: int) -> float:
     """Return the number of steps before the turn of the first node, the second, and so on."""
-    return _FIRST_STEPS + 2 * (math.log2(place) - 1) if place > 1 else 0.0
+    return _FIRST_STEPS + 2 * (math.log2(position) - 1) if position > 1 else 0.0
 
 
 def _state(seen: Observation) -> HolderState:
@@ -178,7 +184,7 @@ def _state(seen: Observation) -> HolderState:
     return HolderState.GONE if seen.status in (MemberStatus.FAILED, MemberStatus.LEFT) else HolderState.HELD
 
 
-def _continues(before: RoleView, tenure: Tenure, state: HolderState, now_s: float) -> bool:
+def _is_same_state(before: RoleView, tenure: Tenure, state: HolderState, now_s: float) -> bool:
     """Return whether the role is still in the same tenure and state, so that its timer goes on."""
     if before.tenure != tenure or now_s - before.observed_s > MAX_GAP_S:
         return False

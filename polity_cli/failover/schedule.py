@@ -17,12 +17,12 @@ _PER_ROLE_S = 2.0
 """However many roles a node has, it asks about one role in this time on average."""
 _PER_NODE_S = 4.0
 """However many nodes there are, the voters get one query for each role in this time on average."""
-_FIRST_S = 1.5
+_FIRST_DELAY_S = 1.5
 """The longest delay before a hook process's first query, in a small cluster.
 
 Hooks have usually answered the other nodes' queries about the same event by then.
 """
-_FIRST_PER_NODE_S = 0.3
+_FIRST_DELAY_PER_NODE_S = 0.3
 """One event starts a process on every node, and their queries must not reach the hooks at once."""
 RETRY_S = ANSWER_S
 """The retry delay after any error during failover. An earlier query may still be answered in that time."""
@@ -51,7 +51,7 @@ class QuerySchedule:
         for role in self._roles:
             if role not in self._next_s:
                 # Nodes that start together must not ask together.
-                self._next_s[role] = now_s + self._first_s() * (_jitter() - 0.5)
+                self._next_s[role] = now_s + self._first_delay_s() * (_jitter() - 0.5)
         return [role for role in self._roles if now_s >= self._next_s[role]]
 
     def query_sent(self, role: str, now_s: float) -> None:
@@ -80,8 +80,8 @@ class QuerySchedule:
         pause_s = max(self._interval_s, _PER_ROLE_S * len(self._roles), _PER_NODE_S * self.nodes)
         return pause_s * _HOOK_FACTOR if self.is_once else pause_s
 
-    def _first_s(self) -> float:
-        return max(_FIRST_S, _FIRST_PER_NODE_S * self.nodes) if self.is_once else self._pause_s()
+    def _first_delay_s(self) -> float:
+        return max(_FIRST_DELAY_S, _FIRST_DELAY_PER_NODE_S * self.nodes) if self.is_once else self._pause_s()
 
 
 def _jitter() -> float:
