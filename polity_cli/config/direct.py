@@ -32,10 +32,10 @@ def direct_settings(table: dict[str, object], path: str) -> DirectSettings:
     if not isinstance(enabled, bool):
         message = f"direct.enabled must be true or false, not {enabled!r}"
         raise setting_error(path, "direct.enabled", message, "write enabled = false")
-    return DirectSettings(enabled, *_address(table.get("listen", f":{DEFAULT_PORT}"), path))
+    return DirectSettings(enabled, *_parse_listen(table.get("listen", f":{DEFAULT_PORT}"), path))
 
 
-def _address(listen: object, path: str) -> tuple[str, int]:
+def _parse_listen(listen: object, path: str) -> tuple[str, int]:
     text = str(listen) if type(listen) in (int, str) else ""
     try:
         if text.startswith(":") or text.isdigit():

@@ -10,7 +10,10 @@ from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import BadConfiguration, BadInput
 
 DEFAULT_DELAY_S = 60.0
-"""Longer than a `polity run` command with default limits keeps running after its node loses the quorum."""
+"""The default `takeover_delay`.
+
+It is longer than a `polity run` command with default limits keeps running after its node loses the quorum.
+"""
 MAX_PRIORITY = 100
 
 _COMMAND = "a command, either a list of arguments or a string for /bin/sh"
@@ -23,7 +26,7 @@ _KEYS = {
 }
 _DURATIONS = {"takeover_delay": 0, "only_if_timeout": 1e-3}
 """The minimum of each duration, in seconds."""
-_KEYS_OF_RUNS = {"only_if", "only_if_timeout", "priority"}
+_KEYS_SHARED_WITH_RUN = {"only_if", "only_if_timeout", "priority"}
 
 
 class FailoverPolicy(NamedTuple):
@@ -46,7 +49,7 @@ class FailoverPolicy(NamedTuple):
 def failover_policies(tables: dict[str, object], path: str) -> tuple[FailoverPolicy, ...]:
     """Return the policy of each table, in the order of the file at `path`. Raises BadConfiguration."""
     # Identical tables are merged: earlier versions needed a table for each Unicode form of a name.
-    policies = tuple(dict.fromkeys(_policy(role, table, path) for role, table in tables.items()))
+    policies = tuple(dict.fromkeys(_parse_policy(role, table, path) for role, table in tables.items()))
     for role, count in Counter(policy.role for policy in policies).items():
         if count > 1:
             raise BadConfiguration(
@@ -56,7 +59,7 @@ def failover_policies(tables: dict[str, object], path: str) -> tuple[FailoverPol
     return policies
 
 
-def _policy(role: str, table: object, path: str) -> FailoverPolicy:
+def _parse_policy(role: str, table: object, path: str) -> FailoverPolicy:
     name = f"roles.{role}"
     try:
         check_role(role)
@@ -85,7 +88,7 @@ def _policy(role: str, table: object, path: str) -> FailoverPolicy:
         values["only_if"] = ("/bin/sh", "-c", command) if isinstance(command, str) else tuple(command)
     # A node that is not a candidate recalls a role only if its table says so.
     values.setdefault("recall", values.get("candidate", True))
-    may_be_for_runs = bool(table) and table.keys() <= _KEYS_OF_RUNS
+    may_be_for_runs = bool(table) and table.keys() <= _KEYS_SHARED_WITH_RUN
     return FailoverPolicy(composed(role), may_be_for_runs=may_be_for_runs)._replace(**values)
 
 

@@ -50,7 +50,7 @@ def notify_settings(table: dict[str, object], path: str) -> NotifySettings:
     """Return the settings in the table [notify] of a file. Raises BadConfiguration."""
     known = NotifySettings._fields
     check_keys(path, "notify", table, known, f"known settings in [notify]: {', '.join(known)}")
-    values = {key: _value(path, key, value) for key, value in table.items()}
+    values = {key: _parse_value(path, key, value) for key, value in table.items()}
     receivers = [key for key in ("url", "url_file", "exec") if key in values]
     if not receivers:
         hint = 'add url = "https://...", or a command: exec = "..."'
@@ -62,7 +62,7 @@ def notify_settings(table: dict[str, object], path: str) -> NotifySettings:
     return NotifySettings(**values)
 
 
-def _value(path: str, key: str, value: object) -> Any:
+def _parse_value(path: str, key: str, value: object) -> Any:
     name = f"notify.{key}"
     if key.endswith("_s"):
         return duration_setting(locate(path, name), name, value, 1e-3)

@@ -119,7 +119,7 @@ def load(
     token_file = expanded(values["rpc_auth_file"] or "") or None
     return Settings(
         rpc_addr=(values["rpc_addr"] or DEFAULT_RPC_ADDR).strip(),
-        rpc_auth=_token(rpc_auth_file, token_file, environ),
+        rpc_auth=_read_token(rpc_auth_file, token_file, environ),
         rpc_auth_file=token_file,
         rpc_user=values["rpc_user"],
         state_dir=expanded(values["state_dir"] or default_state_dir(environ)),
@@ -199,7 +199,7 @@ def _log_level(name: str, path: str) -> str:
     return name.lower()
 
 
-def _token(option: str | None, path: str | None, environ: Mapping[str, str]) -> str | None:
+def _read_token(option: str | None, path: str | None, environ: Mapping[str, str]) -> str | None:
     """Return the RPC token: from the option's file, else from SERF_RPC_AUTH, else from `path`."""
     if not option and environ.get("SERF_RPC_AUTH"):
         return environ["SERF_RPC_AUTH"]
