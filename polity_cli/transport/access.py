@@ -30,7 +30,7 @@ MESSAGES, CALL, AGENT = "messages", "call", "agent"
 PROOF_BYTES = 32
 _READ_TAG_EVERY_S = 0.5
 _CREDENTIALS = struct.Struct("iII")
-_OUTSIDER = 0, 65534
+_OUTSIDE_CONTAINER = 0, 65534
 """The credentials that a rootless container sees of every process outside it."""
 
 
@@ -39,7 +39,7 @@ class _AgentAccess(NamedTuple):
     credentials: tuple[int, int]
 
 
-_proven: dict[tuple[str, str], _AgentAccess] = {}
+_authenticated: dict[tuple[str, str], _AgentAccess] = {}
 """The agents that this process has authenticated. The cache keeps them reachable while Serf is down."""
 _reached: set[tuple[str, str]] = set()
 """The agents to whose private sockets this process has connected."""
@@ -72,7 +72,7 @@ class Handshake:
     """Verifies the agent's proof on a new connection. `is_trusted` means that it was verified before."""
 
     def __init__(self, key: tuple[str, str], agent: _AgentAccess) -> None:
-        self.is_trusted = _proven.get(key) == agent and agent.credentials != _OUTSIDER
+        self.is_trusted = _authenticated.get(key) == agent and agent.credentials != _OUTSIDE_CONTAINER
         self.started_s = monotonic()
         self._key = key
         self._agent = agent
@@ -84,7 +84,7 @@ class Handshake:
         """
         if not hmac.compare_digest(sock.recv(PROOF_BYTES), proof(self._agent.token, AGENT)):
             raise ConnectionRefusedError(0, "the program at the agent's socket does not know its token")
-        _proven[self._key] = self._agent
+        _authenticated[self._key] = self._agent
 
 
 class AgentAddress:
@@ -104,12 +104,12 @@ class AgentAddress:
     @property
     def is_known(self) -> bool:
         """Whether a call of `connect_shared` has found that the node has an agent, running or not."""
-        return bool(self._token) or self._key in _proven
+        return bool(self._token) or self._key in _authenticated
 
     @property
     def was_reached(self) -> bool:
         """Whether this process has ever been connected to an agent at this address."""
-        return self._key in _reached or self._key in _proven
+        return self._key in _reached or self._key in _authenticated
 
     def connect(self) -> tuple[socket.socket, Handshake | None]:
         """Return a non-blocking connection for messages. Raises OSError."""
@@ -125,9 +125,9 @@ class AgentAddress:
 
     def connect_shared(self, purpose: str) -> tuple[socket.socket, Handshake]:
         """Connect to the shared socket, and send this process's proof. Raises OSError."""
-        if known := _proven.get(self._key):
+        if known := _authenticated.get(self._key):
             with suppress(OSError):
-                sock, handshake = self._greet(known.token, purpose)
+                sock, handshake = self._send_proof(known.token, purpose)
                 if handshake.is_trusted:
                     return sock, handshake
                 sock.close()  # the agent may have stopped, and another process have taken the name
@@ -137,9 +137,9 @@ class AgentAddress:
             self._read_at_s = monotonic()
         if not (token := self._token or (known and known.token)):
             raise FileNotFoundError("no agent has published a token")
-        return self._greet(token, purpose)
+        return self._send_proof(token, purpose)
 
-    def _greet(self, token: str, purpose: str) -> tuple[socket.socket, Handshake]:
+    def _send_proof(self, token: str, purpose: str) -> tuple[socket.socket, Handshake]:
         with ExitStack() as on_error:
             sock = on_error.enter_context(_connect(shared_name(token)))
             sock.sendall(proof(token, purpose))

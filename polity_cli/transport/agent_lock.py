@@ -31,11 +31,20 @@ from polity_cli.transport.access import MESSAGES, AgentAddress, credentials_of, 
 from polity_cli.transport.questions import decode, encode
 
 _WAIT_S = 15.0
-"""Enough for an older agent to stop, which it cannot announce, and for a new agent to publish its token."""
+"""How long to wait for the lock.
+
+It is enough for an older agent to stop, which it cannot announce, and for a new agent to publish its token.
+"""
 _REPLY_S = 1.0
-"""An agent replies within milliseconds. One that is too busy is asked again."""
+"""The timeout for another agent's reply.
+
+An agent replies within milliseconds. One that is too busy is asked again.
+"""
 _RETRY_S = 0.05
-"""Short, because the node has no voter between the exit of one agent and the start of the next."""
+"""The delay between attempts to take the lock.
+
+It is short, because the node has no voter between the exit of one agent and the start of the next.
+"""
 _MAX_REPLY_BYTES = 8192
 
 
@@ -98,7 +107,7 @@ class AgentLock:
         if other is not None:
             if other.is_stopping or (other.is_stopping is None and deadline.left_s()):
                 return False
-            raise _already_running(other, settings, node)
+            raise _already_running_error(other, settings, node)
         if not is_free:
             if deadline.left_s():
                 return False
@@ -172,7 +181,7 @@ def _serving_agent(serf: SerfClient, settings: Settings, node: str) -> _OtherAge
     return None
 
 
-def _already_running(other: _OtherAgent, settings: Settings, node: str) -> Unfit:
+def _already_running_error(other: _OtherAgent, settings: Settings, node: str) -> Unfit:
     process = f"process {other.pid}" if other.pid else "in another container"
     user = account_name(other.uid) or other.uid
     return Unfit(

@@ -14,17 +14,27 @@ from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.wire import codec
 
 Announcement = m.Announce | m.Read
-"""A decision about a role, or an `epoch_notice`."""
+"""A decision about a role (`Announce`), or a new voter list (the `Read` from `epoch_notice`)."""
 
 HAS_AGENT = b"has agent".ljust(SERIAL_ENTRY_BYTES)
-"""A special serial entry for queries whose sender needs no events. Earlier versions ignore it."""
+"""Marks a query whose sender has an agent, and so needs no Serf events.
+
+It is sent among the ledger serial numbers at the end of the query (`consensus/rollback.py`), where earlier
+versions ignore it.
+"""
 EVENTS_WANTED_S = 50.0
-"""A watcher polls every 15 seconds by default, so this allows for two lost queries."""
+"""How long agents keep sending Serf events after a watcher's poll.
+
+A watcher polls every 15 seconds by default, so this allows for two lost queries.
+"""
 _NO_ATTEMPT = bytes(ID_BYTES)
 
 
 def epoch_notice(polity: bytes, epoch: int) -> m.Read:
-    """Return the announcement of a new voter list. It has no side effects in any version."""
+    """Return the announcement that the cluster with the ID `polity` has a new version of its voter list.
+
+    It is encoded as a `Read` with an attempt ID of zero, which has no side effects in any version.
+    """
     return m.Read(_NO_ATTEMPT, polity, epoch, ELECTORATE)
 
 

@@ -58,18 +58,18 @@ AGENT_WAIT_LIMIT_S = 1.0
 _SHORT_LEASE_S = 4
 _SHORT_LEASE_QUERY_AFTER_S = 2 * HEARTBEAT_S
 """The same wait when renewing a short lease, which needs most of its time for the Serf fallback."""
-_MANY_QUERY_AFTER_S = 2.0
+_BULK_QUERY_AFTER_S = 2.0
 """The fallback delay for messages about many roles, which take longer to answer.
 
 A Serf response fits only a few roles, so one Serf query would lead to hundreds more.
 """
-_MANY = (ListBallots, ListRegisters, ListLeases, PrepareMany, AcceptMany, RenewMany)
+_BULK_MESSAGES = (ListBallots, ListRegisters, ListLeases, PrepareMany, AcceptMany, RenewMany)
 _SEND_TIMEOUT_S = 1.0
 """The agent is considered hung if it does not read a full socket for this long."""
 _PROOF_TIMEOUT_S = 2.0
 """The handshake timeout. The agent normally needs milliseconds, but the machine may be busy."""
 MEMBERS_CACHE_S = 1.0
-"""Serf itself needs several seconds to notice a failed node."""
+"""How long Serf's member list is cached. Serf itself needs several seconds to notice a failed node."""
 
 own_agent_unavailable = threading.Event()
 """Set in `polity agent` while it starts or stops. Its threads then retry, instead of querying Serf."""
@@ -101,7 +101,7 @@ class AgentLink:
     def __init__(self, agent: AgentAddress | str, *, is_optional: bool = False) -> None:
         self._address = AgentAddress(agent) if isinstance(agent, str) else agent
         self._number = 0
-        self._for_news: AgentLink | None = None
+        self._announcement_link: AgentLink | None = None
         self._handshake: Handshake | None = None
         self.is_open = False
         try:
@@ -169,8 +169,8 @@ class AgentLink:
         if self.is_open:
             self.is_open = False
             self._socket.close()
-        if self._for_news is not None:
-            self._for_news.close()
+        if self._announcement_link is not None:
+            self._announcement_link.close()
 
     def hang_up(self) -> None:
         """Close the connection, and interrupt any other thread's `wait`, which would keep it open."""
@@ -190,11 +190,11 @@ class AgentLink:
         if nodes is None:
             # Use a separate connection. If this process closes the main connection while answers are still
             # arriving, the agent stops reading from it and would miss the announcement.
-            if self._for_news is None or not self._for_news.is_open:
-                self._for_news = AgentLink(self._address, is_optional=True)
-            self._for_news.await_proof()  # nothing reads from that connection later
-            if self._for_news.is_open:
-                self._for_news._send(message)
+            if self._announcement_link is None or not self._announcement_link.is_open:
+                self._announcement_link = AgentLink(self._address, is_optional=True)
+            self._announcement_link.await_proof()  # nothing reads from that connection later
+            if self._announcement_link.is_open:
+                self._announcement_link._send(message)
         else:
             self._send(message)
         return self._number
@@ -250,8 +250,8 @@ class _SentRequest:
         self.unreachable: set[str] = set()
         self.absent: set[str] = set()
         self.sent_at_s = now_s
-        self.is_about_many = isinstance(message, _MANY)
-        self.wait_s = max(wait_s, _MANY_QUERY_AFTER_S) if self.is_about_many else wait_s
+        self.is_about_many = isinstance(message, _BULK_MESSAGES)
+        self.wait_s = max(wait_s, _BULK_QUERY_AFTER_S) if self.is_about_many else wait_s
         if isinstance(message, Renew) and 0 < message.lasts_s <= _SHORT_LEASE_S:
             self.wait_s = _SHORT_LEASE_QUERY_AFTER_S
         self.query_at_s = now_s + self.wait_s
@@ -259,11 +259,11 @@ class _SentRequest:
         self.is_queried = False
 
     @property
-    def under_way(self) -> set[str]:
+    def awaited(self) -> set[str]:
         """The nodes whose direct answers are worth waiting for."""
         return set() if self.needs_query else self.silent - self.unreachable
 
-    def give_up(self) -> None:
+    def fall_back_to_serf(self) -> None:
         """Stop relying on direct answers. They still count if they arrive."""
         if not self.needs_query:
             self.needs_query = True
@@ -277,7 +277,7 @@ class _SentRequest:
         else:
             self.unreachable.add(node)
         if self.silent <= self.unreachable or 2 * len(self.unreachable & self.asked) >= len(self.asked):
-            self.give_up()
+            self.fall_back_to_serf()
 
 
 class DirectNetwork:
@@ -307,7 +307,7 @@ class DirectNetwork:
         self.avoids_serf = False
         """Whether the Serf fallback is disabled for messages that the agent has accepted."""
         self._wait_limit_s = wait_limit_s
-        self._is_agent_silent = self._has_heard_agent = False
+        self._is_agent_silent = self._has_agent_replied = False
         self._link = link
         self._by_serf = by_serf
         self._clock = clock
@@ -357,21 +357,21 @@ class DirectNetwork:
     @property
     def expects_answers(self) -> bool:
         """Whether direct replies are still expected, however slow they are."""
-        return any(request.under_way for request in self._requests.values())
+        return any(request.awaited for request in self._requests.values())
 
     @property
     def may_be_unsent(self) -> bool:
         """Whether the agent has not responded since the latest request, but has not timed out either."""
-        return not self._has_heard_agent and self.expects_answers
+        return not self._has_agent_replied and self.expects_answers
 
     def ask(self, message: Query, *, again: bool) -> None:
         nodes = [message.node] if isinstance(message, AskEnd) else []
         if isinstance(message, AskQueue) and self.own_voter and not again:
             nodes = [self.own_voter]
         earlier = [other for other in self._requests.values() if other.message == message]
-        under_way = {node for other in earlier for node in other.under_way}
-        if under_way and self._link.is_open:
-            self._repeat(message, self._addressees(message, nodes) - under_way, earlier)
+        awaited = {node for other in earlier for node in other.awaited}
+        if awaited and self._link.is_open:
+            self._repeat(message, self._recipients(message, nodes) - awaited, earlier)
             return
         if again and not nodes and (untagged := self._untagged_voters()):
             nodes = sorted(self._voters() | untagged)
@@ -379,12 +379,12 @@ class DirectNetwork:
         if number is None:
             self._ask_by_serf(message, again)
             return
-        request = self._add_request(number, message, again, self._addressees(message, nodes))
-        self._has_heard_agent = False
+        request = self._add_request(number, message, again, self._recipients(message, nodes))
+        self._has_agent_replied = False
         # Gossip may still reach voters that Serf does not show as alive.
         lacks_voters = again and not isinstance(message, AskEnd) and not self._has_quorum(request.asked)
         if not request.is_about_many and (self._is_agent_silent or lacks_voters):
-            request.give_up()
+            request.fall_back_to_serf()
         for other in earlier:
             if not other.is_queried:  # one query is enough for both
                 other.is_queried = True
@@ -408,7 +408,7 @@ class DirectNetwork:
         is_quorum = self.is_quorum(nodes)
         return 2 * len(nodes & self._voters()) > len(self._voters()) if is_quorum is None else is_quorum
 
-    def _addressees(self, message: Query, nodes: list[str]) -> set[str]:
+    def _recipients(self, message: Query, nodes: list[str]) -> set[str]:
         if nodes:
             return set(nodes)
         if isinstance(message, QueueQuery) and self.listed_voters:
@@ -479,7 +479,7 @@ class DirectNetwork:
     def _send_due_queries(self, now_s: float) -> None:
         for request in self._requests.values():
             if not self._link.is_open:
-                request.give_up()
+                request.fall_back_to_serf()
             if now_s < request.query_at_s:
                 continue
             if not request.needs_query and request.silent == request.asked:
@@ -516,13 +516,13 @@ class DirectNetwork:
         while (incoming := self._link.next()) is not None:
             number, node, answer = incoming
             self._is_agent_silent = False
-            self._has_heard_agent = True
+            self._has_agent_replied = True
             if number == NOTICE and answer == ABSENT:
                 for waiting in self._requests.values():
                     waiting.absent.add(node)
                 continue
             if number == NOTICE:
-                self._take_notice(node, msgpack.unpackb(answer) if answer else [])
+                self._handle_notice(node, msgpack.unpackb(answer) if answer else [])
                 continue
             request = self._requests.get(number)
             if request is not None:
@@ -542,7 +542,7 @@ class DirectNetwork:
                 self.undecodable += 1
         return None
 
-    def _take_notice(self, overdue: str, finished: list[int]) -> None:
+    def _handle_notice(self, overdue: str, finished: list[int]) -> None:
         for number, request in self._requests.items():
             if request.needs_query:
                 continue
@@ -550,7 +550,7 @@ class DirectNetwork:
                 continue  # TCP gets more time for these
             request.query_at_s = self._clock() + request.wait_s
             if number in finished:
-                request.give_up()
+                request.fall_back_to_serf()
             elif overdue:
                 request.record(overdue, has_answered=False)
 

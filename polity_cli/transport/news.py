@@ -30,7 +30,7 @@ _CANCEL = SUBSCRIBE + b"no more "
 _ALL_ROLES = b"*" * KEY_LENGTH
 SUBSCRIBE_TO_ALL = SUBSCRIBE + _ALL_ROLES
 """Asks for a copy of each announcement. Older agents confirm this, and then send nothing."""
-_NEWS = b"!"
+_NOTIFICATION_PREFIX = b"!"
 _WITH_TENURE = "+"
 """A suffix on a waiter's rank that requests the tenure in notifications. Older waiters cannot parse that."""
 _MOST_SUBSCRIPTIONS = 4096
@@ -46,7 +46,7 @@ Reply = Callable[[bytes], object]
 
 def announcement_in(reply: bytes) -> bytes:
     """Return the announcement in a reply to SUBSCRIBE_TO_ALL. It is empty in the first reply."""
-    return reply.removeprefix(_NEWS)
+    return reply.removeprefix(_NOTIFICATION_PREFIX)
 
 
 class Subscribers:
@@ -59,31 +59,31 @@ class Subscribers:
     @contextmanager
     def of_connection(self) -> Iterator[Callable[[int, bytes, Reply], None]]:
         """Yield a handler for one connection's numbered requests, and cancel its subscriptions on exit."""
-        ends: dict[bytes, ExitStack] = {}
+        cleanups: dict[bytes, ExitStack] = {}
 
         def handle(number: int, request: bytes, reply: Reply) -> None:
             is_cancel = request.startswith(_CANCEL)
             name = request.removeprefix(_CANCEL) if is_cancel else b"%d" % number
-            ends.pop(name, ExitStack()).close()
+            cleanups.pop(name, ExitStack()).close()
             if is_cancel:
                 return
-            if len(ends) < _MOST_SUBSCRIPTIONS:
-                ends.setdefault(name, ExitStack()).enter_context(self.subscribed(request, reply))
+            if len(cleanups) < _MOST_SUBSCRIPTIONS:
+                cleanups.setdefault(name, ExitStack()).enter_context(self.subscribed(request, reply))
             else:
                 reply(b"")
 
         try:
             yield handle
         finally:
-            for end in ends.values():
-                end.close()
+            for cleanup in cleanups.values():
+                cleanup.close()
 
     @contextmanager
     def subscribed(self, request: bytes, reply: Reply) -> Iterator[None]:
         request = request.removeprefix(SUBSCRIBE)
         key, rank = request[:KEY_LENGTH], request[KEY_LENGTH:]
         self._ranks[key][reply] = rank
-        reply(_NEWS)
+        reply(_NOTIFICATION_PREFIX)
         try:
             yield
         finally:
@@ -100,16 +100,20 @@ class Subscribers:
     def announce(self, message: bytes) -> None:
         """Pass an announcement to the subscribers of all roles."""
         for reply in list(self._ranks.get(_ALL_ROLES, ())):
-            reply(_NEWS + message)
+            reply(_NOTIFICATION_PREFIX + message)
 
-    def notify(self, news: bytes) -> None:
+    def notify(self, notification: bytes) -> None:
         """Wake the subscribers of a role, given by `places.key_of` or `places.news_of`."""
-        key, tenure = news[:KEY_LENGTH], news[KEY_LENGTH:]
+        key, tenure = notification[:KEY_LENGTH], notification[KEY_LENGTH:]
         ranks = self._ranks.get(key, {})
         first = min(filter(None, ranks.values()), default=b"")
         for reply, rank in list(ranks.items()):
             if rank in (b"", first):
-                reply(_NEWS + tenure if rank.endswith(_WITH_TENURE.encode()) else _NEWS)
+                reply(
+                    _NOTIFICATION_PREFIX + tenure
+                    if rank.endswith(_WITH_TENURE.encode())
+                    else _NOTIFICATION_PREFIX
+                )
 
 
 class Subscription:
@@ -128,11 +132,13 @@ class Subscription:
     def request(self, role: str) -> bytes:
         return SUBSCRIBE + (key_of(role) + self._rank).encode()
 
-    def hear(self, role: str, news: bytes) -> None:
-        term, _, holder = news.removeprefix(_NEWS).decode(errors="replace").partition(" ")
-        heard = int(term) if term.isdecimal() and holder != self._node else MAX_TERM
+    def hear(self, role: str, notification: bytes) -> None:
+        term, _, holder = (
+            notification.removeprefix(_NOTIFICATION_PREFIX).decode(errors="replace").partition(" ")
+        )
+        newest_term = int(term) if term.isdecimal() and holder != self._node else MAX_TERM
         self.served.add(role)
-        self.changed[role] = max(heard, self.changed.get(role, 0))
+        self.changed[role] = max(newest_term, self.changed.get(role, 0))
 
 
 class News:
@@ -274,17 +280,17 @@ class News:
         readable.poll(1000 * timeout_s)
         with self._lock:
             while link is self._link and (reply := link.next()) is not None:
-                self._take(reply[0], reply[2])
+                self._handle_reply(reply[0], reply[2])
             if link is self._link and not link.is_open:
                 self._disconnect()
         with suppress(BlockingIOError):
             os.eventfd_read(self._event_fd)
 
-    def _take(self, number: int, answer: bytes | None) -> None:
+    def _handle_reply(self, number: int, answer: bytes | None) -> None:
         if number == self._last_cancel:  # an older agent, which cancels only on disconnect
             self._disconnect()
             self._retry_at_s = 0.0
-        elif number in self._requests and answer and answer.startswith(_NEWS):
+        elif number in self._requests and answer and answer.startswith(_NOTIFICATION_PREFIX):
             subscription, role = self._requests[number]
             subscription.hear(role, answer)
             self._wake(subscription)

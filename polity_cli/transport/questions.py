@@ -57,7 +57,7 @@ def ask(
 ) -> Iterator[tuple[str, Body]]:
     """Yield each node's reply, connecting directly to any nodes that the local agent cannot reach."""
     unreached = set(nodes)
-    for node, data in _by_agent(agent, nodes, message, deadline):
+    for node, data in _ask_through_agent(agent, nodes, message, deadline):
         unreached.discard(node)
         if (answer := decode(data)) is not None:
             yield node, answer
@@ -70,7 +70,7 @@ def ask(
                 yield node, answer
 
 
-def _by_agent(
+def _ask_through_agent(
     agent: AgentAddress, nodes: Collection[str], message: bytes, deadline: Deadline
 ) -> Iterator[tuple[str, bytes]]:
     """Yield the replies that arrive through the local agent.

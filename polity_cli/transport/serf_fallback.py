@@ -11,10 +11,10 @@ from polity_cli.system.greenlets import native_poll
 from polity_cli.transport.port import Node, Received
 from polity_cli.transport.serf_queries import SerfNetwork
 
-_MOST_QUEUED = 30
+_MAX_QUEUED = 30
 """The query queue limit in a small cluster. Serf forwards this many in a second or two."""
 _FEW_NODES = 10
-_MOST_QUEUED_AMONG_MANY = 8
+_MAX_QUEUED_IN_LARGE_CLUSTER = 8
 """The limit in a larger cluster, where each node forwards each query at least eight times."""
 
 
@@ -45,13 +45,13 @@ class SerfFallback(SerfNetwork):
                 super().ask(message, again=again, only=only)
                 self._has_failed = False
             except SerfError as error:
-                self._tolerate(error)
+                self._ignore_or_raise(error)
 
     def listen(self, timeout_s: float) -> Received | None:
         try:
             return super().listen(timeout_s)
         except SerfError as error:
-            self._tolerate(error)
+            self._ignore_or_raise(error)
             return None
 
     def members(self) -> tuple[Node, ...]:
@@ -59,7 +59,7 @@ class SerfFallback(SerfNetwork):
             try:
                 super().members()
             except SerfError as error:
-                self._tolerate(error)
+                self._ignore_or_raise(error)
         return self.last_members
 
     def has_room(self) -> bool:
@@ -70,17 +70,17 @@ class SerfFallback(SerfNetwork):
         if self.is_for_holder:
             return True
         queued = int(self._serf.stats().get("serf", {}).get("query_queue") or 0)
-        if queued <= _MOST_QUEUED_AMONG_MANY:
+        if queued <= _MAX_QUEUED_IN_LARGE_CLUSTER:
             return True
         alive = sum(node.status == MemberStatus.ALIVE for node in self.last_members or self.members())
         if alive <= 1:  # the queue of a lone node never drains
             return True
-        return alive <= _FEW_NODES and queued <= _MOST_QUEUED
+        return alive <= _FEW_NODES and queued <= _MAX_QUEUED
 
     def _is_optional(self) -> bool:
         return self.is_for_holder and self._has_agent()
 
-    def _tolerate(self, error: SerfError) -> None:
+    def _ignore_or_raise(self, error: SerfError) -> None:
         if not self._is_optional():
             raise error
         self._has_failed = True

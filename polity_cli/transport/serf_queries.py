@@ -63,7 +63,7 @@ class SerfNetwork:
         self._last_active_s = self._active_since_s = 0.0
         """The time of the last query or `listen`, and the end of the last pause between such calls."""
         self._nodes: tuple[Node, ...] = ()
-        self._own_vote: tuple[Stream[QueryRecord], str, bytes] | None = None
+        self._deferred_own_vote: tuple[Stream[QueryRecord], str, bytes] | None = None
         """The `Stand` deferred for the candidate's own voter: (query to the others, candidate, payload)."""
         self.undecodable = 0
 
@@ -88,7 +88,7 @@ class SerfNetwork:
         for query in self._sent_s:
             query.stop()
         self._sent_s.clear()
-        self._own_vote = None
+        self._deferred_own_vote = None
 
     def ask(self, message: Query, *, again: bool, only: Collection[str] = ()) -> None:
         """Send a message as a new query, to all nodes or `only` to some. Serf does not resend lost queries.
@@ -102,7 +102,7 @@ class SerfNetwork:
         serial_entries = self.serial_entries()
         if not self.needs_events():
             serial_entries = [HAS_AGENT, *serial_entries]
-        self._own_vote = None
+        self._deferred_own_vote = None
         if nodes := node_filter(only, len(codec.encode(message))):
             data = codec.encode_with_serials(
                 message, serial_entries, codec.QUERY_BYTES - _filter_bytes(nodes)
@@ -117,7 +117,11 @@ class SerfNetwork:
             has_voter = any(node.is_live_voter for node in others)
             if has_voter and len(others) <= _MAX_OTHERS and len(codec.encode(message)) <= room:
                 data = codec.encode_with_serials(message, serial_entries, room)
-                self._own_vote = self._query(data, nodes=[node.name for node in others]), candidate, data
+                self._deferred_own_vote = (
+                    self._query(data, nodes=[node.name for node in others]),
+                    candidate,
+                    data,
+                )
                 return
         data = codec.encode_with_serials(message, serial_entries)
         only = [message.node] if isinstance(message, AskEnd) else []
@@ -147,9 +151,9 @@ class SerfNetwork:
 
     def _ask_own_voter(self, answered: Stream[QueryRecord]) -> None:
         """Send the deferred `Stand` to the candidate's own voter, if `answered` is that message's query."""
-        if self._own_vote is not None and self._own_vote[0] is answered:
-            _, candidate, data = self._own_vote
-            self._own_vote = None
+        if self._deferred_own_vote is not None and self._deferred_own_vote[0] is answered:
+            _, candidate, data = self._deferred_own_vote
+            self._deferred_own_vote = None
             self._query(data, nodes=[candidate])
 
     def listen(self, timeout_s: float) -> Received | None:
@@ -212,7 +216,7 @@ def node_of(member: Member, namespace: str) -> Node:
         member.status,
         member.tags.get(namespace) == VOTER_TAG,
         f"{member.addr}:{member.port}",
-        _count(member.tags.get(expect_tag(namespace), "")),
+        _parse_count(member.tags.get(expect_tag(namespace), "")),
         member.tags.get(auto_tag(namespace), ""),
     )
 
@@ -231,7 +235,7 @@ def expect_tag(namespace: str) -> str:
     return f"{namespace}-expect"
 
 
-def _count(tag: str) -> int:
+def _parse_count(tag: str) -> int:
     return int(tag) if tag.isdecimal() else 0
 
 

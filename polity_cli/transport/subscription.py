@@ -45,7 +45,10 @@ from polity_cli.system.stop import Stop
 from polity_cli.wire import codec
 
 DISCONNECT_TIMEOUT_S = 10.0
-"""Enough for several probes behind busy hooks, and far less than systemd waits for a stop."""
+"""How long to wait for a safe moment to disconnect.
+
+It is enough for several probes behind busy hooks, and far less than systemd waits for a stop.
+"""
 _HANGS_AFTER_S = 1.0
 """A working Serf agent sends its statistics within milliseconds."""
 _PROBE_EVERY_S = 1.0

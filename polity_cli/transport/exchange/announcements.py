@@ -26,10 +26,16 @@ FEW_NON_VOTERS = 16
 _NON_VOTERS_PER_SHARE = 25
 """Each group of this many nodes adds 0.1 s to the interval between rate-limited announcements."""
 _CONNECT_PAUSE_S = 0.003
-"""About the time for a TLS handshake. Starting a hundred at once would delay heartbeats."""
+"""The delay between new connections.
+
+It is about the time for a TLS handshake. Starting a hundred at once would delay heartbeats.
+"""
 _CHECK_AFTER_S = 0.5
-"""By then a broken path shows in TCP's statistics, and a restarted agent's new tag has arrived."""
-_RECENT_S, _MOST_RECENT = 5.0, 32
+"""How long to wait before looking for missing acknowledgements.
+
+By then a broken path shows in TCP's statistics, and a restarted agent's new tag has arrived.
+"""
+_RECENT_S, _MAX_RECENT = 5.0, 32
 """Covers the time in which a starting agent already has watchers, but no tag yet."""
 
 
@@ -47,13 +53,13 @@ class AnnouncementRouter:
         self._links = links
         self._reachability = reachability
         self._events = Gossip(send_event, lambda: 1 + len(links))
-        self._to_many = Gossip(self._send_to_many, lambda: 1 + len(links) // _NON_VOTERS_PER_SHARE)
+        self._rate_limited = Gossip(self._send_rate_limited, lambda: 1 + len(links) // _NON_VOTERS_PER_SHARE)
         self._events_until_s = -inf
-        self._recent: deque[_AnnouncementDelivery] = deque(maxlen=_MOST_RECENT)
+        self._recent: deque[_AnnouncementDelivery] = deque(maxlen=_MAX_RECENT)
 
     async def run(self) -> None:
         try:
-            await asyncio.gather(self._events.run(), self._to_many.run())
+            await asyncio.gather(self._events.run(), self._rate_limited.run())
         finally:
             self._links = {}  # pending checks must not start tasks while the exchange stops
 
@@ -61,9 +67,9 @@ class AnnouncementRouter:
         """Send events for a while, because a process without an agent is reading roles."""
         self._events_until_s = monotonic() + EVENTS_WANTED_S
 
-    def announce(self, news: Announcement, message: bytes) -> None:
-        """Send an announcement from this node to all others. `message` is the encoded `news`."""
-        delivery = _AnnouncementDelivery(news, message, self._events)
+    def announce(self, announcement: Announcement, message: bytes) -> None:
+        """Send an announcement from this node to all others. `message` is the encoded `announcement`."""
+        delivery = _AnnouncementDelivery(announcement, message, self._events)
         self._recent.append(delivery)
         non_voters = self._reachability.view.non_voters
         voters = [node for node in self._links if node not in non_voters]
@@ -77,8 +83,8 @@ class AnnouncementRouter:
     def relay(self, request: bytes) -> None:
         """Pass a non-voter's announcement on to the other non-voters."""
         sender, _, message = request.partition(b"\0")
-        if news := decode_news(message):
-            delivery = _AnnouncementDelivery(news, message, self._events)
+        if announcement := decode_news(message):
+            delivery = _AnnouncementDelivery(announcement, message, self._events)
             self._recent.append(delivery)
             delivery.reached.add(sender.decode(errors="replace"))
             if self._reachability.needs_events:
@@ -101,12 +107,12 @@ class AnnouncementRouter:
         if len(nodes) <= FEW_NON_VOTERS:
             self._send(delivery, nodes)
         else:
-            self._to_many.add(delivery.news, delivery.message)
+            self._rate_limited.add(delivery.announcement, delivery.message)
 
-    async def _send_to_many(self, message: bytes) -> None:
-        news = decode_news(message)
-        assert news is not None
-        delivery = _AnnouncementDelivery(news, message, self._events)
+    async def _send_rate_limited(self, message: bytes) -> None:
+        announcement = decode_news(message)
+        assert announcement is not None
+        delivery = _AnnouncementDelivery(announcement, message, self._events)
         for node in self._non_voters():
             if link := self._links.get(node):
                 self._send(delivery, [node])
@@ -118,7 +124,7 @@ class AnnouncementRouter:
         for node, link in links.items():
             link.ask(delivery.message, partial(self._on_answer, delivery, node, link))
         if links:
-            asyncio.get_running_loop().call_later(_CHECK_AFTER_S, self._check, delivery, links)
+            asyncio.get_running_loop().call_later(_CHECK_AFTER_S, self._probe_unacknowledged, delivery, links)
 
     def _on_answer(
         self, delivery: "_AnnouncementDelivery", node: str, link: Link, answer: bytes | None
@@ -133,7 +139,7 @@ class AnnouncementRouter:
             delivery.needs_relay = False
             link.ask(RELAY + self._node.encode() + b"\0" + delivery.message, lambda answer: None)
 
-    def _check(self, delivery: "_AnnouncementDelivery", links: Mapping[str, Link]) -> None:
+    def _probe_unacknowledged(self, delivery: "_AnnouncementDelivery", links: Mapping[str, Link]) -> None:
         """Probe unreachable nodes that have not acknowledged. A node that is only slow has the message."""
         for node in links.keys() - delivery.reached:
             link = self._links.get(node)
@@ -144,9 +150,9 @@ class AnnouncementRouter:
 class _AnnouncementDelivery:
     """The progress of one announcement."""
 
-    def __init__(self, news: Announcement, message: bytes, events: Gossip) -> None:
+    def __init__(self, announcement: Announcement, message: bytes, events: Gossip) -> None:
         self.started_s = monotonic()
-        self.news = news
+        self.announcement = announcement
         self.message = message
         self.reached: set[str] = set()
         self.needs_relay = False
@@ -156,4 +162,4 @@ class _AnnouncementDelivery:
     def send_event(self) -> None:
         if not self.has_event:
             self.has_event = True
-            self._events.add(self.news, self.message)
+            self._events.add(self.announcement, self.message)

@@ -26,7 +26,7 @@ from polity_cli.wire.frames import REPLY_BYTES
 _NEWS_DELAY_S = 0.01
 """Nobody waits for an announcement, so it may wait this long to share the commit of a later message."""
 
-_LINGER_S, _LONGEST_LINGER_S = 0.0007, 0.015
+_BATCH_DELAY_S, _MAX_BATCH_DELAY_S = 0.0007, 0.015
 """The batching delay per message, and its maximum.
 
 A burst usually continues, so a short wait lets more messages share a commit and a packet.
@@ -34,12 +34,12 @@ A burst usually continues, so a short wait lets more messages share a commit and
 _MAX_QUEUED_BYTES = 32 << 20
 
 _Reply = Callable[[bytes], object]
-_QUESTIONS = (m.Read, m.AskLease, m.AskQueue, m.AskExcerpt, m.AskEnd, m.ListRegisters)
+_READ_REQUESTS = (m.Read, m.AskLease, m.AskQueue, m.AskExcerpt, m.AskEnd, m.ListRegisters)
 
 
 def is_question(message: bytes) -> bool:
     """Return whether this is a common read request, which is useless once its sender has timed out."""
-    return any(codec.is_kind(message, kind) for kind in _QUESTIONS)
+    return any(codec.is_kind(message, kind) for kind in _READ_REQUESTS)
 
 
 class _ReceivedRequest(NamedTuple):
@@ -80,13 +80,13 @@ class VoterThread:
         if not self._is_started:
             start_thread(self._name, self._run, asyncio.get_running_loop())
             self._is_started = True
-        is_news = codec.is_announcement(message)
+        needs_no_reply = codec.is_announcement(message)
         queued_bytes = self._bytes_put - self._bytes_taken
         has_room = self._requests.qsize() < self._most_queued and queued_bytes < _MAX_QUEUED_BYTES
         if has_room:
             self._bytes_put += len(message)
-            self._requests.put(_ReceivedRequest(message, None if is_news else reply, monotonic()))
-        if is_news or not has_room:
+            self._requests.put(_ReceivedRequest(message, None if needs_no_reply else reply, monotonic()))
+        if needs_no_reply or not has_room:
             reply(b"")
 
     def stop(self) -> None:
@@ -94,25 +94,29 @@ class VoterThread:
         self._requests.put(None)
 
     def _run(self, loop: asyncio.AbstractEventLoop) -> None:
-        news: list[_ReceivedRequest] = []
-        news_due_s = 0.0
-        while (requests := self._take(max(0.0, news_due_s - monotonic()) if news else None)) is not None:
-            if not news:
-                news_due_s = monotonic() + _NEWS_DELAY_S
-            news += [request for request in requests if request.reply is None]
+        announcements: list[_ReceivedRequest] = []
+        announcements_due_s = 0.0
+        while (
+            requests := self._next_requests(
+                max(0.0, announcements_due_s - monotonic()) if announcements else None
+            )
+        ) is not None:
+            if not announcements:
+                announcements_due_s = monotonic() + _NEWS_DELAY_S
+            announcements += [request for request in requests if request.reply is None]
             asked = _drop_abandoned([request for request in requests if request.reply is not None], loop)
             needs_commit = any(not codec.is_read(request.message) for request in asked)
             batch = asked
-            if needs_commit or monotonic() >= news_due_s or len(news) >= self._per_commit:
-                batch = sorted(news + asked, key=lambda request: request.arrived_s)
-                news = []
+            if needs_commit or monotonic() >= announcements_due_s or len(announcements) >= self._per_commit:
+                batch = sorted(announcements + asked, key=lambda request: request.arrived_s)
+                announcements = []
             if batch:
                 answers = self._answer([request.message for request in batch])
                 call_in_loop(loop, _deliver, batch, answers)
             if len(asked) > 1:
-                sleep(min(_LINGER_S * len(asked), _LONGEST_LINGER_S))
+                sleep(min(_BATCH_DELAY_S * len(asked), _MAX_BATCH_DELAY_S))
 
-    def _take(self, timeout_s: float | None) -> list[_ReceivedRequest] | None:
+    def _next_requests(self, timeout_s: float | None) -> list[_ReceivedRequest] | None:
         """Wait for a request, and return all that have arrived. Returns None after `stop`."""
         requests: list[_ReceivedRequest] = []
         with suppress(Empty):

@@ -131,10 +131,10 @@ async def _read_frame(reader: asyncio.StreamReader, max_bytes: int) -> tuple[int
 
 async def accept_process(sock: socket.socket, client: PortClient) -> MessageStream:
     """Take over an accepted unix socket. Raises OSError."""
-    return await _take_over(sock, _Reader(client), client, None)
+    return await _wrap_socket(sock, _Reader(client), client, None)
 
 
-async def _take_over(
+async def _wrap_socket(
     sock: socket.socket, reader: _Reader, client: PortClient, context: ssl.SSLContext | None
 ) -> MessageStream:
     loop = asyncio.get_running_loop()
@@ -198,7 +198,7 @@ async def authenticate_peer(
     """Complete the server's handshake, after which asyncio owns the socket. Raises one of PEER_ERRORS."""
     reader = _Reader(client)
     async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-        connection = await _take_over(sock, reader, client, context)
+        connection = await _wrap_socket(sock, reader, client, context)
         with ExitStack() as on_error:
             on_error.callback(connection.close)
             _, presented = await _read_frame(reader, 2 * SECRET_BYTES)

@@ -14,10 +14,15 @@ from polity_cli.transport.questions import QUESTION, WITHIN_S, Body, Topic, deco
 from polity_cli.wire.frames import MAX_BYTES
 
 _MAX_QUEUED = 8
-"""Well below a connection's window, so that requests stuck on a hung disk cannot block heartbeats."""
+"""The limit on requests that wait for the worker thread.
+
+It is well below a connection's window, so that requests stuck on a hung disk cannot block heartbeats.
+"""
 
 
 class TopicDispatcher:
+    """Calls the handler for each request's topic, in a worker thread if that handler reads the disk."""
+
     def __init__(self, topics: Mapping[str, Topic], tasks: asyncio.TaskGroup) -> None:
         self._topics = topics
         self._tasks = tasks

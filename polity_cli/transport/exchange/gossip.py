@@ -36,18 +36,18 @@ class Gossip:
         self._unsent: dict[str, _Unsent] = {}
         self._has_unsent = asyncio.Event()
 
-    def add(self, news: Announcement, message: bytes) -> None:
-        """Queue `message`, the encoded `news`, replacing any older announcement for the same role."""
-        term = news.tenure.term if isinstance(news, Announce) else news.epoch
-        earlier = self._unsent.get(news.role, _Unsent(message, term, 0))
+    def add(self, announcement: Announcement, message: bytes) -> None:
+        """Queue `message`, the encoded `announcement`, replacing any older announcement for the same role."""
+        term = announcement.tenure.term if isinstance(announcement, Announce) else announcement.epoch
+        earlier = self._unsent.get(announcement.role, _Unsent(message, term, 0))
         latest = earlier if earlier.term > term else _Unsent(message, term, 0)
-        self._unsent[news.role] = latest._replace(changes=earlier.changes + 1)
+        self._unsent[announcement.role] = latest._replace(changes=earlier.changes + 1)
         if len(self._unsent) > _MAX_ROLES:
             del self._unsent[next(iter(self._unsent))]  # its readers find the change when they next poll
         self._has_unsent.set()
 
     async def run(self) -> None:
-        paid_until_s = 0.0
+        budget_used_until_s = 0.0
         while True:
             await self._has_unsent.wait()
             # A role that changes all the time must not delay the single change of another role.
@@ -57,5 +57,5 @@ class Gossip:
                 self._has_unsent.clear()
             await self._send(message)
             interval_s = min(_CLUSTER_INTERVAL_S * self._agents(), _LONGEST_INTERVAL_S)
-            paid_until_s = max(paid_until_s, monotonic()) + interval_s
-            await asyncio.sleep(paid_until_s - (_BURST - 1) * interval_s - monotonic())
+            budget_used_until_s = max(budget_used_until_s, monotonic()) + interval_s
+            await asyncio.sleep(budget_used_until_s - (_BURST - 1) * interval_s - monotonic())

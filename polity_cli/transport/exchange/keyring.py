@@ -21,7 +21,7 @@ _NO_ENCRYPTION = frozenset({""})
 _TICK_S = 1.0
 """How often the thread checks the stop flag, or tries to reconnect to Serf."""
 _LIST_TIMEOUT_S = 60.0
-"""Longer than Serf waits for a silent node."""
+"""The timeout for listing the keys. It is longer than Serf waits for a silent node."""
 _LIST_WITHIN_S = 30.0
 """After a removal all voters list the keys again, spread over this time."""
 

@@ -29,7 +29,10 @@ shared queues.
 _EVICTED_SHARE = 1 / 16
 """The fraction of the heaviest origin's connections that is closed at once. Finding the origin takes 1 ms."""
 _WANTED_DESCRIPTORS = 8192
-"""Not the hard limit: commands inherit the soft limit, and some close every possible descriptor."""
+"""The soft limit on open files that the agent sets.
+
+It is not the hard limit: commands inherit the soft limit, and some close every possible descriptor.
+"""
 _RESERVED_DESCRIPTORS = 64
 _MIN_CONNECTIONS = 4
 
@@ -60,14 +63,14 @@ class PortClient:
         self.origin = origin
         self.count_bytes = count_bytes
         self.buffered_bytes: Callable[[], int] = lambda: 0
-        self.use = False, monotonic()
+        self.last_use = False, monotonic()
         """Whether the client has sent a request, and when it last did so or else connected."""
         self._permits = permits
         self._is_guest = is_guest
 
     async def throttle(self) -> None:
         """Wait until the next request may be handled."""
-        self.use = True, monotonic()
+        self.last_use = True, monotonic()
         await self._permits.acquire()
         loop = asyncio.get_running_loop()
         if self._is_guest:
@@ -94,7 +97,7 @@ class PortLimit:
         A guest is a local user other than root and the agent's own. Messages from guests are throttled.
         """
         if len(self._tasks) >= self._max_clients:
-            clients = sorted(_heaviest(self._tasks, len), key=lambda client: client.use)
+            clients = sorted(_heaviest(self._tasks, len), key=lambda client: client.last_use)
             for client in clients[: max(1, int(_EVICTED_SHARE * len(clients)))]:
                 self._evict(client, f"the limit of {self._max_clients} is reached")
         task = asyncio.current_task()

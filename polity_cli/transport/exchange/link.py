@@ -45,7 +45,7 @@ class Link:
         self._number = 0
         self._last_used_s = 0.0
         self._retry_at_s = 0.0
-        self._silence = ReplyTimer()
+        self._reply_timer = ReplyTimer()
         self._path = Path()
         self.has_failed = False
         """Whether the last attempt to connect has failed."""
@@ -66,13 +66,13 @@ class Link:
     @property
     def is_late(self) -> bool:
         """Whether the peer has been silent for longer than its round-trip time explains."""
-        return self._silence.lasted_s > self._path.usual_s
+        return self._reply_timer.lasted_s > self._path.usual_s
 
     def fault(self) -> str:
         """Return why answers may get lost, or "". A peer that is merely slow has no fault."""
         if self.has_failed:
             return "the last attempt to connect has failed"
-        return self._path.fault() or self._silence.fault()
+        return self._path.fault() or self._reply_timer.fault()
 
     def why_overdue(self) -> str:
         """Return the fault if it is currently delaying a reply, otherwise ""."""
@@ -82,7 +82,7 @@ class Link:
     @property
     def seems_lost(self) -> bool:
         """Whether all answers are lost, as behind a firewall that drops packets. TCP is slower to give up."""
-        return self._silence.lasted_s >= _LOST_AFTER_S and bool(self.fault())
+        return self._reply_timer.lasted_s >= _LOST_AFTER_S and bool(self.fault())
 
     @property
     def is_clogged(self) -> bool:
@@ -90,7 +90,7 @@ class Link:
 
         More requests would only pile up, but an occasional one shows whether the connection still exists.
         """
-        return bool(self._silence.fault()) and monotonic() < self._last_used_s + _LOST_AFTER_S
+        return bool(self._reply_timer.fault()) and monotonic() < self._last_used_s + _LOST_AFTER_S
 
     @property
     def unanswered(self) -> int:
@@ -128,7 +128,7 @@ class Link:
         self.open()
         self._number = (self._number + 1) % 2**32
         if len(self._pending) < _MAX_PENDING and self._send(self._number, message):
-            self._pending[self._number] = self._silence.timed(on_answer)
+            self._pending[self._number] = self._reply_timer.timed(on_answer)
         else:
             on_answer(None)
 
@@ -149,13 +149,13 @@ class Link:
                 self.was_connected = True
                 self.refused_since_s = inf
                 with closing(self._connection):
-                    await self._converse(self._connection)
+                    await self._exchange_messages(self._connection)
             except (ConnectionError, EOFError):
                 self.refused_since_s = min(self.refused_since_s, monotonic())
         logger.debug("no connection to the agent at %s; %d answers are lost", self.peer.host, self.unanswered)
         self._reset()  # not reached after `close`, which has done this already
 
-    async def _converse(self, connection: MessageStream) -> None:
+    async def _exchange_messages(self, connection: MessageStream) -> None:
         """Send the backlog, then deliver answers until the connection fails."""
         for number, message in self._backlog.items():
             if not connection.send(number, message):

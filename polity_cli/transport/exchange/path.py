@@ -11,7 +11,10 @@ from time import monotonic
 from typing import NamedTuple
 
 MARGIN_S = 0.1
-"""Allows for a delayed acknowledgement (40 ms), and for a commit on a healthy voter."""
+"""The time that a reply may take beyond the network's round trip.
+
+It allows for a delayed acknowledgement (40 ms), and for a commit on a healthy voter.
+"""
 _LOSSY_FOR_S = 10.0
 """How long a path stays suspect after packet loss.
 

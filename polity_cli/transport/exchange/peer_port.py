@@ -55,7 +55,7 @@ class PeerPort:
         self._tasks = tasks
         self._tokens = [token]
         """The tokens that are accepted. The last one is published."""
-        self._shown: dict[asyncio.Task[object], str] = {}
+        self._presented_tokens: dict[asyncio.Task[object], str] = {}
         """Maps each connection's task to the latest token that its peer presented."""
         self._context, self._fingerprint = server_context()
         self._address: tuple[str, str] | None = None
@@ -76,8 +76,8 @@ class PeerPort:
     def revoke(self, token: str) -> None:
         """Stop accepting an old token, and close the connections that have not presented a newer one."""
         self._tokens.remove(token)
-        for task, shown in self._shown.items():
-            if shown == token:
+        for task, presented in self._presented_tokens.items():
+            if presented == token:
                 task.cancel()
 
     def move(self, listen_on: tuple[str, int]) -> None:
@@ -134,8 +134,8 @@ class PeerPort:
                 token = await check_preamble(sock, self._tokens)
             task = asyncio.current_task()
             assert task is not None
-            self._shown[task] = token
-            task.add_done_callback(self._shown.pop)
+            self._presented_tokens[task] = token
+            task.add_done_callback(self._presented_tokens.pop)
             with (
                 self._peers.admit(host) as client,
                 closing(await authenticate_peer(sock, token, self._context, client)) as connection,
@@ -158,7 +158,7 @@ class PeerPort:
             if message.startswith(NEW_TOKEN):
                 for token in self._tokens:
                     if hmac.compare_digest(message, NEW_TOKEN + token.encode()):
-                        self._shown[task] = token
+                        self._presented_tokens[task] = token
                 reply(number, b"")
             else:
                 self._answer(message, partial(reply, number))

@@ -32,7 +32,10 @@ _BOOT_S = 30.0
 _PROBE_TIMEOUT_S = 3.0
 """Enough for gossip to reach any node, and for a hook to answer."""
 _PROBE_AGAIN_S = 5.0
-"""By then Serf has usually marked a dead node as failed, so it needs no second probe."""
+"""The delay before a failed probe is repeated.
+
+By then Serf has usually marked a dead node as failed, so it needs no second probe.
+"""
 _STOPPED_FOR_S = 300.0
 """How long an agent counts as stopped. A slow handler may have kept a running one from answering."""
 

@@ -10,6 +10,9 @@ When a Serf key is removed (`keyring.py`), the agent replaces its token, so that
 
 Messages may get lost here, as in Serf: they are dropped if a connection fails or its reader is too slow. The
 process that sent a message then sends it through Serf as well (see `../direct.py`).
+
+An *announcement* tells all nodes about a decision. A *notice* tells a waiting local process which answers are
+overdue (`silence.py`). A *question* is a request outside the consensus protocol (`../questions.py`).
 """
 
 import asyncio
@@ -55,11 +58,20 @@ from polity_cli.wire.fields import pack
 from polity_cli.wire.report import TELL
 
 T = TypeVar("T")
-_Tell = Callable[[Body, Callable[[Body], object]], None]
+_ReportHandler = Callable[[Body, Callable[[Body], object]], None]
+"""Takes a status report from a local process, and a function that sends the reply."""
 _Forward = Callable[[str, bytes | None], None]
+"""Passes a node's name and its answer to the local process that asked.
+
+None means that the node cannot be reached, so the process should try another route, such as Serf. Empty bytes
+mean that there is no answer, for example because the node is overloaded.
+"""
 
 _POLL_EVERY_S = 5.0
-"""A membership change triggers a poll immediately, so this interval matters only if one is missed."""
+"""The interval between polls of Serf's member list.
+
+A membership change triggers a poll immediately, so this interval matters only if one is missed.
+"""
 _POLL_PAUSE_S = 0.1
 """Polls are at least this far apart, however many members change."""
 _OLD_TOKEN_S = 5.0
@@ -72,21 +84,24 @@ _FROM_NON_VOTER_IDLE_S = 70.0
 """A non-voter keeps its links to the voters this long, so that a once-a-minute job can reuse them."""
 _POLL_TIMEOUT_S = 0.25
 """How long a message may wait for a poll. That takes milliseconds, unless Serf hangs."""
-_LOOK_AGAIN_S = 1.0
+_REPOLL_AFTER_S = 1.0
 """Messages to unreachable nodes trigger a poll at most this often."""
 _UNLISTED_KEPT_S = 300.0
 """How long a link is kept after Serf has stopped listing its agent. Serf may need a minute to rejoin."""
 _HEARTBEAT_LINK_IDLE_S = 60.0
-"""Longer than the heartbeat interval of any lease."""
+"""How long an unused heartbeat link stays open. This exceeds the heartbeat interval of any lease."""
 _MAX_QUEUED = 100
 """How many messages may wait for a worker. More are dropped."""
 _PER_COMMIT, _MAX_QUEUED_VOTES = 256, 4096
 _MAX_UNANSWERED = 32
 """The limit on pending status requests, which reserves half of a link's window for heartbeats."""
 _MAX_CALLS = 1024
+"""The limit on queued requests to the `RunFileProvider`."""
 
 
 class RunFileProvider(Protocol):
+    """Opens lock files and records command exits for processes that cannot write the state directory."""
+
     def open_run_file(self, role: str) -> FileIO | None: ...
 
     def save_end(self, role: str, term: int, polity: bytes) -> None: ...
@@ -99,7 +114,9 @@ class Exchange:
     messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
     `listed_voters` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
     directly. Neither it nor `answer_heartbeat` may block. `lender` handles the calls of `../lending.py`.
-    `topics` answer `../questions.py`, and `listen_to_run` is `ReportStore.connection`. `publish` gets the
+    `listen_to_run` opens a channel for the status reports of one local process.
+
+    `topics` are the handlers for the requests of `../questions.py`. `publish` is called with the
     endpoint for the node's tag after each poll, or None if the agent does not listen. It must not block.
     """
 
@@ -119,14 +136,16 @@ class Exchange:
         lender: RunFileProvider | None = None,
         answer_heartbeat: Callable[[bytes], bytes] = lambda message: b"",
         topics: Mapping[str, Topic] | None = None,
-        listen_to_run: Callable[[], AbstractContextManager[_Tell]] = lambda: nullcontext(lambda *_: None),
+        listen_to_run: Callable[[], AbstractContextManager[_ReportHandler]] = lambda: nullcontext(
+            lambda *_: None
+        ),
     ) -> None:
-        self._listen_to_run = listen_to_run
+        self._open_report_channel = listen_to_run
         self._answer_heartbeat = answer_heartbeat
-        self._lender = lender
+        self._run_file_provider = lender
         self._publish = publish
         self._files_worker = Worker("exchange-run-files")
-        self._ends_worker = Worker("exchange-ends")
+        self._save_end_worker = Worker("exchange-ends")
         self._on_announcement = on_announcement
         self._node = node
         self._path = path
@@ -146,15 +165,15 @@ class Exchange:
 
         A peer stops reading the main link while votes are waiting for its disk.
         """
-        self._unlisted_s: dict[str, float] = {}
+        self._unlisted_since_s: dict[str, float] = {}
         """For each link whose agent Serf does not list: when a poll first missed the agent."""
         self._unlinked: frozenset[str] = frozenset()
         self._non_voters: frozenset[str] = frozenset()
         self._subscribers = Subscribers()
-        self._own_silence = ReplyTimer()
+        self._own_reply_timer = ReplyTimer()
         self._notices = Notices(self._why_overdue)
-        self._notices_aside = Notices(self._fault_aside)
-        self._looked_for_s: dict[str, float] = {}
+        self._heartbeat_notices = Notices(self._heartbeat_link_fault)
+        self._repolled_at_s: dict[str, float] = {}
         self._polled = asyncio.Event()
         """Set, and then replaced, after each poll."""
         self._poll_now = asyncio.Event()
@@ -225,7 +244,7 @@ class Exchange:
             self._dispatcher.stop()
             self._reachability.stop()
             self._files_worker.stop()
-            self._ends_worker.stop()
+            self._save_end_worker.stop()
             self._serf_worker.stop(then=self._directory.close)
 
     async def _serve(self) -> None:
@@ -289,15 +308,15 @@ class Exchange:
             self._polled.set()
             self._polled = asyncio.Event()
             # A poll reads all members, so a non-voter among many polls less often, at a constant cost.
-            many = len(self._non_voters) / FEW_NON_VOTERS if self._node in self._non_voters else 1
+            interval_factor = len(self._non_voters) / FEW_NON_VOTERS if self._node in self._non_voters else 1
             with suppress(TimeoutError):
-                async with asyncio.timeout(_POLL_EVERY_S * max(1, many)):
+                async with asyncio.timeout(_POLL_EVERY_S * max(1, interval_factor)):
                     await asyncio.sleep(_POLL_PAUSE_S)
                     await self._poll_now.wait()
 
     def _update_links(self, view: ClusterView) -> None:
         unlisted = self._links.keys() - view.peers.keys()
-        self._unlisted_s = {node: self._unlisted_s.get(node, monotonic()) for node in unlisted}
+        self._unlisted_since_s = {node: self._unlisted_since_s.get(node, monotonic()) for node in unlisted}
         for node, link in list(self._links.items()):
             if self._keeps_unlisted(node) if node in unlisted else link.follow(view.peers[node]):
                 if node in view.non_voters:
@@ -318,8 +337,8 @@ class Exchange:
         self._non_voters = view.non_voters
         self._reachability.update(view)
         self._router.catch_up(new_nodes)
-        self._looked_for_s = {
-            node: at_s for node, at_s in self._looked_for_s.items() if monotonic() < at_s + _LOOK_AGAIN_S
+        self._repolled_at_s = {
+            node: at_s for node, at_s in self._repolled_at_s.items() if monotonic() < at_s + _REPOLL_AFTER_S
         }
         for node, link in self._links.items():
             link.may_connect = node not in view.retired
@@ -339,11 +358,11 @@ class Exchange:
 
     def _why_overdue(self, node: str) -> str:
         if node == self._node:
-            return self._own_silence.fault()
+            return self._own_reply_timer.fault()
         link = self._links.get(node)
         return "" if link is None else link.why_overdue()
 
-    def _fault_aside(self, node: str) -> str:
+    def _heartbeat_link_fault(self, node: str) -> str:
         """Return a heartbeat link's fault even before it delays a reply.
 
         The holder decides how long to wait.
@@ -357,7 +376,7 @@ class Exchange:
         While Serf restarts, here or on that node, it knows no members, has left the cluster, or lacks the
         tag. That is when the link is needed most: it alone carries the renewals of a lease.
         """
-        is_recent = monotonic() < self._unlisted_s[node] + _UNLISTED_KEPT_S
+        is_recent = monotonic() < self._unlisted_since_s[node] + _UNLISTED_KEPT_S
         link = self._links[node]
         is_usable = not link.has_failed and link.peer.endpoint not in self._outdated
         return is_recent and is_usable and node not in self._non_voters
@@ -378,9 +397,9 @@ class Exchange:
         process = WaitingProcess(lambda node: forward(NOTICE, node, None))
         with ExitStack() as stack:
             subscribe = stack.enter_context(self._subscribers.of_connection())
-            tell = stack.enter_context(self._listen_to_run())
+            handle_report = stack.enter_context(self._open_report_channel())
             stack.callback(self._notices.forget, process)
-            stack.callback(self._notices_aside.forget, process)
+            stack.callback(self._heartbeat_notices.forget, process)
             while True:
                 number, data = await connection.receive()
                 nodes, message = msgpack.unpackb(data)
@@ -389,13 +408,13 @@ class Exchange:
                 elif message.startswith(SUBSCRIBE):
                     subscribe(number, message, partial(forward, number, self._node))
                 elif is_kind(message, Beat):
-                    self._ask_aside(process, nodes, message, partial(forward, number))
+                    self._ask_over_heartbeat_link(process, nodes, message, partial(forward, number))
                 elif message.startswith(QUESTION):
                     body = decode(message.removeprefix(QUESTION)) or {}
                     if body.get("topic") == TELL:
-                        tell(body, partial(reply_to_run, number))
+                        handle_report(body, partial(reply_to_run, number))
                     else:
-                        self._ask_aside(process, nodes, message, partial(forward, number))
+                        self._ask_over_heartbeat_link(process, nodes, message, partial(forward, number))
                 elif nodes and not (self._node in nodes and is_kind(message, Stand)):
                     self._ask_nodes(process, nodes, message, partial(forward, number))
                 else:
@@ -404,21 +423,21 @@ class Exchange:
 
     async def _answer_call(self, request: list[Any]) -> FileIO | None:
         if (
-            self._lender is None
-            or max(self._files_worker.unfinished, self._ends_worker.unfinished) > _MAX_CALLS
+            self._run_file_provider is None
+            or max(self._files_worker.unfinished, self._save_end_worker.unfinished) > _MAX_CALLS
         ):
             return None
         match request:
             case [kind, str(role)] if kind == OPEN_RUN_FILE:
-                return await _result_of(self._files_worker, self._lender.open_run_file, role)
+                return await _result_of(self._files_worker, self._run_file_provider.open_run_file, role)
             case [kind, str(role), int(term), bytes(polity)] if kind == SAVE_END:
-                await _result_of(self._ends_worker, self._lender.save_end, role, term, polity)
+                await _result_of(self._save_end_worker, self._run_file_provider.save_end, role, term, polity)
         return None
 
     def _announce(self, message: bytes) -> None:
         """Deliver the announcement of a local process to this node and to all others."""
-        if news := decode_news(message):
-            self._router.announce(news, message)
+        if announcement := decode_news(message):
+            self._router.announce(announcement, message)
             self._answer(message, lambda answer: None)
 
     async def _send_event(self, message: bytes) -> None:
@@ -460,13 +479,13 @@ class Exchange:
         if not is_own_deferred:
             self._ask(process, self._node, message, on_answer)
 
-    def _ask_aside(
+    def _ask_over_heartbeat_link(
         self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
     ) -> None:
         """Send a heartbeat or a status request over the links that never wait for a commit."""
 
         def on_answer(node: str, answer: bytes | None) -> None:
-            self._notices_aside.settle(process, node)
+            self._heartbeat_notices.settle(process, node)
             forward(node, answer)
 
         for node in nodes:
@@ -484,7 +503,7 @@ class Exchange:
                 # handshake.
                 forward(node, b"" if link.is_late else None)
             else:
-                self._notices_aside.expect(process, node)
+                self._heartbeat_notices.expect(process, node)
                 link.ask(message, partial(on_answer, node))
 
     def _ask_nodes(
@@ -494,7 +513,7 @@ class Exchange:
             if not self._may_have_new_tag(node):
                 self._ask(process, node, message, forward)
                 continue
-            self._looked_for_s[node] = monotonic()
+            self._repolled_at_s[node] = monotonic()
             self._poll_now.set()
             if is_kind(message, AskEnd) or is_kind(message, Fetch):
                 self._tasks.create_task(self._ask_after_poll(process, node, message, forward))
@@ -503,7 +522,7 @@ class Exchange:
 
     def _may_have_new_tag(self, node: str) -> bool:
         """Return whether a poll may find that the agent on an unreachable node has started."""
-        if node == self._node or monotonic() < self._looked_for_s.get(node, -inf) + _LOOK_AGAIN_S:
+        if node == self._node or monotonic() < self._repolled_at_s.get(node, -inf) + _REPOLL_AFTER_S:
             return False
         return node not in self._links or not self._links[node].is_responsive
 
@@ -527,7 +546,7 @@ class Exchange:
         self._notices.expect(process, node)
         link = self._links.get(node)
         if node == self._node:
-            self._answer(message, self._own_silence.timed(on_answer))
+            self._answer(message, self._own_reply_timer.timed(on_answer))
         elif link is None or (link.is_clogged and is_question(message)):
             on_answer(None)
         else:

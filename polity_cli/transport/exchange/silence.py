@@ -40,7 +40,7 @@ class ReplyTimer:
     """
 
     def __init__(self) -> None:
-        self._owed = 0
+        self._outstanding = 0
         self._since_s = inf
 
     @property
@@ -53,12 +53,12 @@ class ReplyTimer:
 
     def timed(self, on_answer: Callable[[T], object]) -> Callable[[T], None]:
         """Start timing a request. Call the returned function once, with the reply or None if it is lost."""
-        self._owed += 1
+        self._outstanding += 1
         self._since_s = min(self._since_s, monotonic())
 
         def finish(answer: T) -> None:
-            self._owed -= 1
-            self._since_s = monotonic() if self._owed else inf
+            self._outstanding -= 1
+            self._since_s = monotonic() if self._outstanding else inf
             on_answer(answer)
 
         return finish
