@@ -2,6 +2,10 @@
 
 Two concurrent drains may both pass the checks and both write their marks. A drain therefore repeats the
 checks after writing its mark. If they now fail, it *steps back*: it removes the mark and tries again later.
+
+A node's *drain mark* is an internal role that it holds for as long as it is drained. A *tenure* is the state
+of a role during one term: its holder, or the fact that it is vacant. An `Obstacle` is the reason why a step
+has to be retried.
 """
 
 from collections.abc import Mapping
@@ -28,15 +32,15 @@ class DrainAdmission:
         self._mark = mark_of(node)
         self._checks = checks
         self._force = force
-        self._won_term = 0
+        self._created_term = 0
         """The term in which this drain created the mark, or 0 if it has not created one."""
-        self._refusal: Obstacle | None = None
+        self._undo_reason: Obstacle | None = None
         """The reason why this drain has to remove the mark that it created."""
 
     @property
     def is_repeated(self) -> bool:
         """Whether an earlier drain had marked the node already."""
-        return self.own_term != self._won_term
+        return self.own_term != self._created_term
 
     def take_mark(self, session: Session) -> Obstacle | None:
         """Write the mark in a new term, so that no other drain of this node can roll it back."""
@@ -46,27 +50,27 @@ class DrainAdmission:
         if earlier is None:
             if not self._force and (obstacle := self._checks.to_marking(session, tenures)):
                 return obstacle
-        elif earlier.term == self._won_term:
+        elif earlier.term == self._created_term:
             return self._step_back_if_needed(session, tenures)
         elif not self.reason:
             log = session.tenures(self._mark, current=earlier, limit=1, deadline=soon())
             self.reason = log[0].reason if log else ""
-        return self._elect(session)
+        return self._create_mark(session)
 
     def withdraw(self, session: Session) -> None:
         """Remove the mark because a service is pinned, unless another drain created it or took it over."""
-        if self._won_term:
-            remove_mark(session, self._node, "a service was pinned at the same time", self._won_term)
+        if self._created_term:
+            remove_mark(session, self._node, "a service was pinned at the same time", self._created_term)
         self.is_withdrawn = not is_drained(session, self._node, soon())
 
-    def _elect(self, session: Session) -> Obstacle | None:
+    def _create_mark(self, session: Session) -> Obstacle | None:
         outcome = session.elect(self._mark, as_node=self._node, reason=self.reason, deadline=soon())
         tenure = decided(session, Purpose.ELECT, self._mark, outcome)
         if outcome.verdict is not Verdict.WON:
             return self._start_own_term(session, tenure)
-        self._won_term = tenure.term
+        self._created_term = tenure.term
         self.own_term = tenure.term
-        self._refusal = None
+        self._undo_reason = None
         return self._step_back_if_needed(session, session.holders(deadline=soon()))
 
     def _start_own_term(self, session: Session, earlier: Tenure) -> Obstacle | None:
@@ -83,8 +87,8 @@ class DrainAdmission:
 
         A removal with an unknown outcome is always completed, or it could still take effect later.
         """
-        if not self._force and self._refusal is None:
-            self._refusal = self._checks.to_marking(session, tenures)
-        if self._refusal is not None:
-            remove_mark(session, self._node, "another node was drained at the same time", self._won_term)
-        return self._refusal
+        if not self._force and self._undo_reason is None:
+            self._undo_reason = self._checks.to_marking(session, tenures)
+        if self._undo_reason is not None:
+            remove_mark(session, self._node, "another node was drained at the same time", self._created_term)
+        return self._undo_reason

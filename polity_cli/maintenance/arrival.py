@@ -2,6 +2,10 @@
 
 The new holder's status report shows whether the service is up. If a node has never reported the service, for
 example because it votes through a hook, keeping its lease for the same period is accepted instead.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A `WorkReport`
+(`work`) is one node's status report on one service or job. An `Obstacle` is the reason why a step has to be
+retried.
 """
 
 from collections.abc import Collection
@@ -29,7 +33,7 @@ from polity_cli.wire.report import LONGEST_START_S, Phase, WorkReport
 
 REJOIN_S = 45.0
 """The maximum time for a standby to rejoin its queue after a drain mark is removed (see `DrainWatch`)."""
-_WAIT_FOR_START = WAIT_LONGER + ". `polity status` shows the progress"
+_WAIT_FOR_START_HINT = WAIT_LONGER + ". `polity status` shows the progress"
 
 
 class TargetStartup:
@@ -45,41 +49,41 @@ class TargetStartup:
         self.seat = seat
         self.tenure = VACANT
         self.is_up = False
-        self.is_steady = False
+        self.is_stable = False
         """Whether the service has been up for long enough."""
-        self.ends: list[tuple[str, str]] = []
+        self.failed_starts: list[tuple[str, str]] = []
         """The node and the cause of each failed start, newest first."""
         self.after_term = term
         self._candidates = set(candidates)
         self.reporting = set(reporting)
-        self._hangs = False
+        self._is_start_hung = False
         self._leased_since_s = inf
-        self._up_by: Deadline | None = None
+        self._up_deadline: Deadline | None = None
         """The deadline for the service to come up.
 
         It starts only once the previous instance has stopped, so that a slow stop does not count against the
         new holder.
         """
-        self._start_by = Deadline(2 * FIRST_LEASE_S)
+        self._start_deadline = Deadline(2 * FIRST_LEASE_S)
 
     @property
     def failure(self) -> str:
         """The reason why the service will not come up, or an empty string while it still may."""
-        if self._start_by.left_s() and not self._hangs and not self._is_out_of_candidates():
+        if self._start_deadline.left_s() and not self._is_start_hung and not self._is_out_of_candidates():
             return ""
-        latest_causes = dict(reversed(self.ends))
+        latest_causes = dict(reversed(self.failed_starts))
         causes = "; ".join(f"on {node}, {why}" for node, why in latest_causes.items())
         return causes or "no standby has started it"
 
     def _is_out_of_candidates(self) -> bool:
         """Return whether each candidate has failed, or some have failed so often that others get no turn."""
-        failed = {node for node, _ in self.ends}
+        failed = {node for node, _ in self.failed_starts}
         is_first_try = self.tenure.holder is not None and self.tenure.holder not in failed
         if not failed or is_first_try:
             return False
         if self._candidates <= failed and not self.is_up:
             return True
-        return len(self.ends) > 2 * len(self._candidates)
+        return len(self.failed_starts) > 2 * len(self._candidates)
 
     @property
     def doubt(self) -> str:
@@ -97,28 +101,28 @@ class TargetStartup:
         view = read_view(session, [self.seat], depth=Depth.PROGRESS)
         tenure = view.tenure(self.seat)
         if tenure.term != self.tenure.term:
-            self._enter(session, tenure)
+            self._begin_term(session, tenure)
         service_progress = self._progress(session, view)
         self.is_up = tenure.is_paused or service_progress.is_up
-        self.is_steady = tenure.is_paused or service_progress.state is ProgressState.STABLE
-        if self.is_steady:
+        self.is_stable = tenure.is_paused or service_progress.state is ProgressState.STABLE
+        if self.is_stable:
             return None
         if self.is_up:
-            return Obstacle(f"checking that {self.seat} stays up on {tenure.holder}", _WAIT_FOR_START)
+            return Obstacle(f"checking that {self.seat} stays up on {tenure.holder}", _WAIT_FOR_START_HINT)
         if previous := view.left_on(self.seat):
-            self._up_by = None
+            self._up_deadline = None
             return blocked(self.seat, previous)
         where = f" on {tenure.holder}" if tenure.holder else ""
-        return Obstacle(f"{self.seat} is not up yet{where}", _WAIT_FOR_START)
+        return Obstacle(f"{self.seat} is not up yet{where}", _WAIT_FOR_START_HINT)
 
-    def _enter(self, session: Session, tenure: Tenure) -> None:
+    def _begin_term(self, session: Session, tenure: Tenure) -> None:
         """Begin to watch a new term."""
-        self.ends = self._read_ends(session, tenure)
+        self.failed_starts = self._read_failed_starts(session, tenure)
         self.tenure = tenure
-        self._hangs = False
+        self._is_start_hung = False
         self._leased_since_s = inf
-        self._up_by = None
-        self._start_by = Deadline(2 * FIRST_LEASE_S)
+        self._up_deadline = None
+        self._start_deadline = Deadline(2 * FIRST_LEASE_S)
 
     def _progress(self, session: Session, view: View) -> ServiceProgress:
         """Return the state of the service on a new holder that has a lease, and otherwise UNKNOWN."""
@@ -130,7 +134,7 @@ class TargetStartup:
         leases = session.leases(self.seat, deadline=soon())
         if any(lease.left_s or lease.older_s for lease in leases):
             # The service is starting, or is waiting for the previous holder to stop.
-            self._start_by = Deadline(2 * FIRST_LEASE_S)
+            self._start_deadline = Deadline(2 * FIRST_LEASE_S)
         self.reporting.update(reporting_nodes(view, self.seat))
         if not any(lease.term == tenure.term and lease.left_s for lease in leases):
             return unknown
@@ -143,12 +147,13 @@ class TargetStartup:
         return service_progress
 
     def _note_if_hanging(self, node: str, service_progress: ServiceProgress) -> None:
-        if self._up_by is None:
-            self._up_by = Deadline(LONGEST_START_S)
+        """Record a failed start if the service is still not up after `LONGEST_START_S`."""
+        if self._up_deadline is None:
+            self._up_deadline = Deadline(LONGEST_START_S)
         is_reported_down = service_progress.work is not None and not service_progress.is_up
-        if is_reported_down and not self._up_by.left_s() and not self._hangs:
-            self._hangs = True
-            self.ends.insert(0, (node, f"it is not up after {LONGEST_START_S // 60} min"))
+        if is_reported_down and not self._up_deadline.left_s() and not self._is_start_hung:
+            self._is_start_hung = True
+            self.failed_starts.insert(0, (node, f"it is not up after {LONGEST_START_S // 60} min"))
 
     def _progress_by_lease(self, session: Session, node: str) -> ServiceProgress:
         """Treat the service on a node without reports as up since the node has had its lease."""
@@ -160,16 +165,16 @@ class TargetStartup:
             return ServiceProgress(ProgressState.UNKNOWN)
         return service_progress
 
-    def _read_ends(self, session: Session, tenure: Tenure) -> list[tuple[str, str]]:
+    def _read_failed_starts(self, session: Session, tenure: Tenure) -> list[tuple[str, str]]:
         """Read the failed starts from the role's log. A manual recall or another drain is not a failure."""
         log = session.tenures(self.seat, current=tenure, deadline=soon())
-        ends = [
+        failed_starts = [
             (run.holder, end.reason)
             for end, run in pairwise(log)
             if run.holder and run.term > self.after_term and not ending_of(end.reason).is_withdrawn
         ]
-        causes = {node: self._reported_failure(session, node) for node in dict(ends)}
-        return [(node, causes[node] or reason) for node, reason in ends]
+        causes = {node: self._reported_failure(session, node) for node in dict(failed_starts)}
+        return [(node, causes[node] or reason) for node, reason in failed_starts]
 
     def _reported_failure(self, session: Session, node: str) -> str:
         """Return the full cause of a node's failed start, which the log truncates."""
@@ -186,41 +191,41 @@ class MoveBack:
     def __init__(self, failed: TargetStartup, node: str) -> None:
         self._node = node
         self._seat = failed.seat
-        self._failed_on = {failed_node for failed_node, _ in failed.ends}
-        self._stand_by_deadline = Deadline(REJOIN_S)
-        self._arrival = TargetStartup(failed.seat, failed.tenure.term - 1, [node], failed.reporting)
+        self._failed_on = {failed_node for failed_node, _ in failed.failed_starts}
+        self._rejoin_deadline = Deadline(REJOIN_S)
+        self._startup = TargetStartup(failed.seat, failed.tenure.term - 1, [node], failed.reporting)
 
     @property
     def outcome(self) -> str:
         """A sentence that says whether the service is up again."""
         if not self._is_back:
             return f"{self._seat} is NOT up again yet"
-        return self._arrival.doubt or f"{self._seat} is up again on {self._arrival.tenure.holder}"
+        return self._startup.doubt or f"{self._seat} is up again on {self._startup.tenure.holder}"
 
     @property
     def _is_back(self) -> bool:
         """Whether the service is up on its former node, or has stayed up on another."""
-        startup = self._arrival
-        is_up = startup.is_steady or (startup.is_up and startup.tenure.holder == self._node)
+        startup = self._startup
+        is_up = startup.is_stable or (startup.is_up and startup.tenure.holder == self._node)
         return is_up and not startup.tenure.is_paused
 
     def look(self, session: Session) -> Obstacle | None:
         """Return an obstacle until the service is back, or will not come back. Raises PolityError."""
-        startup = self._arrival
+        startup = self._startup
         obstacle = startup.look(session)
-        has_failed_here_too = self._node in dict(startup.ends)
+        has_failed_here_too = self._node in dict(startup.failed_starts)
         if obstacle is None or self._is_back or has_failed_here_too:
             return None
         tenure = startup.tenure
-        if tenure.holder != self._node and not self._stand_by_deadline.left_s():
+        if tenure.holder != self._node and not self._rejoin_deadline.left_s():
             return None
         if tenure.holder == self._node and startup.failure:
             return None
         if tenure.holder in self._failed_on and not startup.is_up:
-            self._fetch(session, tenure)  # A node that has failed may take minutes to fail again.
+            self._transfer_back(session, tenure)  # A node that has failed may take minutes to fail again.
         return Obstacle(f"{self._seat} did not come up on another node, and is moving back to {self._node}")
 
-    def _fetch(self, session: Session, tenure: Tenure) -> None:
+    def _transfer_back(self, session: Session, tenure: Tenure) -> None:
         """Transfer the service to its previous node, if that node has a standby."""
         view = read_view(session, [self._seat], target=self._node)
         if self._node not in view.places(self._seat):
@@ -245,19 +250,19 @@ def wait_until_up(retry_loop: RetryLoop, startup: TargetStartup, node: str, prev
 
     def look(session: Session) -> Obstacle | None:
         obstacle = startup.look(session)
-        if obstacle is None or startup.ends or startup.failure or startup.tenure.holder != node:
+        if obstacle is None or startup.failed_starts or startup.failure or startup.tenure.holder != node:
             return None
         hint = f"the transfer to {node} stays in effect; `polity status` shows its progress"
         return obstacle._replace(hint=hint)
 
     retry_loop.until(look)
-    if startup.is_steady and startup.tenure.holder == node:
+    if startup.is_stable and startup.tenure.holder == node:
         return
-    why = dict(startup.ends).get(node) or startup.failure or "that node no longer holds the role"
-    back = MoveBack(startup, previous or node)
+    why = dict(startup.failed_starts).get(node) or startup.failure or "that node no longer holds the role"
+    move_back = MoveBack(startup, previous or node)
     with suppress(StillWorking):
-        retry_loop.until(back.look)
+        retry_loop.until(move_back.look)
     raise StillWorking(
-        f"{startup.seat} did not come up on {node}: {why}. {back.outcome}",
+        f"{startup.seat} did not come up on {node}: {why}. {move_back.outcome}",
         hint="run `polity status` to see what needs fixing",
     )

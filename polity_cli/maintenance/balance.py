@@ -1,6 +1,6 @@
 """Plans the moves of `polity rebalance`. The functions are pure.
 
-Among the placements that put each service on its preferred node (its `preferred_node`), the plan picks the
+Among the placements that put each service on its preferred node, the plan picks the
 most even one, which minimises the sum of the squared numbers of services per node. Ties go to the placement
 that needs the fewest moves.
 
@@ -26,7 +26,8 @@ class SeatOptions(NamedTuple):
         """The nodes available to the seats that are not placed on the preferred node."""
         return (self.holders | self.standbys) - {self.preferred_node}
 
-    def moves_to(self, node: str) -> int:
+    def moves_needed_for(self, node: str) -> int:
+        """Return the cost of placing a seat on `node`, which is 0 if one is already there."""
         return 0 if node in self.holders else 1
 
 
@@ -75,16 +76,19 @@ class _Placement:
 
     def add_seat(self, role: str) -> None:
         routes = self._shortest_routes(role)
-        lightest = min(routes, key=lambda node: (self._load[node], routes[node].moves, node))
-        self._load[lightest] += 1
-        self.nodes[role].add(routes[lightest].first_node)
-        for push in routes[lightest].pushes:
+        least_loaded = min(routes, key=lambda node: (self._load[node], routes[node].moves, node))
+        self._load[least_loaded] += 1
+        self.nodes[role].add(routes[least_loaded].first_node)
+        for push in routes[least_loaded].pushes:
             self.nodes[push.role].remove(push.source)
             self.nodes[push.role].add(push.target)
 
     def _shortest_routes(self, role: str) -> dict[str, _Route]:
         """Return the shortest route to each node that a new seat of `role` can reach (Bellman-Ford)."""
-        routes = {node: _Route(self._services[role].moves_to(node), node) for node in self._open_nodes(role)}
+        routes = {
+            node: _Route(self._services[role].moves_needed_for(node), node)
+            for node in self._available_nodes(role)
+        }
         pushes = self._cheapest_pushes()
         has_changed = True
         while has_changed:
@@ -104,16 +108,16 @@ class _Placement:
         cheapest: dict[tuple[str, str], Move] = {}
         for role, sources in self.nodes.items():
             for source in sorted(sources):
-                for target in self._open_nodes(role):
+                for target in self._available_nodes(role):
                     push = Move(role, source, target)
                     known = cheapest.setdefault((source, target), push)
                     if self._added_moves(push) < self._added_moves(known):
                         cheapest[source, target] = push
         return list(cheapest.values())
 
-    def _open_nodes(self, role: str) -> list[str]:
+    def _available_nodes(self, role: str) -> list[str]:
         return sorted(self._services[role].free_nodes - self.nodes[role])
 
     def _added_moves(self, push: Move) -> int:
         options = self._services[push.role]
-        return options.moves_to(push.target) - options.moves_to(push.source)
+        return options.moves_needed_for(push.target) - options.moves_needed_for(push.source)

@@ -4,6 +4,8 @@ A place in the queue proves little, because its process may have died or become 
 However, a standby runs its `only_if` check just before it renews its place. This module therefore asks the
 first standbys to renew now (`places.ASKER`), and waits for a renewal. Older versions ignore the request, but
 renew within a minute anyway.
+
+A *place* is a waiting process's entry in the role's queue.
 """
 
 from math import inf
@@ -16,12 +18,12 @@ from polity_cli.maintenance.retry_loop import soon
 from polity_cli.view.standbys import standbys
 from polity_cli.view.view import View
 
-_WATCHED = 3
+_MAX_POLLED = 3
 """How many queue entries to watch.
 
 Each costs one query per poll. A standby that is not eligible leaves the queue when it sees the request.
 """
-_QUESTION_S = 15
+_REQUEST_VALID_S = 15
 """How long a renewal request, and a reading of a queue entry, stay valid.
 
 A standby reads the queue within 10 s even if it is not notified. An older reading cannot prove that a renewal
@@ -52,9 +54,9 @@ class StandbyConfirmation:
     def __init__(self, seat: str, only: str | None = None) -> None:
         self.nodes: list[str] = []
         """The eligible standbys in the latest view."""
-        self._unfit: dict[str, str] = {}
+        self._ineligible_reasons: dict[str, str] = {}
         self._seat = seat
-        self._only = only
+        self._only_node = only
         self._readings: dict[tuple[str, Place, bytes], _PlaceReading] = {}
         """The latest reading for each role, queue entry and voter."""
         self._asked_s = -inf
@@ -64,18 +66,18 @@ class StandbyConfirmation:
         candidates = [
             eligibility
             for eligibility in standbys(view, self._seat).values()
-            if self._only in (None, eligibility.node)
+            if self._only_node in (None, eligibility.node)
         ]
         self.nodes = [eligibility.node for eligibility in candidates if eligibility.is_waiting]
-        self._unfit = {
+        self._ineligible_reasons = {
             eligibility.node: eligibility.why for eligibility in candidates if eligibility.is_unfit
         }
         places = [(role, place) for role in view.names_of(self._seat) for place in view.queues.get(role, ())]
-        watched = [(role, place) for role, place in places if place.node in self.nodes][:_WATCHED]
+        watched = [(role, place) for role, place in places if place.node in self.nodes][:_MAX_POLLED]
         if any(self._is_renewed(session, role, place) for role, place in watched):
             return True
-        again_s = _AGENTS_ASK_AGAIN_S if session.has_agent else _HOOKS_ASK_AGAIN_S
-        if watched and monotonic() >= self._asked_s + again_s:
+        ask_interval_s = _AGENTS_ASK_AGAIN_S if session.has_agent else _HOOKS_ASK_AGAIN_S
+        if watched and monotonic() >= self._asked_s + ask_interval_s:
             for role in {role for role, _ in watched}:
                 ask_to_renew(session, role)
             self._asked_s = monotonic()
@@ -85,12 +87,12 @@ class StandbyConfirmation:
     def obstacle(self) -> str:
         """The reason why no standby is ready, worded to follow the role's name."""
         if self.nodes:
-            return f"cannot move until {' or '.join(self.nodes[:_WATCHED])} confirms that it can take over"
-        lack = f"has no standby on {self._only}" if self._only else "has no other standby"
-        if not self._unfit:
-            return lack
-        causes = [f"{node} is not eligible, because {why}" for node, why in self._unfit.items()]
-        return f"{lack} ({'; '.join(causes[:_WATCHED])})"
+            return f"cannot move until {' or '.join(self.nodes[:_MAX_POLLED])} confirms that it can take over"
+        problem = f"has no standby on {self._only_node}" if self._only_node else "has no other standby"
+        if not self._ineligible_reasons:
+            return problem
+        causes = [f"{node} is not eligible, because {why}" for node, why in self._ineligible_reasons.items()]
+        return f"{problem} ({'; '.join(causes[:_MAX_POLLED])})"
 
     def _is_renewed(self, session: Session, role: str, place: Place) -> bool:
         """Return whether a queue entry now expires later than it did at a recent reading.
@@ -104,7 +106,7 @@ class StandbyConfirmation:
             before = self._readings.get((role, place, lease.voter), _PlaceReading())
             self._readings[role, place, lease.voter] = _PlaceReading(asked_s, monotonic() + left_s)
             lasts_until_s = asked_s + left_s - 1  # voters round up
-            if asked_s < before.asked_s + _QUESTION_S and lasts_until_s > max(before.lapses_s, asked_s):
+            if asked_s < before.asked_s + _REQUEST_VALID_S and lasts_until_s > max(before.lapses_s, asked_s):
                 is_renewed = True
         return is_renewed
 
@@ -117,4 +119,4 @@ def ask_to_renew(session: Session, role: str) -> None:
     """
     place = Place(ASKER, 0, 0, 0)
     last = max(lease.term for lease in session.place_leases(role, place, deadline=soon()))
-    session.renew_place(role, place._replace(ticket=last + 2), _QUESTION_S, deadline=soon())
+    session.renew_place(role, place._replace(ticket=last + 2), _REQUEST_VALID_S, deadline=soon())

@@ -1,4 +1,8 @@
-"""Waits until the commands on a drained node have exited, which happens some time after their roles move."""
+"""Waits until the commands on a drained node have exited, which happens some time after their roles move.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. An `Obstacle` is
+the reason why a step has to be retried.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -12,7 +16,7 @@ from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.consensus.work_locks import is_lock
 from polity_cli.errors import NoQuorum, StillWorking
 from polity_cli.hints import WAIT_LONGER
-from polity_cli.maintenance.moved_services import MovedServices, way_back
+from polity_cli.maintenance.moved_services import MovedServices, undrain_hint
 from polity_cli.maintenance.retry_loop import Obstacle, soon
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.system.clock import Deadline
@@ -27,40 +31,40 @@ class ReleasedRole(NamedTuple):
 
 
 class LeavingCommands:
-    """Tracks the commands on `node` by role and term. `under_way` holds those being waited for."""
+    """Tracks the commands on `node` by role and term. `pending` holds those being waited for."""
 
     def __init__(self, node: str, services: MovedServices) -> None:
-        self.under_way: dict[str, ReleasedRole] = {}
+        self.pending: dict[str, ReleasedRole] = {}
         self._node = node
         self._services = services
         self._seen: set[tuple[str, int]] = set()
         """The commands that may have been running on the node."""
-        self._ended: set[tuple[str, int]] = set()
-        self._asked: set[tuple[str, int]] = set()
+        self._exited: set[tuple[str, int]] = set()
+        self._queried: set[tuple[str, int]] = set()
         """The roles and terms whose leases are known even though a lease listing was truncated."""
 
     def note_held(self, held: Mapping[str, Tenure]) -> None:
         self._seen |= {(role, tenure.term) for role, tenure in held.items()}
 
-    def await_all(self, session: Session) -> Obstacle | None:
+    def poll_departures(self, session: Session) -> Obstacle | None:
         """Return an obstacle while any role is still moving off the node."""
-        for role, departure in list(self.under_way.items()):
-            if obstacle := self._await(session, role, departure):
+        for role, departure in list(self.pending.items()):
+            if obstacle := self._poll_departure(session, role, departure):
                 return obstacle
-            del self.under_way[role]
+            del self.pending[role]
         return None
 
-    def find_straggler(
+    def track_lingering_command(
         self, session: Session, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
     ) -> Obstacle | None:
         """Start waiting for a command that has lost its role but is not known to have exited."""
         self._note_stopping(session, tenures)
-        stragglers = [command for command in self._seen - self._ended if command != kept]
-        if not stragglers:
+        lingering = [command for command in self._seen - self._exited if command != kept]
+        if not lingering:
             return None
-        role, term = min(stragglers)
-        self.under_way[role] = ReleasedRole(term)
-        return self._leaving(role)
+        role, term = min(lingering)
+        self.pending[role] = ReleasedRole(term)
+        return self._still_moving_obstacle(role)
 
     def _note_stopping(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         """Find commands that lost their roles before this drain saw them, as after an earlier drain."""
@@ -77,52 +81,53 @@ class LeavingCommands:
             if lease.node == self._node and not (is_place(lease.role) or is_lock(lease.role)):
                 self._seen.add((lease.role, lease.term))
         if not is_complete:
-            self._asked |= {(lease.role, lease.term) for lease in named}
+            self._queried |= {(lease.role, lease.term) for lease in named}
             self._ask_role_by_role(session, tenures)
 
     def _ask_role_by_role(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+        """Query the leases of each role separately, because no complete listing is available."""
         for role, tenure in roles_in(tenures).items():
-            if tenure.released or tenure.term <= 1 or (role, tenure.term) in self._asked:
+            if tenure.released or tenure.term <= 1 or (role, tenure.term) in self._queried:
                 continue
             for lease in session.leases(role, deadline=soon()):
                 if lease.node == self._node and lease.left_s:
                     self._seen.add((role, lease.term))
-            self._asked.add((role, tenure.term))
+            self._queried.add((role, tenure.term))
 
-    def _await(self, session: Session, role: str, departure: ReleasedRole) -> Obstacle | None:
+    def _poll_departure(self, session: Session, role: str, departure: ReleasedRole) -> Obstacle | None:
         """Return an obstacle until the command has exited and its successor, if expected, has started."""
         is_start_expected = departure.start_by is not None and departure.start_by.left_s() > 0
-        if is_start_expected and _seems_in_hand_over(session, role, departure.term):
-            return self._leaving(role)
+        if is_start_expected and _is_handover_in_progress(session, role, departure.term):
+            return self._still_moving_obstacle(role)
         tenure = session.tenure_of(role, deadline=soon())
         if tenure.term == departure.term:
             return None  # the recall has not taken effect, but it still may
         if departure.start_by is None or tenure.is_paused:
             wait = wait_for_runs(session, role, tenure, ended_up_to=0, deadline=soon())
             if wait.left_s and wait.term <= departure.term:
-                return self._leaving(role)
+                return self._still_moving_obstacle(role)
         elif not _has_successor_started(session, role, departure.term):
             if is_start_expected:
-                return self._leaving(role)
+                return self._still_moving_obstacle(role)
             self._give_up_on(role)
             return None
-        self._ended.add((role, departure.term))
+        self._exited.add((role, departure.term))
         return None
 
     def _give_up_on(self, role: str) -> None:
         """Record a service as failed, which rolls back the drain. For other roles, raise StillWorking."""
-        if role not in self._services.arrivals:
+        if role not in self._services.startups:
             raise StillWorking(
                 f"{role} was stopped on {self._node}, and no standby has started it",
-                hint=f"see `polity status`. {way_back(self._node)}",
+                hint=f"see `polity status`. {undrain_hint(self._node)}",
             )
         self._services.fail(role, f"no standby has started {role}")
 
-    def _leaving(self, role: str) -> Obstacle:
+    def _still_moving_obstacle(self, role: str) -> Obstacle:
         return Obstacle(f"{role} is moving off {self._node}", hint=WAIT_LONGER)
 
 
-def _seems_in_hand_over(session: Session, role: str, term: int) -> bool:
+def _is_handover_in_progress(session: Session, role: str, term: int) -> bool:
     """Return whether this node's voter shows the end of `term`, but no later lease yet.
 
     This avoids quorum queries, each of which would prolong the downtime if the voters run as hooks.

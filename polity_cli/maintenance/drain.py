@@ -8,6 +8,9 @@ A drain has three phases:
 
 A drain writes its mark and then reads the roles, whereas a process acquires its role and then reads the mark.
 At least one of them therefore sees the other. In the same way, the later of two drains sees the earlier one.
+
+A node's *drain mark* is an internal role that it holds for as long as it is drained. A *tenure* is the state
+of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from collections.abc import Collection
@@ -51,13 +54,13 @@ class Drain:
         """Warnings about objections that did not prevent a move, and results that could not be verified."""
         self._reason = reason
         self._force = force
-        self._dead_run_detector = DeadRunDetector()
+        self._dead_runs = DeadRunDetector()
         self._tenures_at_start: dict[str, Tenure] = {}
 
     def run(self, retry_loop: RetryLoop) -> None:
         """Return when the node runs nothing, and the quorum does not need it. Raises PolityError."""
-        retry_loop.until(self._find_node)
-        checks = NodeChecks(self.node, self._dead_run_detector)
+        retry_loop.until(self._resolve_node)
+        checks = NodeChecks(self.node, self._dead_runs)
         admission = DrainAdmission(self.node, self._reason, checks, force=self._force)
         try:
             if not self._force:
@@ -78,11 +81,11 @@ class Drain:
 
     def _evacuate(self, retry_loop: RetryLoop, admission: DrainAdmission, checks: NodeChecks) -> None:
         services = MovedServices(self.node)
-        services.note_serving(self._tenures_at_start, self.kept)
+        services.remember_held_services(self._tenures_at_start, self.kept)
         if admission.is_repeated and not self._force:
-            retry_loop.until(services.adopt_earlier_moves)
+            retry_loop.until(services.track_earlier_moves)
         request = DrainRequest(self.node, admission.reason, self._force, self.kept)
-        evacuation = Evacuation(request, checks, services, self._dead_run_detector)
+        evacuation = Evacuation(request, checks, services, self._dead_runs)
         retry_loop.until(evacuation.step)
         self.moved = evacuation.moved
         self.doubts = list(dict.fromkeys([*checks.warnings, *evacuation.warnings, *services.doubts]))
@@ -90,7 +93,7 @@ class Drain:
         if services.failure is not None:
             roll_back(retry_loop, self.node, admission.own_term, services.failure)
 
-    def _find_node(self, session: Session) -> None:
+    def _resolve_node(self, session: Session) -> None:
         """Resolve the node's name, and fail immediately if no quorum is possible without the node."""
         tenures = session.holders(deadline=soon())
         self._tenures_at_start = tenures
@@ -112,12 +115,12 @@ class Drain:
 
 def undrain(session: Session, node: str | None, reason: str, deadline: Deadline) -> tuple[str, bool]:
     """Remove a node's mark. Return the node's name, and whether it was drained. Raises PolityError."""
-    typed = _checked_name(node)
+    given_name = _checked_name(node)
     known = {member.name for member in session.members()}
     known |= {voter.node for voter in session.electorate(deadline=deadline).voters}
-    if typed and typed not in known:  # Serf forgets a node after a day
+    if given_name and given_name not in known:  # Serf forgets a node after a day
         known |= drained_in(session.holders(deadline=deadline)).keys()
-    name = _node_named(session, typed, known)
+    name = _node_named(session, given_name, known)
     return name, remove_mark(session, name, reason, deadline=deadline)
 
 
@@ -125,14 +128,15 @@ def _checked_name(node: str | None) -> str:
     return "" if node is None else check_name(node, "node name", MAX_NODE_BYTES)
 
 
-def _node_named(session: Session, typed: str, known: Collection[str]) -> str:
-    """Resolve the name `typed` to a known node, or to this node if it is empty. Raises BadInput."""
-    if not typed:
+def _node_named(session: Session, given_name: str, known: Collection[str]) -> str:
+    """Resolve the name `given_name` to a known node, or to this node if it is empty. Raises BadInput."""
+    if not given_name:
         return session.node
-    node = known_as(typed, known)
+    node = known_as(given_name, known)
     if node not in known:
         members = sorted(member.name for member in session.members())
         raise BadInput(
-            f"there is no node named {typed}", hint=f"the nodes in the Serf cluster are {', '.join(members)}"
+            f"there is no node named {given_name}",
+            hint=f"the nodes in the Serf cluster are {', '.join(members)}",
         )
     return node

@@ -3,6 +3,10 @@
 Roles move one at a time. The next one moves when the previous command has exited (`departures.py`) and its
 service is up elsewhere (`moved_services.py`). Each move is a recall rather than a transfer, so that the queue
 can skip a standby that has just failed.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A *run* is one
+process's attempt to acquire a role, work while holding it, and release it. An `Obstacle` is the reason why a
+step has to be retried.
 """
 
 from collections.abc import Mapping
@@ -34,7 +38,7 @@ from polity_cli.view.policy import Operation, Ruling, ruling
 from polity_cli.view.reader import read_view
 from polity_cli.view.view import View
 
-_MOVE_ELECTED = Hint(
+_MOVE_ELECTED_HINT = Hint(
     "move each role to another node with `polity transfer`, or release them all with --force",
     for_library="move each role to another node with `polity transfer`, or release them all with force=True",
 )
@@ -65,7 +69,7 @@ class Evacuation:
         self._node = request.node
         self._checks = checks
         self._services = services
-        self._dead_run_detector = dead_run_detector
+        self._dead_runs = dead_run_detector
         self._departures = LeavingCommands(request.node, services)
         self._confirmations: dict[str, StandbyConfirmation] = {}
 
@@ -75,26 +79,26 @@ class Evacuation:
         The node is empty when two consecutive passes find it marked and running nothing. One pass is not
         enough, because a command that exits during it may leave a nested run behind (`run/nesting.py`).
         """
-        obstacle = self._departures.await_all(session)
+        obstacle = self._departures.poll_departures(session)
         if obstacle or self._services.failure:
             return obstacle
         tenures = session.holders(deadline=soon())
-        held = self._note_held(session, tenures)
-        if not held and (obstacle := self._blocked(session, tenures)):
+        held = self._update_held_roles(session, tenures)
+        if not held and (obstacle := self._blocked_service_obstacle(session, tenures)):
             return obstacle
         if not is_second_pass:
-            obstacle = self._services.await_arrivals(session, is_last=not held)
+            obstacle = self._services.poll_startups(session, is_last=not held)
             if obstacle or self._services.failure:
                 return obstacle
         if held:
             return self._move_one(session, held, tenures)
-        if obstacle := self._departures.find_straggler(session, tenures, self._request.kept):
+        if obstacle := self._departures.track_lingering_command(session, tenures, self._request.kept):
             return obstacle
         if not is_second_pass:
             return self.step(session, is_second_pass=True)
         return self._checks.to_switching_off(session, tenures)
 
-    def _note_held(self, session: Session, tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
+    def _update_held_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
         """Return the roles that must still leave the node. Raises PolityError if they cannot."""
         if self._node not in drained_in(tenures):
             raise StillWorking(
@@ -110,10 +114,10 @@ class Evacuation:
         self._departures.note_held(held)
         self._services.note_held(held)
         if not self._request.force:
-            self._services.adopt_departures(session, tenures, self._request.kept)
+            self._services.track_unplanned_moves(session, tenures, self._request.kept)
         return held
 
-    def _blocked(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+    def _blocked_service_obstacle(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Return an obstacle if a managed service may still be running on the node, even with --force."""
         seats = {lock_of(role): role for role in roles_in(tenures)}
         kept_lock = lock_of(self._request.kept[0]) if self._request.kept else None
@@ -134,23 +138,23 @@ class Evacuation:
     ) -> Obstacle | None:
         """Move the first role that can move. If none can, return what each of them is waiting for."""
         view = View(tenures)
-        waits = []
+        wait_reasons = []
         elected = []
         for role, tenure in held.items():
             kind = view.kind_of(role)
-            if not (self._request.force or _is_of_run(session, role, tenure, kind)):
+            if not (self._request.force or _is_held_by_process(session, role, tenure, kind)):
                 if _has_command(session, role, tenure):
-                    waits.append(f"{role} is still running")
+                    wait_reasons.append(f"{role} is still running")
                 else:
                     elected.append(role)
             elif why := self._move(session, role, kind, tenures):
-                waits.append(f"{role} {why}")
+                wait_reasons.append(f"{role} {why}")
             else:
                 return Obstacle(f"{role} is moving off {self._node}")
-        if not waits:
+        if not wait_reasons:
             return self._refuse_elected(session, elected)
         return Obstacle(
-            f"{self._node} is drained, but {'; '.join(waits)}",
+            f"{self._node} is drained, but {'; '.join(wait_reasons)}",
             hint=WAIT_LONGER
             + Hint(
                 ", or start a standby. --force stops whatever is still running",
@@ -160,13 +164,13 @@ class Evacuation:
 
     def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle | None:
         """Raise StillWorking for roles from `polity elect`, but only once the moved services are stable."""
-        obstacle = self._services.await_arrivals(session, is_last=True)
+        obstacle = self._services.poll_startups(session, is_last=True)
         if obstacle or self._services.failure:
             return obstacle
         raise StillWorking(
             f"{self._node} is drained, but still holds elected roles, which do not move automatically: "
             f"{', '.join(elected)}",
-            hint=_MOVE_ELECTED,
+            hint=_MOVE_ELECTED_HINT,
         )
 
     def _move(self, session: Session, role: str, kind: Kind | None, tenures: Mapping[str, Tenure]) -> str:
@@ -175,13 +179,13 @@ class Evacuation:
         Return an empty string on success, or else the reason, worded to follow the role's name.
         """
         tenure = tenures[role]
-        if self._dead_run_detector.has_lapsed(session, role, tenure, soon()):
+        if self._dead_runs.has_lapsed(session, role, tenure, soon()):
             return self._recall(session, role, tenure, reasons.lease_over(self._node))
         reason = reasons.drained(self._request.reason)
         if self._request.force:
             if kind is Kind.SERVICE:
                 view = read_view(session, [role], registers=tenures)
-                if wait := enforce(session, view, role, self._ruling(view, role), self.warnings):
+                if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):
                     return _why_waiting(wait)
             return self._recall(session, role, tenure, reason)
         if tenure.slot != tenure.after_slot:
@@ -189,7 +193,7 @@ class Evacuation:
         if kind is Kind.JOB:
             return "is still running"
         view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)
-        if wait := enforce(session, view, role, self._ruling(view, role), self.warnings):
+        if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):
             return _why_waiting(wait)
         confirmation = self._confirmations.setdefault(role, StandbyConfirmation(role))
         if not confirmation.is_one_ready(session, view):
@@ -197,15 +201,17 @@ class Evacuation:
         del self._confirmations[role]
         if kind is Kind.SERVICE:
             startup = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
-            self._services.arrivals[role] = startup
+            self._services.startups[role] = startup
         left_s = max(lease.left_s for lease in session.leases(role, deadline=soon()))
         return self._recall(session, role, tenure, reason, start_by=Deadline(left_s + 2 * FIRST_LEASE_S))
 
-    def _ruling(self, view: View, role: str) -> Ruling:
-        all_objections = [objection for objection in objections(view, role) if self._applies(objection)]
+    def _evaluate_objections(self, view: View, role: str) -> Ruling:
+        all_objections = [
+            objection for objection in objections(view, role) if self._objection_applies(objection)
+        ]
         return ruling(Operation.DRAIN, all_objections, force=self._request.force)
 
-    def _applies(self, objection: Objection) -> bool:
+    def _objection_applies(self, objection: Objection) -> bool:
         if objection.concern is Concern.ONLY_COPY:
             return objection.node == self._node
         if objection.concern is Concern.JOB_RUNNING and self._request.kept:
@@ -216,11 +222,12 @@ class Evacuation:
     def _recall(
         self, session: Session, role: str, tenure: Tenure, reason: str, start_by: Deadline | None = None
     ) -> str:
+        """Recall the role. Return an empty string on success, or else the reason."""
         outcome = session.recall(role, term=tenure.term, if_slot=tenure.slot, reason=reason, deadline=soon())
         if outcome.verdict is Verdict.GUARD:  # Something else ended the term, so no start is expected.
-            self._departures.under_way[role] = ReleasedRole(tenure.term)
+            self._departures.pending[role] = ReleasedRole(tenure.term)
         elif outcome.verdict is not Verdict.NO_QUORUM:
-            self._departures.under_way[role] = ReleasedRole(tenure.term, start_by)
+            self._departures.pending[role] = ReleasedRole(tenure.term, start_by)
         decided(session, Purpose.RECALL, role, outcome)
         if outcome.verdict is not Verdict.RECALLED:
             return "is moving between nodes"
@@ -237,7 +244,10 @@ def elected_roles(
     for role, tenure in roles_in(tenures).items():
         if tenure.holder != node or (role, tenure.term) == kept:
             continue
-        if not (_is_of_run(session, role, tenure, view.kind_of(role)) or _has_command(session, role, tenure)):
+        if not (
+            _is_held_by_process(session, role, tenure, view.kind_of(role))
+            or _has_command(session, role, tenure)
+        ):
             elected.append(role)
     return elected
 
@@ -250,7 +260,7 @@ def check_none_elected(
         raise StillWorking(
             f"{node} {NOT_DRAINED}: it holds elected roles, which do not move automatically: "
             f"{', '.join(elected)}",
-            hint=_MOVE_ELECTED,
+            hint=_MOVE_ELECTED_HINT,
         )
 
 
@@ -261,7 +271,7 @@ def _why_waiting(objection: Objection) -> str:
     return f"cannot move, because {objection.text}"
 
 
-def _is_of_run(session: Session, role: str, tenure: Tenure, kind: Kind | None) -> bool:
+def _is_held_by_process(session: Session, role: str, tenure: Tenure, kind: Kind | None) -> bool:
     return kind is Kind.SERVICE or is_held_by_run(session, role, tenure, soon())
 
 

@@ -1,4 +1,7 @@
-"""Determines where services are running, which may move, and to which nodes, for `polity rebalance`."""
+"""Determines where services are running, which may move, and to which nodes, for `polity rebalance`.
+
+A `WorkReport` (`work`) is one node's status report on one service or job.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Collection
@@ -12,7 +15,7 @@ from polity_cli.view.progress import ProgressState, ServiceProgress, progress
 from polity_cli.view.view import View
 from polity_cli.wire.report import LONGEST_START_S, WorkReport
 
-_NOTES = {
+_OBJECTION_TEXTS = {
     Concern.PINNED: "it is pinned",
     Concern.BLOCKED: "it is blocked",
     Concern.JOB_RUNNING: "its job {detail} is running",
@@ -70,7 +73,7 @@ class Layout:
         self.load.update(dict.fromkeys(standbys, 0))
         movable = set()
         for seat, node in holders.items():
-            why = self._why_stuck(seat, node)
+            why = self._why_unmovable(seat, node)
             if why:
                 self.notes[seat] = f"stays on {node}: {why}"
             elif _is_starting(progress(self.view, seat)):
@@ -93,20 +96,20 @@ class Layout:
         return {
             node: place.priority
             for node, place in self.view.places(role).items()
-            if node not in holders and not self._why_unable(role, node)
+            if node not in holders and not self._why_target_refused(role, node)
         }
 
-    def _why_unable(self, role: str, node: str) -> str:
+    def _why_target_refused(self, role: str, node: str) -> str:
         """Return why no seat of the service may move to a node, or an empty string."""
         for seat in self.roles[role]:
             for objection in ruling(Operation.REBALANCE, target_objections(self.view, seat, node)).refusals:
-                return _note(objection)
+                return _describe_objection(objection)
         return ""
 
-    def _why_stuck(self, seat: str, node: str) -> str:
+    def _why_unmovable(self, seat: str, node: str) -> str:
         """Return why a seat must not be moved, or an empty string."""
         for objection in ruling(Operation.REBALANCE, objections(self.view, seat)).refusals:
-            return _note(objection)
+            return _describe_objection(objection)
         if node not in self.view.alive:
             return "that node is down"
         if node in self.view.drained:
@@ -134,7 +137,7 @@ class Layout:
         (preferred_node,) = preferred_nodes
         if preferred_node in holders or preferred_node in standbys:
             return preferred_node
-        why = self._why_unable(role, preferred_node) or "it is not a standby"
+        why = self._why_target_refused(role, preferred_node) or "it is not a standby"
         self.notes[role] = f"cannot move to its preferred node {preferred_node}: {why}"
         return None
 
@@ -151,9 +154,11 @@ class Layout:
         These are its preferred node, and the nodes whose priority is no worse than that of its holder.
         """
         others = [node for node in holders if node != preferred_node]
-        worst = min((self._priority(role, node) for node in others), default=-1)
+        priority_limit = min((self._priority(role, node) for node in others), default=-1)
         targets = frozenset(
-            node for node, priority in standbys.items() if priority <= worst or node == preferred_node
+            node
+            for node, priority in standbys.items()
+            if priority <= priority_limit or node == preferred_node
         )
         if others and not targets:
             why = (
@@ -177,6 +182,8 @@ def _is_starting(service_progress: ServiceProgress) -> bool:
     return service_progress.state in in_progress and service_progress.for_s < LONGEST_START_S
 
 
-def _note(objection: Objection) -> str:
+def _describe_objection(objection: Objection) -> str:
     """Return an objection as the end of a sentence that has already named the service or the target."""
-    return _NOTES.get(objection.concern, "{text}").format(text=objection.text, detail=objection.detail)
+    return _OBJECTION_TEXTS.get(objection.concern, "{text}").format(
+        text=objection.text, detail=objection.detail
+    )

@@ -2,6 +2,8 @@
 
 The node announces that it is leaving in a Serf tag, and the ordinary policy (`membership/policy.py`) removes
 it from the voter list. Each change is planned for one list, so several nodes can leave at once.
+
+The *electorate* is the voter list.
 """
 
 from collections.abc import Mapping
@@ -42,15 +44,15 @@ class NodeRetirement:
         self.was_voter = False
         self._settings = settings
         self._deadline = deadline
-        self._settled = Deadline(_SETTLE_S)
+        self._settle_deadline = Deadline(_SETTLE_S)
 
     def run(self, retry_loop: RetryLoop) -> None:
         """Return when the node can be terminated. Raises StillWorking, Unfit and the errors of a query."""
-        retry_loop.until(self._withdraw)
-        self._settled = Deadline(_SETTLE_S)
-        retry_loop.until(self._hand_over)
+        retry_loop.until(self._announce_leaving)
+        self._settle_deadline = Deadline(_SETTLE_S)
+        retry_loop.until(self._give_up_roles_and_vote)
 
-    def _withdraw(self, session: Session) -> None:
+    def _announce_leaving(self, session: Session) -> None:
         self.node = session.node
         _check_replaceable(session)
         with suppress(NotFounded):
@@ -60,16 +62,16 @@ class NodeRetirement:
                     f"{self.node} cannot leave while it runs services, jobs or locks: {', '.join(running)}",
                     hint="run `polity drain` first, then `polity leave`, and finally `polity undrain`",
                 )
-            self.was_voter = self._is_listed(session.electorate())
+            self.was_voter = self._is_on_voter_list(session.electorate())
         session.change_tags({auto_tag(session.namespace): LEAVING})
 
-    def _hand_over(self, session: Session) -> Obstacle | None:
+    def _give_up_roles_and_vote(self, session: Session) -> Obstacle | None:
         if obstacle := self._release_all(session):
             return obstacle
         # Older agents add every tagged node. The tag stays until now, so that new nodes find the voters
         # instead of bootstrapping a second cluster.
         session.change_tags({session.namespace: "", auto_tag(session.namespace): LEAVING})
-        if session.stop.wait(self._settled.left_s()):
+        if session.stop.wait(self._settle_deadline.left_s()):
             return Obstacle(f"{self.node} is leaving")
         with suppress(NotFounded):
             # An empty change completes one that was proposed earlier, and that may add this node.
@@ -90,10 +92,10 @@ class NodeRetirement:
                 self.released.append(role)
         if running:
             return Obstacle(f"{self.node} has just started to run {', '.join(running)}", "run `polity drain`")
-        if not self._is_listed(electorate):
+        if not self._is_on_voter_list(electorate):
             return None
         self.was_voter = True
-        if self._deadline.left_s() and not self._settled.left_s():
+        if self._deadline.left_s() and not self._settle_deadline.left_s():
             self._change_voters(session)
         return self._why_still_listed(electorate)
 
@@ -102,14 +104,14 @@ class NodeRetirement:
 
         def wait(seconds: float) -> bool:
             is_over = session.stop.wait(seconds) or not self._deadline.left_s()
-            return is_over or not self._is_listed(reread_electorate(session))
+            return is_over or not self._is_on_voter_list(reread_electorate(session))
 
         settings = self._settings
         reconcile(
             session, settings.reconcile, state_dir=settings.state_dir, wait=wait, deadline=self._deadline
         )
 
-    def _is_listed(self, electorate: Electorate) -> bool:
+    def _is_on_voter_list(self, electorate: Electorate) -> bool:
         return any(entry.node == self.node for entry in electorate.voters)
 
     def _why_still_listed(self, electorate: Electorate) -> Obstacle:
@@ -128,18 +130,19 @@ class NodeRetirement:
 
 
 def _check_replaceable(session: Session) -> None:
-    own = next(node for node in session.members() if node.name == session.node)
-    if own.auto:
+    """Raise Unfit unless this node got its vote from `polity agent --vote`, and so may be replaced."""
+    local_node = next(node for node in session.members() if node.name == session.node)
+    if local_node.auto:
         return
     procedure = f'follow "Retiring a node" in {manual_page("operations/nodes.md")}'
-    if own.votes:
+    if local_node.votes:
         raise Unfit(
-            f"{own.name} is a permanent voter, so nothing was changed",
+            f"{local_node.name} is a permanent voter, so nothing was changed",
             hint="this command is for nodes that get their vote from a current `polity agent --vote`. For "
             f"any other node, {procedure}",
         )
     raise Unfit(
-        f"{own.name} has not been set up by `polity agent --vote`, so nothing was changed",
+        f"{local_node.name} has not been set up by `polity agent --vote`, so nothing was changed",
         hint=f"if that agent is still starting, try again. Otherwise, {procedure}",
     )
 

@@ -2,6 +2,9 @@
 
 A drain is responsible for the services that it moved, for those moved by an earlier attempt at the same
 drain, and for those that leave the node for any other reason in the meantime.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A *run* is one
+process's attempt to acquire a role, work while holding it, and release it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,7 +28,7 @@ from polity_cli.view.reader import Depth, read_view
 from polity_cli.view.standbys import waiting
 
 _SETTLED_S = 300
-"""A start that fails its health checks ends within this time, so a longer term was not a failed start."""
+"""The longest term that counts as a failed start. Failing health checks end a start within this time."""
 
 
 class Failure(NamedTuple):
@@ -40,7 +43,7 @@ class Failure(NamedTuple):
     was_settled: bool
 
 
-def way_back(node: str) -> str:
+def undrain_hint(node: str) -> str:
     """Return the hint for a drain that stays in force although a service is not up."""
     return (
         f"If the maintenance of {node} can wait, run `polity undrain {shell_word(node)}` so that the "
@@ -52,10 +55,10 @@ class MovedServices:
     """The services that have left `node`. `failure` is set once one of them will not come up."""
 
     def __init__(self, node: str) -> None:
-        self.arrivals: dict[str, TargetStartup] = {}
+        self.startups: dict[str, TargetStartup] = {}
         self.failure: Failure | None = None
         self._node = node
-        self._serving: dict[str, int] = {}
+        self._held_terms: dict[str, int] = {}
         """The term of each service that the node held at the previous poll."""
         self._returned: dict[str, TargetStartup] = {}
         """The services that had left the node, and whose role it holds again."""
@@ -65,14 +68,15 @@ class MovedServices:
 
     @property
     def doubts(self) -> list[str]:
+        """Warnings about services that are down, or are not confirmed to be up."""
         down = [
             f"{seat} had already stopped on {self._node}, and has no standby"
             for seat in self._without_standby
         ]
-        return [*down, *(startup.doubt for startup in self.arrivals.values() if startup.doubt)]
+        return [*down, *(startup.doubt for startup in self.startups.values() if startup.doubt)]
 
     def fail(self, seat: str, text: str) -> None:
-        self.failure = Failure(text, self.arrivals[seat], seat in self._settled)
+        self.failure = Failure(text, self.startups[seat], seat in self._settled)
 
     def note_held(self, held: Mapping[str, Tenure]) -> None:
         """Suspend the tracking of a service for as long as the node holds it.
@@ -82,16 +86,16 @@ class MovedServices:
         responsible for that service.
         """
         for seat, tenure in held.items():
-            startup = self.arrivals.pop(seat, None)
+            startup = self.startups.pop(seat, None)
             if startup is not None and tenure.term > startup.after_term:
                 self._returned[seat] = startup
         for seat in sorted(self._returned.keys() - held.keys()):
-            self.arrivals.setdefault(seat, self._returned.pop(seat))
+            self.startups.setdefault(seat, self._returned.pop(seat))
 
-    def await_arrivals(self, session: Session, *, is_last: bool) -> Obstacle | None:
+    def poll_startups(self, session: Session, *, is_last: bool) -> Obstacle | None:
         """Return an obstacle until every service is up or, if `is_last` is set, stable."""
-        for seat, startup in self.arrivals.items():
-            if startup.is_steady and not is_last:
+        for seat, startup in self.startups.items():
+            if startup.is_stable and not is_last:
                 continue
             obstacle = startup.look(session)
             if obstacle is None:
@@ -101,10 +105,10 @@ class MovedServices:
                 return None
             if is_last or not startup.is_up:
                 text = f"{self._node} {MUST_STAY_UP}: {obstacle.text}"
-                return Obstacle(text, obstacle.hint + f". {way_back(self._node)}")
+                return Obstacle(text, obstacle.hint + f". {undrain_hint(self._node)}")
         return None
 
-    def adopt_earlier_moves(self, session: Session) -> None:
+    def track_earlier_moves(self, session: Session) -> None:
         """Track the services moved by an earlier drain, which may have exited before they were up."""
         tenures = session.holders(deadline=soon())
         marks = session.tenures(mark_of(self._node), deadline=soon())
@@ -120,7 +124,9 @@ class MovedServices:
         self, tenure: Tenure, log: list[HistoryEntry], drained_at: int
     ) -> list[HistoryEntry]:
         """Return the log entries since the service left the node, or none if no drain is responsible."""
-        ends = [end for end, run in pairwise(log) if run.holder == self._node and not _was_barred(end)]
+        ends = [
+            end for end, run in pairwise(log) if run.holder == self._node and not _was_released_unstarted(end)
+        ]
         if not ends:
             is_before_log = len(log) == TENURES and log[-1].at >= drained_at
             return log if is_before_log else []
@@ -133,27 +139,27 @@ class MovedServices:
             return [entry for entry in log if entry.term >= end.term]
         return []
 
-    def adopt_departures(
+    def track_unplanned_moves(
         self, session: Session, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
     ) -> None:
         """Follow the services that left the node without a planned move, for example in a crash or reboot.
 
         The drain mark keeps them from returning, so the drain is complete only when they are up elsewhere.
         """
-        for seat, term in self._serving.items():
+        for seat, term in self._held_terms.items():
             tenure = tenures.get(seat, VACANT)
-            if tenure.term <= term or tenure.holder == self._node or seat in self.arrivals:
+            if tenure.term <= term or tenure.holder == self._node or seat in self.startups:
                 continue
             log = session.tenures(seat, current=tenure, deadline=soon())
             since_end = [entry for entry in log if entry.term > term]
             if since_end and self._should_be_up(session, seat, since_end):
                 self._adopt(session, seat, since_end, tenures)
                 self._settled.discard(seat)
-        self.note_serving(tenures, kept)
+        self.remember_held_services(tenures, kept)
 
-    def note_serving(self, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None) -> None:
-        """Remember the services that the node holds, so that `adopt_departures` notices when one leaves."""
-        self._serving = {
+    def remember_held_services(self, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None) -> None:
+        """Remember the services on the node, so that `track_unplanned_moves` notices when one leaves."""
+        self._held_terms = {
             seat: tenure.term
             for seat, tenure in services_in(tenures).items()
             if tenure.holder == self._node and (seat, tenure.term) != kept
@@ -180,13 +186,13 @@ class MovedServices:
         # A standby whose last start failed is still in the queue, and will get another try.
         candidates = {*view.places(seat), *(entry.holder for entry in log if entry.holder)}
         candidates -= view.drained.keys()
-        self.arrivals[seat] = TargetStartup(seat, log[-1].term, candidates, reporting_nodes(view, seat))
+        self.startups[seat] = TargetStartup(seat, log[-1].term, candidates, reporting_nodes(view, seat))
         was_paused = any(entry.holder == PAUSED for entry in log)
         if len(log) < 2 or was_paused or any(end.at - run.at > _SETTLED_S for end, run in pairwise(log)):
             self._settled.add(seat)
 
 
-def _was_barred(end: HistoryEntry) -> bool:
+def _was_released_unstarted(end: HistoryEntry) -> bool:
     """Return whether a run acquired the role and released it immediately because of a drain or pause."""
     return end.reason.startswith(f"{NOT_STARTED}: ")
 

@@ -1,6 +1,9 @@
 """Checks whether the quorum or a service still needs a node that is being drained.
 
 A drained voter counts as unavailable even while it responds, because it may be about to reboot.
+
+A node's *drain mark* is an internal role that it holds for as long as it is drained. A *tenure* is the state
+of a role during one term: its holder, or the fact that it is vacant. The *electorate* is the voter list.
 """
 
 from collections.abc import Collection, Mapping
@@ -59,10 +62,10 @@ class NodeChecks:
     def __init__(self, node: str, dead_run_detector: DeadRunDetector) -> None:
         self.warnings: list[str] = []
         self._node = node
-        self._dead_run_detector = dead_run_detector
-        self._stood_by: dict[str, Deadline] = {}
+        self._dead_runs = dead_run_detector
+        self._standby_until: dict[str, Deadline] = {}
         """For how long the node still counts as a standby of each service."""
-        self._was_counted_on = False
+        self._was_needed_as_standby = False
         """Whether this drain has waited for a service that needed a standby."""
 
     def to_marking(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
@@ -102,7 +105,7 @@ class NodeChecks:
         if voter_status.electorate.is_quorum({bytes.fromhex(voter.voter) for voter in present}):
             return None
         causes = ["too few other voters are available for a quorum"]
-        causes += [_absence(voter, drained) for voter in others if voter not in present]
+        causes += [_why_unavailable(voter, drained) for voter in others if voter not in present]
         return Obstacle(
             f"{self._node} {state}: {', '.join(causes)}",
             hint="repair those voters first, or undrain them once their maintenance is over (`polity "
@@ -121,26 +124,26 @@ class NodeChecks:
             if not view.is_service(role) or view.tenure(role).is_paused:
                 continue
             if self._node in view.places(role):
-                self._stood_by[role] = Deadline(REJOIN_S)
+                self._standby_until[role] = Deadline(REJOIN_S)
             for number in range(1, use.seats + 1):
                 seat = seat_name(role, number)
-                if why := self._move_of(session, view, role, seat):
-                    self._was_counted_on = True
+                if why := self._why_moving_here(session, view, role, seat):
+                    self._was_needed_as_standby = True
                     return Obstacle(
                         f"{self._node} {NOT_DRAINED}: it is needed as a standby for {role}, which {why}",
                         hint=f"wait until {role} runs again; `polity status` shows what it is waiting for",
                     )
         return None
 
-    def _move_of(self, session: Session, view: View, role: str, seat: str) -> str:
+    def _why_moving_here(self, session: Session, view: View, role: str, seat: str) -> str:
         """Return why a seat may be moving to this node, worded to follow its name, or an empty string."""
         tenure = view.tenure(seat)
         drained = view.drained.keys() - {self._node}
-        are_moves_expected = bool(drained) or self._was_counted_on
+        are_moves_expected = bool(drained) or self._was_needed_as_standby
         if tenure.holder == self._node:
             is_starting = are_moves_expected and self._is_just_won(session, seat, tenure)
             return "is about to start here" if is_starting else ""
-        if role not in self._stood_by or not self._stood_by[role].left_s():
+        if role not in self._standby_until or not self._standby_until[role].left_s():
             return ""
         if tenure.holder in drained or (tenure.is_leased and tenure.holder not in view.alive):
             return f"is moving off {tenure.holder}"
@@ -155,7 +158,7 @@ class NodeChecks:
             return False
         if any(lease.term >= tenure.term for lease in session.leases(seat, deadline=soon())):
             return False
-        return not self._dead_run_detector.has_lapsed(session, seat, tenure, soon())
+        return not self._dead_runs.has_lapsed(session, seat, tenure, soon())
 
     def _apply_policy(self, session: Session, view: View, state: str) -> Obstacle | None:
         """Enforce the objections about this node. Even a standby can have the only up-to-date replica."""
@@ -201,7 +204,7 @@ class NodeChecks:
         return None
 
 
-def _absence(voter: VoterStatus, drained: Collection[str]) -> str:
+def _why_unavailable(voter: VoterStatus, drained: Collection[str]) -> str:
     if voter.node in drained:
         return f"{voter.node} is drained"
     if voter.disk_fault:
@@ -209,8 +212,8 @@ def _absence(voter: VoterStatus, drained: Collection[str]) -> str:
     return f"{voter.node} does not answer"
 
 
-def _why_not_up(node: str, work: WorkReport, here: WorkReport, tenures: Mapping[str, Tenure]) -> str:
-    """Return why the service on `node` may still need the standby `here`, or an empty string.
+def _why_not_up(node: str, work: WorkReport, local_report: WorkReport, tenures: Mapping[str, Tenure]) -> str:
+    """Return why the service on `node` may still need the standby `local_report`, or an empty string.
 
     The reason is worded to follow the service's name.
     """
@@ -221,5 +224,5 @@ def _why_not_up(node: str, work: WorkReport, here: WorkReport, tenures: Mapping[
     if progress_of_report(node, work).state in (ProgressState.STARTING, ProgressState.UP):
         return "is starting"
     is_down = work.role in tenures and tenures[work.role].holder in (None, node)
-    may_return = here.phase != Phase.UP and (work.is_running or here.is_running)
+    may_return = local_report.phase != Phase.UP and (work.is_running or local_report.is_running)
     return "has failed to start" if work.failure and is_down and may_return else ""

@@ -3,6 +3,9 @@
 A role is paused while the pseudo-node PAUSED holds it. That tenure has no lease and uses no slot, so no
 version of polity takes it over. A pause takes seat 1 first, and a process that acquires any other seat checks
 seat 1 afterwards. The pause therefore also covers seats that have never been used.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. An `Obstacle` is
+the reason why a step has to be retried.
 """
 
 from polity_cli.client.drains import check_unreserved
@@ -48,8 +51,8 @@ class Pause:
         self._seats = seats
         self._reason = reason
         self._force = force
-        self._dead_run_detector = DeadRunDetector()
-        self._found_paused: set[str] = set()
+        self._dead_runs = DeadRunDetector()
+        self._already_paused: set[str] = set()
         """The seats that another command has paused."""
 
     def run(self, retry_loop: RetryLoop) -> None:
@@ -65,7 +68,7 @@ class Pause:
     def _release_seats(self, session: Session) -> None:
         """Undo a pause that has lost the race against a pin. The pinned node takes its role again."""
         for seat, tenure in reversed(self.paused.items()):
-            if seat in self._found_paused:
+            if seat in self._already_paused:
                 continue
             outcome = session.recall(seat, term=tenure.term, reason="a pin came first", deadline=soon())
             decided(session, Purpose.RECALL, seat, outcome)
@@ -117,20 +120,20 @@ class Pause:
             outcome = session.elect(seat, as_node=PAUSED, reason=self._reason, deadline=soon())
             tenure = decided(session, Purpose.ELECT, seat, outcome)
         elif not tenure.is_paused:
-            return self._take_from_holder(session, seat, tenure)
+            return self._pause_held_seat(session, seat, tenure)
         elif tenure != self.paused.get(seat):
-            self._found_paused.add(seat)
+            self._already_paused.add(seat)
             tenure = _settle(session, seat)
         return self._note_result(seat, tenure)
 
-    def _take_from_holder(self, session: Session, seat: str, held: Tenure) -> Obstacle | None:
+    def _pause_held_seat(self, session: Session, seat: str, held: Tenure) -> Obstacle | None:
         """Pause a seat that a node holds, unless its work should finish first."""
         reason = self._reason
         has_slot = held.slot != held.after_slot
         if is_held_by_run(session, seat, held, soon()) and (
             has_slot or not self._runs_indefinitely(session, seat, held)
         ):
-            if self._dead_run_detector.has_lapsed(session, seat, held, soon()):
+            if self._dead_runs.has_lapsed(session, seat, held, soon()):
                 # The cause decides whether the job is retried, so the comment must not replace it.
                 reason = reasons.lease_over(held.holder) + (f": {reason}" if reason else "")
             elif not self._force:
@@ -155,7 +158,7 @@ class Pause:
         if self._is_stopped_under_pin(session):
             return None
         for seat, tenure in self.paused.items():
-            if obstacle := self._work_left(session, seat, tenure):
+            if obstacle := self._still_running_obstacle(session, seat, tenure):
                 return obstacle
         if any(session.tenure_of(seat, deadline=soon()) != tenure for seat, tenure in self.paused.items()):
             if self._is_stopped_under_pin(session):
@@ -171,13 +174,13 @@ class Pause:
 
         Raises Pinned if someone has since started the service by hand.
         """
-        if not _has_given_way_to_pin(session, self.role, soon()):
+        if not _is_pause_replaced_by_pin(session, self.role, soon()):
             return False
         if running_service(Case(read_view(session, [self.role], depth=Depth.PROGRESS), self.role)):
             pins.check_unpinned(session, self.role, soon())
         return True
 
-    def _work_left(self, session: Session, seat: str, pause: Tenure) -> Obstacle | None:
+    def _still_running_obstacle(self, session: Session, seat: str, pause: Tenure) -> Obstacle | None:
         """Return an obstacle if the seat's command or service may still be running. Raises Pinned.
 
         Pins are checked first, because a pinned node renews its lease indefinitely.
@@ -187,7 +190,7 @@ class Pause:
             return blocked(seat, str(lock.holder))
         if lock.is_pinned:
             return _await_race_with_pin(session, seat, lock)
-        return _command_left(session, seat, pause) or _managed_work_left(session, seat)
+        return _running_command_obstacle(session, seat, pause) or _active_resource_obstacle(session, seat)
 
 
 def _await_race_with_pin(session: Session, seat: str, lock: Tenure) -> Obstacle:
@@ -205,7 +208,7 @@ def _await_race_with_pin(session: Session, seat: str, lock: Tenure) -> Obstacle:
     return blocked(seat, node)
 
 
-def _has_given_way_to_pin(session: Session, role: str, deadline: Deadline) -> bool:
+def _is_pause_replaced_by_pin(session: Session, role: str, deadline: Deadline) -> bool:
     """Return whether a disk pin, or a request for one, has replaced the role's pause."""
     tenure = session.tenure_of(role, deadline=deadline)
     if disk_pins.is_request(tenure):
@@ -214,14 +217,14 @@ def _has_given_way_to_pin(session: Session, role: str, deadline: Deadline) -> bo
 
 
 def _check_resumable(session: Session, role: str, deadline: Deadline) -> None:
-    if _has_given_way_to_pin(session, role, deadline):
+    if _is_pause_replaced_by_pin(session, role, deadline):
         raise Pinned(
             f"{role} was pinned while it was paused, so someone may be working on its disk",
             hint=f"once that maintenance is over, run `{unpin_command(role)}`, and then try again",
         )
 
 
-def _command_left(session: Session, seat: str, pause: Tenure) -> Obstacle | None:
+def _running_command_obstacle(session: Session, seat: str, pause: Tenure) -> Obstacle | None:
     wait = wait_for_runs(session, seat, pause, ended_up_to=0, deadline=soon())
     if not wait.left_s:
         return None
@@ -229,7 +232,7 @@ def _command_left(session: Session, seat: str, pause: Tenure) -> Obstacle | None
     return Obstacle(f"{seat} is paused, but its command{where} may still run", hint=WAIT_LONGER)
 
 
-def _managed_work_left(session: Session, seat: str) -> Obstacle | None:
+def _active_resource_obstacle(session: Session, seat: str) -> Obstacle | None:
     """Return an obstacle if a resource of the seat's managed service may still be active on any node."""
     lock = session.tenure_of(lock_of(seat), deadline=soon())
     if node := node_with_work(session, lock_of(seat), lock, soon()):

@@ -1,6 +1,9 @@
 """Implements `polity pin` and `polity unpin`, following the rules in `run/pins.py` and `run/disk_pins.py`.
 
 Each command changes the work lock, and then waits until the holder reports that it has acted on that term.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. An `Obstacle` is
+the reason why a step has to be retried.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -19,7 +22,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance import pin_cases
-from polity_cli.maintenance.pin_cases import WAIT_FOR_NODE, Case, changing_hands
+from polity_cli.maintenance.pin_cases import WAIT_FOR_NODE_HINT, Case, seat_moving_obstacle
 from polity_cli.maintenance.refusals import enforce
 from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
 from polity_cli.run import disk_pins, pins
@@ -50,9 +53,9 @@ class Pinning:
         self._no_start = no_start
         self._roles = [check_role(role) for role in roles]
         self._reason = reason
-        self._on = on
+        self._target_node = on
         self._seats: list[str] = []
-        self._left_out: dict[str, str] = {}
+        self._skipped: dict[str, str] = {}
         """The seats that need no pin, each with the reason."""
         self._requested: set[str] = set()
         self._unhealthy: set[str] = set()
@@ -69,7 +72,7 @@ class Pinning:
             if self.nodes:  # another command may rely on these pins by now
                 error.hint += f". These stay pinned: {', '.join(self.nodes)}"
             raise
-        retry_loop.until(self._find_risks)
+        retry_loop.until(self._add_risk_warnings)
 
     def _find_seats(self, session: Session) -> None:
         self._roles = [_known_name(session, role) for role in self._roles]
@@ -77,13 +80,13 @@ class Pinning:
 
     def _pin_all(self, session: Session) -> Obstacle | None:
         """Pin all seats. They are all checked first, so that a refusal changes nothing."""
-        self._left_out = {}
+        self._skipped = {}
         cases = _read_cases(session, [seat for seat in self._seats if seat not in self.nodes])
         plans = [self._plan(session, case) for case in cases]
-        wanted = {split_seat(seat)[0] for seat in self._seats if seat not in self._left_out}
+        wanted = {split_seat(seat)[0] for seat in self._seats if seat not in self._skipped}
         for role in self._roles:
             if role not in wanted:
-                raise pin_cases.nothing_to_pin(role)
+                raise pin_cases.nothing_to_pin_error(role)
         if obstacle := first_obstacle(plan for plan in plans if isinstance(plan, Obstacle)):
             return obstacle
         return first_obstacle([plan() for plan in plans if callable(plan)])
@@ -93,13 +96,13 @@ class Pinning:
         why_idle = "" if case.lock.is_pinned else pin_cases.why_idle(case)
         is_only_seat = case.seats == 1 and case.seat in self._roles
         if why_idle and not is_only_seat:
-            self._left_out[case.seat] = why_idle
+            self._skipped[case.seat] = why_idle
             return None
-        pin_cases.check_lock_is_heeded(case)
+        pin_cases.check_standbys_use_work_lock(case)
         if self._no_start:
             pin_cases.check_can_block_starts(case)
         if case.lock.is_pinned:
-            if self._on not in (None, case.lock.holder):
+            if self._target_node not in (None, case.lock.holder):
                 raise pins.refusal(case.seat, pins.Pin(str(case.lock.holder)))
             if obstacle := self._apply_policy(session, case):
                 return obstacle
@@ -108,12 +111,14 @@ class Pinning:
                 return partial(self._block_starts, session, case)
             return partial(self._confirm, case)
         if not why_idle:
-            obstacle = _obstacle_to_pin(session, case, self._on)
+            obstacle = _obstacle_to_pin(session, case, self._target_node)
             if obstacle is None and self._no_start:
-                raise pin_cases.running_despite_no_start(case)
+                raise pin_cases.no_start_while_running_error(case)
             return obstacle or self._apply_policy(session, case) or partial(self._pin, session, case)
-        node = pin_cases.node_for_disk(case, self._on, session.node)
-        return self._obstacle_to_request(session, case, node) or partial(self._request, session, case, node)
+        node = pin_cases.node_for_disk(case, self._target_node, session.node)
+        return self._obstacle_to_request(session, case, node) or partial(
+            self._request_disk_pin, session, case, node
+        )
 
     def _obstacle_to_request(self, session: Session, case: Case, node: str) -> Obstacle | None:
         """Return what a disk pin must wait for, such as a service that may still be running on some node."""
@@ -143,7 +148,7 @@ class Pinning:
         outcome = pins.pin(session, lock_of(case.seat), case.lock, self._reason, soon())
         lock = decided(session, Purpose.TRANSFER, case.seat, outcome)
         if not lock.is_pinned or lock.holder != case.lock.holder:
-            return changing_hands(case.seat)
+            return seat_moving_obstacle(case.seat)
         return self._confirm(_read_holder(session, case.seat, case.role, lock)._replace(log=case.log))
 
     def _block_starts(self, session: Session, case: Case) -> Obstacle:
@@ -158,9 +163,11 @@ class Pinning:
             seat,
             pins.pin(session, lock_of(seat), case.lock, reason, soon(), mark=mark),
         )
-        return Obstacle(f"{case.lock.holder} has not confirmed --no-start for {seat}", hint=WAIT_FOR_NODE)
+        return Obstacle(
+            f"{case.lock.holder} has not confirmed --no-start for {seat}", hint=WAIT_FOR_NODE_HINT
+        )
 
-    def _request(self, session: Session, case: Case, node: str) -> Obstacle:
+    def _request_disk_pin(self, session: Session, case: Case, node: str) -> Obstacle:
         seat = case.seat
         self._requested.add(seat)
         if not (disk_pins.is_request(case.role) and case.role.holder == node):
@@ -168,7 +175,7 @@ class Pinning:
                 session, seat, case.role, node, pins.logged(self._reason), soon(), no_start=self._no_start
             )
             decided(session, Purpose.TRANSFER, seat, outcome)
-        return Obstacle(f"{node} has not acquired {seat} yet", hint=WAIT_FOR_NODE)
+        return Obstacle(f"{node} has not acquired {seat} yet", hint=WAIT_FOR_NODE_HINT)
 
     def _confirm(self, case: Case) -> Obstacle | None:
         """Record the seat as pinned once its node reports the state that the command's options require."""
@@ -176,9 +183,9 @@ class Pinning:
         if not pin_cases.is_in_force(case):
             return Obstacle(
                 f"the holder of {seat} has not confirmed the pin",
-                hint=WAIT_FOR_NODE + ". No other node can take over until you run `polity unpin`",
+                hint=WAIT_FOR_NODE_HINT + ". No other node can take over until you run `polity unpin`",
             )
-        is_for_repair = seat in self._roles and pin_cases.is_for_repair(case, self._on)
+        is_for_repair = seat in self._roles and pin_cases.is_for_repair(case, self._target_node)
         if is_for_repair:
             pin_cases.check_service_is_off(case)
         if is_for_repair or (seat in self._roles and disk_pins.is_disk_pin(case.lock)):
@@ -210,7 +217,7 @@ class Pinning:
             unit = case.holder_report.missing_layer or case.seat
             yield f"{unit} is not up on {node}, and polity will not start it while it is pinned"
         is_failing = case.seat in self._unhealthy or pin_cases.keeps_failing(case)
-        may_expect_disk = is_failing or self._on or disk_pins.is_disk_pin(case.lock)
+        may_expect_disk = is_failing or self._target_node or disk_pins.is_disk_pin(case.lock)
         if may_expect_disk and (unit := pin_cases.running_service(case)):
             yield (
                 f"{unit} is still running on {node}. Before you work on its data, "
@@ -219,16 +226,16 @@ class Pinning:
 
     def _withdraw_requests(self, session: Session) -> None:
         for seat in self._requested:
-            role = _settled(session, seat)
-            if disk_pins.is_request(role) and not _settled(session, lock_of(seat)).is_pinned:
+            role = _finalize_tenure(session, seat)
+            if disk_pins.is_request(role) and not _finalize_tenure(session, lock_of(seat)).is_pinned:
                 decided(session, Purpose.TRANSFER, seat, disk_pins.withdraw(session, seat, role, soon()))
 
-    def _find_risks(self, session: Session) -> None:
+    def _add_risk_warnings(self, session: Session) -> None:
         reports = read_reports(session, set(self.nodes.values()), fresh_s=None, deadline=soon())
         pinned = {split_seat(seat)[0] for seat in self.nodes}
         self.warnings += [
             f"{seat} {why}, and is not pinned"
-            for seat, why in self._left_out.items()
+            for seat, why in self._skipped.items()
             if split_seat(seat)[0] not in pinned
         ]
         for node, report in reports.items():
@@ -247,7 +254,9 @@ def _obstacle_to_pin(session: Session, case: Case, on: str | None) -> Obstacle |
     """Return what the pin of a running service must wait for. The voters must confirm its node's lease."""
     if obstacle := pin_cases.obstacle_to_pin(case, on):
         return obstacle
-    return None if is_in_use(session, lock_of(case.seat), case.lock, soon()) else changing_hands(case.seat)
+    return (
+        None if is_in_use(session, lock_of(case.seat), case.lock, soon()) else seat_moving_obstacle(case.seat)
+    )
 
 
 class Unpinning:
@@ -259,7 +268,7 @@ class Unpinning:
         self.paused: set[str] = set()
         """The seats that are paused again after their pin was removed."""
         self.warnings: list[str] = []
-        self._open: list[str] = []
+        self._pending_seats: list[str] = []
 
     def run(self, retry_loop: RetryLoop) -> None:
         """Unpin the seats, and wait until each holder has a stop deadline again. Raises PolityError."""
@@ -267,11 +276,11 @@ class Unpinning:
         retry_loop.until(self._unpin_all)
 
     def _find_seats(self, session: Session) -> None:
-        self._open = _seats_of(session, [_known_name(session, role) for role in self._roles])
+        self._pending_seats = _seats_of(session, [_known_name(session, role) for role in self._roles])
 
     def _unpin_all(self, session: Session) -> Obstacle | None:
-        obstacles = {seat: self._unpin(session, seat) for seat in self._open}
-        self._open = [seat for seat, obstacle in obstacles.items() if obstacle]
+        obstacles = {seat: self._unpin(session, seat) for seat in self._pending_seats}
+        self._pending_seats = [seat for seat, obstacle in obstacles.items() if obstacle]
         return first_obstacle(obstacles.values())
 
     def _unpin(self, session: Session, seat: str) -> Obstacle | None:
@@ -285,19 +294,19 @@ class Unpinning:
                 f"When the work on its data is finished, run `{pin_cases.unpin_command(seat)}`"
             )
             return None
-        role = _settled(session, seat)
+        role = _finalize_tenure(session, seat)
         if disk_pins.is_request(role):
             self.nodes[seat] = str(role.holder)
             role = decided(session, Purpose.TRANSFER, seat, disk_pins.withdraw(session, seat, role, soon()))
             if disk_pins.is_request(role):
-                return changing_hands(seat)
+                return seat_moving_obstacle(seat)
         name = lock_of(seat)
-        lock = _settled(session, name)
+        lock = _finalize_tenure(session, name)
         if disk_pins.suspends_pause(lock) and not role.is_paused:
             outcome = disk_pins.restore_pause(session, seat, role, soon())
             role = decided(session, Purpose.TRANSFER, seat, outcome)
             if not role.is_paused:
-                return changing_hands(seat)
+                return seat_moving_obstacle(seat)
         if lock.is_pinned:
             self.nodes[seat] = str(lock.holder)
             lock = decided(session, Purpose.TRANSFER, seat, pins.unpin(session, name, lock, soon()))
@@ -310,9 +319,9 @@ class Unpinning:
         lock = case.lock
         work = case.holder_report
         if not lock.is_pinned and pin_cases.is_in_force(case):
-            is_concerned = bool(self._roles) or seat in self.nodes
+            is_affected = bool(self._roles) or seat in self.nodes
             if (
-                is_concerned
+                is_affected
                 and (warning := pin_cases.still_down_warning(case))
                 and warning not in self.warnings
             ):
@@ -364,12 +373,12 @@ def _seats_of(session: Session, roles: Sequence[str]) -> list[str]:
 
 
 def _read_cases(session: Session, seats: Sequence[str]) -> list[Case]:
-    """Return a `Case` for each seat, from one view whose work locks were confirmed by `_settled`."""
+    """Return a `Case` for each seat, from one view whose work locks were confirmed by `_finalize_tenure`."""
     registers = session.holders(deadline=soon())
     logs = {}
     for seat in seats:
         registers[seat] = session.tenure_of(seat, deadline=soon())
-        registers[lock_of(seat)] = _settled(session, lock_of(seat))
+        registers[lock_of(seat)] = _finalize_tenure(session, lock_of(seat))
         logs[seat] = session.tenures(seat, current=registers[seat], deadline=soon())
     view = read_view(session, seats, all_nodes=True, registers=registers)
     return [Case(view, seat, logs[seat]) for seat in seats]
@@ -381,7 +390,7 @@ def _read_holder(session: Session, seat: str, role: Tenure, lock: Tenure) -> Cas
     return Case(read_view(session, [seat], depth=Depth.PROGRESS, registers=registers), seat)
 
 
-def _settled(session: Session, name: str) -> Tenure:
+def _finalize_tenure(session: Session, name: str) -> Tenure:
     """Have a quorum accept the tenure again, so that a pending operation cannot end it later.
 
     No holder has the term 0, so this recall changes nothing.

@@ -2,6 +2,9 @@
 
 A running service is pinned where it is. A service that is down gets a *disk pin*, under which one node mounts
 the disk without starting the service (`run/disk_pins.py`). These functions are pure.
+
+A `WorkReport` (`work`) is one node's status report on one service or job. An `Obstacle` is the reason why a
+step has to be retried.
 """
 
 from collections.abc import Sequence
@@ -21,7 +24,7 @@ from polity_cli.view.progress import ProgressState, ServiceProgress, progress
 from polity_cli.view.view import View
 from polity_cli.wire.report import STEADY_S, Origin, Phase, WorkReport
 
-WAIT_FOR_NODE = WAIT_LONGER + "; `polity status` shows what the node is doing"
+WAIT_FOR_NODE_HINT = WAIT_LONGER + "; `polity status` shows what the node is doing"
 _RECOVERED_S = 60.0
 """After repeated failures, a service has to stay up at least this long before it counts as healthy."""
 
@@ -35,10 +38,12 @@ class Case(NamedTuple):
 
     @property
     def role(self) -> Tenure:
+        """The current tenure of the seat."""
         return self.view.tenure(self.seat)
 
     @property
     def lock(self) -> Tenure:
+        """The current tenure of the seat's work lock."""
         return self.view.lock(self.seat)
 
     @property
@@ -65,8 +70,8 @@ class Case(NamedTuple):
         return max((work.seats for work in self.supervisors.values()), default=1)
 
 
-def changing_hands(seat: str) -> Obstacle:
-    return Obstacle(f"{seat} is moving between nodes", hint=WAIT_FOR_NODE)
+def seat_moving_obstacle(seat: str) -> Obstacle:
+    return Obstacle(f"{seat} is moving between nodes", hint=WAIT_FOR_NODE_HINT)
 
 
 def why_idle(case: Case) -> str:
@@ -96,7 +101,7 @@ def keeps_failing(case: Case) -> bool:
     return latest.term == case.role.term - 1 and not has_recovered
 
 
-def check_lock_is_heeded(case: Case) -> None:
+def check_standbys_use_work_lock(case: Case) -> None:
     """Raise StillWorking if another node might start the service without its lock, as `polity run` does."""
     view, seat, _ = case
     contenders = set(view.alive) - {case.lock.holder}
@@ -119,20 +124,26 @@ def obstacle_to_pin(case: Case, on: str | None) -> Obstacle | None:
     seat = case.seat
     node = case.lock.holder
     if node is None:
-        return changing_hands(seat)
+        return seat_moving_obstacle(seat)
     if node not in case.supervisors:
         return Obstacle(
             f"{node} has not reported the state of {seat}",
             hint="`polity agent` must be running on the node that holds the role",
         )
     if not case.holder_report.can_reload:
-        raise _too_old(seat, node)
-    now = case.progress
-    if case.role.holder != node or now.work is None or now.work.phase not in (Phase.STARTING, Phase.UP):
-        return changing_hands(seat)
+        raise _old_version_error(seat, node)
+    service_progress = case.progress
+    if (
+        case.role.holder != node
+        or service_progress.work is None
+        or service_progress.work.phase not in (Phase.STARTING, Phase.UP)
+    ):
+        return seat_moving_obstacle(seat)
     # A pin during a start would leave the later units down. And if the start fails, a disk pin is possible.
-    if now.for_s < STEADY_S and (now.state is ProgressState.STARTING or on or keeps_failing(case)):
-        return Obstacle(f"{seat} is starting on {node}", hint=WAIT_FOR_NODE)
+    if service_progress.for_s < STEADY_S and (
+        service_progress.state is ProgressState.STARTING or on or keeps_failing(case)
+    ):
+        return Obstacle(f"{seat} is starting on {node}", hint=WAIT_FOR_NODE_HINT)
     if on not in (None, node):
         raise StillWorking(
             f"{seat} is running on {node}, so it cannot be pinned to {on}",
@@ -161,7 +172,7 @@ def is_for_repair(case: Case, on: str | None) -> bool:
     return disk_pins.is_disk_pin(case.lock) or not case.progress.is_up or keeps_failing(case)
 
 
-def _too_old(seat: str, node: str) -> StillWorking:
+def _old_version_error(seat: str, node: str) -> StillWorking:
     return StillWorking(
         f"{seat} cannot be pinned: its supervisor on {node} is running an older version",
         hint=f"upgrade polity on {node}, and then run `polity service reload` there",
@@ -176,20 +187,20 @@ def node_for_disk(case: Case, on: str | None, local_node: str) -> str:
     preferred = sorted(case.supervisors, key=lambda node: (node != case.role.holder, node != local_node))
     refusals = []
     for node in [on] if on else preferred:
-        refusal = _refusal_of(case, node)
+        refusal = _disk_pin_error(case, node)
         if refusal is None:
             return node
         refusals.append(refusal)
-    raise refusals[0] if refusals else nothing_to_pin(case.seat)
+    raise refusals[0] if refusals else nothing_to_pin_error(case.seat)
 
 
-def _refusal_of(case: Case, node: str) -> StillWorking | None:
+def _disk_pin_error(case: Case, node: str) -> StillWorking | None:
     work = case.supervisors.get(node)
     if work is None:
         why = "that node does not report the service"
         hint = "choose a node that is up, runs `polity agent`, and was set up with `polity service add`"
     elif not work.can_pin_disk:
-        return _too_old(case.seat, node)
+        return _old_version_error(case.seat, node)
     elif work.phase == Phase.STOPPED:
         why = "the service was stopped manually there, so that node is not a standby"
         hint = (
@@ -270,11 +281,11 @@ def obstacle_to_disk(case: Case) -> Obstacle | None:
             "then start that unit",
         )
     if work.missing_layer:
-        return Obstacle(f"{prefix} {work.missing_layer} is not up yet", hint=WAIT_FOR_NODE)
+        return Obstacle(f"{prefix} {work.missing_layer} is not up yet", hint=WAIT_FOR_NODE_HINT)
     if work.lacks_address:
-        return Obstacle(f"{prefix} its IP address is not configured yet", hint=WAIT_FOR_NODE)
+        return Obstacle(f"{prefix} its IP address is not configured yet", hint=WAIT_FOR_NODE_HINT)
     if not (work.is_down or work.running_service or case.progress.is_up):
-        return Obstacle(f"{prefix} its units are still starting or stopping", hint=WAIT_FOR_NODE)
+        return Obstacle(f"{prefix} its units are still starting or stopping", hint=WAIT_FOR_NODE_HINT)
     return None
 
 
@@ -316,7 +327,7 @@ def _nodes_without_no_start(case: Case) -> list[str]:
     return sorted(node for node, work in case.supervisors.items() if not work.can_block_starts)
 
 
-def running_despite_no_start(case: Case) -> StillWorking:
+def no_start_while_running_error(case: Case) -> StillWorking:
     """Return the error for --no-start on a service that is running and not pinned."""
     node = str(case.lock.holder)
     return StillWorking(
@@ -325,7 +336,7 @@ def running_despite_no_start(case: Case) -> StillWorking:
     )
 
 
-def nothing_to_pin(role: str) -> StillWorking:
+def nothing_to_pin_error(role: str) -> StillWorking:
     return StillWorking(
         f"{role} is not running on any node, so there is nothing to pin", hint="`polity status` shows why"
     )

@@ -1,6 +1,8 @@
 """Refuses attempts to move or stop a pinned role.
 
 These checks exist to give the user a clear error. It is the work lock that keeps the service in place.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from collections.abc import Callable
@@ -16,7 +18,7 @@ from polity_cli.run import pins
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import GOSSIP_TICK_S
 
-_CHANGED = (Verdict.RECALLED, Verdict.TRANSFERRED)
+_CHANGE_VERDICTS = (Verdict.RECALLED, Verdict.TRANSFERRED)
 
 
 def unless_pinned(
@@ -31,7 +33,7 @@ def unless_pinned(
         if elected := _elected_tenure(session, check_role(seat)):
             outcome = operation(seat, deadline=deadline, retry=retry)
             was_ledger_behind = outcome.tenure is not None and elected.claim not in outcome.tenure.after
-            if outcome.verdict in _CHANGED and was_ledger_behind and outcome.previous_holder:
+            if outcome.verdict in _CHANGE_VERDICTS and was_ledger_behind and outcome.previous_holder:
                 _check_no_late_pin(session, seat, outcome.previous_holder, deadline)
             return outcome
         lock = session.query(lock_of(seat), deadline=deadline, retry=retry)
@@ -42,7 +44,7 @@ def unless_pinned(
             raise pins.refusal(seat, pin)
         outcome = operation(seat, deadline=deadline, retry=retry)
         node = lock.tenure.holder
-        if node is not None and node != to and outcome.verdict in _CHANGED:
+        if node is not None and node != to and outcome.verdict in _CHANGE_VERDICTS:
             _check_no_late_pin(session, seat, node, deadline)
         return outcome
 

@@ -29,8 +29,8 @@ from polity_cli.view.reader import read_view
 from polity_cli.view.view import View
 
 _REASON = "moved by `polity rebalance`"
-_WAIT_OR_REPEAT = WAIT_LONGER + "; repeating the command is safe"
-_TERMS_OF_A_START = 2
+_WAIT_OR_REPEAT_HINT = WAIT_LONGER + "; repeating the command is safe"
+_MAX_TERMS_PER_START = 2
 """The number of terms that one start can span.
 
 A run that receives a role starts a term of its own. Any later term belongs to another start.
@@ -63,18 +63,18 @@ class Rebalance:
         self.moves: list[SeatMove] = []
         self.load: Counter[str] = Counter()
         self.notes: dict[str, str] = {}
-        """See `Layout.notes`."""
+        """Why each seat cannot move, or cannot reach its preferred node."""
         self.doubts: list[str] = []
         """Warnings about objections that did not prevent a move, and results that could not be verified."""
         self._plan: list[Move] = []
-        self._standbys: dict[Move, StandbyConfirmation] = {}
-        self._transfer: _PendingMove | None = None
+        self._confirmations: dict[Move, StandbyConfirmation] = {}
+        self._pending_move: _PendingMove | None = None
         self._awaited_terms: dict[str, int] = {}
         """The term in which each seat was first seen to start."""
 
     def preview(self, session: Session) -> None:
         """Plan the moves without performing them. Raises PolityError."""
-        layout = self._look(session)
+        layout = self._read_layout(session)
         for move in balance.plan(layout.options, layout.staying):
             self.moves.append(_seat_move(layout, move))
             self._warn(layout.view, self.moves[-1])
@@ -84,22 +84,22 @@ class Rebalance:
     def run(self, retry_loop: RetryLoop) -> None:
         """Perform all moves. Raises PolityError, for example if a service fails on its new node."""
         retry_loop.until(self._begin_next_move)
-        while self._transfer is not None:
-            move, term, view = self._transfer
+        while self._pending_move is not None:
+            move, term, view = self._pending_move
             self._warn(view, move)
             startup = TargetStartup(move.seat, term, [move.target], reporting_nodes(view, move.seat))
             wait_until_up(retry_loop, startup, move.target, move.source)
             if startup.doubt:
                 self.doubts.append(startup.doubt)
             self.moves.append(move)
-            self._transfer = None
+            self._pending_move = None
             retry_loop.until(self._begin_next_move)
 
     def _warn(self, view: View, move: SeatMove) -> None:
         result = ruling(Operation.REBALANCE, objections(view, move.seat, move.target))
         self.doubts += map(warning, result.warnings)
 
-    def _look(self, session: Session) -> Layout:
+    def _read_layout(self, session: Session) -> Layout:
         """Read the layout. No seat moves twice, so the command ends even if others keep changing things."""
         layout = Layout(read_view(session, fresh_s=ANSWER_S), settled={move.seat for move in self.moves})
         self.load = layout.load
@@ -107,18 +107,18 @@ class Rebalance:
         return layout
 
     def _begin_next_move(self, session: Session) -> Obstacle | None:
-        """Start the next move, if there is one, and record it in `_transfer`."""
+        """Start the next move, if there is one, and record it in `_pending_move`."""
         if self._has_transfer_taken_effect(session):
             return None
-        layout = self._look(session)
+        layout = self._read_layout(session)
         # Keep the existing plan if possible, so that the moves match those shown by a dry run.
         if not (self._plan and layout.allows(self._plan[0])):
             self._plan = balance.plan(layout.options, layout.staying)
-        if obstacle := self._start_under_way(layout):
+        if obstacle := self._starting_service_obstacle(layout):
             return obstacle
         if self._plan:
-            return self._hand_over(session, layout, self._plan[0])
-        self._transfer = None
+            return self._start_move(session, layout, self._plan[0])
+        self._pending_move = None
         if self.moves:
             _wake_successors(session, layout)
         return None
@@ -128,43 +128,43 @@ class Rebalance:
 
         Until then, the transfer may still take effect.
         """
-        if self._transfer is None:
+        if self._pending_move is None:
             return False
-        move, term, _ = self._transfer
+        move, term, _ = self._pending_move
         if session.tenure_of(move.seat, deadline=soon()).term == term:
             return False
         self._plan = []
         return True
 
-    def _start_under_way(self, layout: Layout) -> Obstacle | None:
+    def _starting_service_obstacle(self, layout: Layout) -> Obstacle | None:
         """Return an obstacle while any service is starting, for example after an interrupted rebalance.
 
         A service that keeps failing and restarting is not waited for.
         """
         for seat in layout.starting:
             tenure = layout.view.tenure(seat)
-            if tenure.term <= self._awaited_terms.setdefault(seat, tenure.term) + _TERMS_OF_A_START:
+            if tenure.term <= self._awaited_terms.setdefault(seat, tenure.term) + _MAX_TERMS_PER_START:
                 self._plan = []
-                return Obstacle(f"{seat} is starting on {tenure.holder}", hint=_WAIT_OR_REPEAT)
+                return Obstacle(f"{seat} is starting on {tenure.holder}", hint=_WAIT_OR_REPEAT_HINT)
         return None
 
-    def _hand_over(self, session: Session, layout: Layout, move: Move) -> Obstacle | None:
+    def _start_move(self, session: Session, layout: Layout, move: Move) -> Obstacle | None:
         seat = layout.seat_of(move)
-        standbys = self._standbys.setdefault(move, StandbyConfirmation(seat, only=move.target))
-        if not standbys.is_one_ready(session, layout.view):
-            return Obstacle(f"{seat} {standbys.obstacle}", hint=_WAIT_OR_REPEAT)
+        confirmation = self._confirmations.setdefault(move, StandbyConfirmation(seat, only=move.target))
+        if not confirmation.is_one_ready(session, layout.view):
+            return Obstacle(f"{seat} {confirmation.obstacle}", hint=_WAIT_OR_REPEAT_HINT)
         term = layout.view.tenure(seat).term
-        self._transfer = _PendingMove(_seat_move(layout, move), term, layout.view)
+        self._pending_move = _PendingMove(_seat_move(layout, move), term, layout.view)
         transfer = partial(move_service, session, to=move.target, term=term, reason=_REASON)
         try:
             outcome = unless_pinned(session, transfer)(seat, deadline=soon(), retry=False)
         except (Pinned, BadInput) as refusal:  # The service was just pinned, or the target has failed.
-            self._transfer = None
-            return Obstacle(str(refusal), hint=_WAIT_OR_REPEAT)
+            self._pending_move = None
+            return Obstacle(str(refusal), hint=_WAIT_OR_REPEAT_HINT)
         decided(session, Purpose.TRANSFER, seat, outcome)
         if outcome.verdict is not Verdict.TRANSFERRED:
-            self._transfer = None
-            return Obstacle(f"{seat} is moving between nodes", hint=_WAIT_OR_REPEAT)
+            self._pending_move = None
+            return Obstacle(f"{seat} is moving between nodes", hint=_WAIT_OR_REPEAT_HINT)
         self._plan.remove(move)
         return None
 

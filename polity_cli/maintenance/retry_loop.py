@@ -18,9 +18,9 @@ from polity_cli.system.stop import Stop
 
 TIMEOUT_S = 3600.0
 """The default time limit. Most jobs end within it."""
-_AGENTS_PAUSES_S = 0.1, 1.0
+_AGENT_RETRY_DELAYS_S = 0.1, 1.0
 """The initial and the maximum retry delay if the voters are agents."""
-_HOOKS_PAUSES_S = 0.5, 3.0
+_HOOK_RETRY_DELAYS_S = 0.5, 3.0
 """The delays if the voters run as hooks, where each query slows down the runs that are taking over."""
 
 
@@ -32,6 +32,7 @@ class Obstacle(NamedTuple):
 
 
 def blocked(seat: str, node: str) -> Obstacle:
+    """Return the obstacle for a service that is not confirmed to have stopped on `node`."""
     return Obstacle(
         f"{seat} may still be running on {node}",
         hint=WAIT_LONGER + ". `polity status` shows what has not stopped yet",
@@ -62,14 +63,14 @@ class RetryLoop:
         self._has_begun = False
         self._retry = retry
         self._reported = ""
-        self._pauses_s = _AGENTS_PAUSES_S
+        self._delays_s = _AGENT_RETRY_DELAYS_S
 
     def until(self, step: Callable[[Session], Obstacle | None]) -> None:
         """Repeat `step` until it returns no obstacle. Raises StillWorking or another PolityError."""
         tries = 0
         while True:
             started_s = monotonic()
-            obstacle, failure = self._try(step)
+            obstacle, failure = self._try_step(step)
             if obstacle is None:
                 return
             if not (self._stop.is_set() or self._deadline.left_s()):
@@ -79,13 +80,15 @@ class RetryLoop:
                 self._reported = obstacle.text
                 tries = 0
             tries += 1
-            self._pause(obstacle, tries, monotonic() - started_s)
+            self._sleep_before_retry(obstacle, tries, monotonic() - started_s)
 
-    def _try(self, step: Callable[[Session], Obstacle | None]) -> tuple[Obstacle | None, PolityError | None]:
+    def _try_step(
+        self, step: Callable[[Session], Obstacle | None]
+    ) -> tuple[Obstacle | None, PolityError | None]:
         """Return the step's obstacle, and the error behind it if the voters or Serf have not answered."""
         try:
             with self._open_session() as session:
-                self._pauses_s = _AGENTS_PAUSES_S if session.has_agent else _HOOKS_PAUSES_S
+                self._delays_s = _AGENT_RETRY_DELAYS_S if session.has_agent else _HOOK_RETRY_DELAYS_S
                 obstacle = step(session)
         except (NoQuorum, OutcomeUnknown, SerfError) as error:
             if not (self._has_begun or self._retry):
@@ -104,11 +107,11 @@ class RetryLoop:
             hint="check `polity status` once the quorum is back; it is safe to repeat the operation",
         ) from failure
 
-    def _pause(self, obstacle: Obstacle, tries: int, try_s: float) -> None:
+    def _sleep_before_retry(self, obstacle: Obstacle, tries: int, attempt_duration_s: float) -> None:
         """Wait about as long as the attempt took, or longer. Raises ElectionAborted if interrupted."""
         # The jitter keeps two drains that have both backed off from retrying at the same moment.
-        pause_s = max(backoff_s(tries, *self._pauses_s), try_s) * random.uniform(0.5, 1.5)
-        if self._stop.wait(min(pause_s, self._deadline.left_s())):
+        delay_s = max(backoff_s(tries, *self._delays_s), attempt_duration_s) * random.uniform(0.5, 1.5)
+        if self._stop.wait(min(delay_s, self._deadline.left_s())):
             raise ElectionAborted(
                 f"interrupted; {obstacle.text}",
                 may_take_effect=True,

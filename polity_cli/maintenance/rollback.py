@@ -1,4 +1,7 @@
-"""Undoes a drain if no standby can start one of the node's services. This is the third phase of a drain."""
+"""Undoes a drain if no standby can start one of the node's services. This is the third phase of a drain.
+
+A node's *drain mark* is an internal role that it holds for as long as it is drained.
+"""
 
 from contextlib import suppress
 from functools import partial
@@ -10,7 +13,7 @@ from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.errors import StillWorking
 from polity_cli.maintenance.arrival import MoveBack
-from polity_cli.maintenance.moved_services import Failure, way_back
+from polity_cli.maintenance.moved_services import Failure, undrain_hint
 from polity_cli.maintenance.retry_loop import RetryLoop, decided, soon
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
@@ -19,11 +22,11 @@ from polity_cli.system.clock import Deadline
 def roll_back(retry_loop: RetryLoop, node: str, mark_term: int, failure: Failure) -> NoReturn:
     """Undrain the node if that is safe, wait for the service, and raise StillWorking with the result."""
     retry_loop.until(partial(_undrain_if_safe, node, mark_term, failure))
-    back = MoveBack(failure.arrival, node)
+    move_back = MoveBack(failure.arrival, node)
     with suppress(StillWorking):
-        retry_loop.until(back.look)
+        retry_loop.until(move_back.look)
     raise StillWorking(
-        f"{node} is not drained, because {failure.text}. {back.outcome}",
+        f"{node} is not drained, because {failure.text}. {move_back.outcome}",
         hint="run `polity status` to see what to fix on the standbys, and then drain again",
     )
 
@@ -39,7 +42,7 @@ def _undrain_if_safe(node: str, mark_term: int, failure: Failure, session: Sessi
         raise StillWorking(
             f"{node} is drained, but {failure.text}",
             hint=f"before you shut down {node}, check that the service is up on another node: "
-            f"see `polity status`. {way_back(node)}",
+            f"see `polity status`. {undrain_hint(node)}",
         )
 
 

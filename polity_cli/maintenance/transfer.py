@@ -1,4 +1,8 @@
-"""Implements `polity transfer` and `Polity.run_transfer`: check, transfer, and wait for the service."""
+"""Implements `polity transfer` and `Polity.run_transfer`: check, transfer, and wait for the service.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A *guard* is a
+condition on the current holder or term.
+"""
 
 from functools import partial
 from typing import NamedTuple
@@ -94,10 +98,12 @@ class Transfer:
 
     def await_service(self, retry_loop: RetryLoop, outcome: Outcome) -> TargetStartup:
         """Wait until the service is stable on the target of a successful transfer. Raises StillWorking."""
-        given = outcome.tenure
-        assert given is not None
-        target = str(given.holder)
-        startup = TargetStartup(self._seat, given.term - 1, [target], reporting_nodes(self._view, self._seat))
+        new_tenure = outcome.tenure
+        assert new_tenure is not None
+        target = str(new_tenure.holder)
+        startup = TargetStartup(
+            self._seat, new_tenure.term - 1, [target], reporting_nodes(self._view, self._seat)
+        )
         wait_until_up(retry_loop, startup, target, outcome.previous_holder)
         return startup
 
@@ -108,14 +114,16 @@ class Transfer:
         if current.tenure is None:
             return current
         # Half of the time is kept for the transfer itself.
-        should_expire = self._check(session, current.tenure, to, deadline.within(deadline.left_s() / 2))
+        should_expire = self._check_transfer(
+            session, current.tenure, to, deadline.within(deadline.left_s() / 2)
+        )
         if should_expire:
             write = partial(move_service, session, reason=request.reason.strip() or _DEFAULT_REASON)
         else:
             write = partial(session.transfer, reason=request.reason)
         return write(role, to=to, holder=request.holder, term=request.term, deadline=deadline, retry=retry)
 
-    def _check(self, session: Session, tenure: Tenure, to: str, deadline: Deadline) -> bool:
+    def _check_transfer(self, session: Session, tenure: Tenure, to: str, deadline: Deadline) -> bool:
         """Raise an error if the transfer must not happen now. Otherwise return whether it should expire."""
         request, seat = self._request, self._seat
         try:
@@ -154,7 +162,7 @@ class Transfer:
         request, seat = self._request, self._seat
         all_objections = objections(view, seat, to)
         if not request.force:
-            all_objections = _resolve_doubts(session, view, seat, to, all_objections, deadline)
+            all_objections = _recheck_target(session, view, seat, to, all_objections, deadline)
         force = view.lock(seat).is_unused if request.force is None else request.force
         result = ruling(Operation.TRANSFER, all_objections, force=force, wait_for_jobs=request.wait_for_jobs)
         if wait := enforce(session, view, seat, result, self.warnings):
@@ -171,7 +179,7 @@ class _JobRunning(StillWorking):
     """A transfer has to wait for a `--with` job."""
 
 
-def _resolve_doubts(
+def _recheck_target(
     session: Session, view: View, seat: str, to: str, all_objections: list[Objection], deadline: Deadline
 ) -> list[Objection]:
     """Return the objections, corrected by further queries where the view leaves the target in doubt."""

@@ -2,6 +2,8 @@
 
 Standbys of older versions do not join the queue. A node's absence from the queue therefore proves nothing,
 unless both its voter and the role's recent holders run a current version.
+
+A *place* is a waiting process's entry in the role's queue.
 """
 
 from collections.abc import Sequence
@@ -24,7 +26,7 @@ STANDBY_WAIT_S = 3.0
 """How long a run that was started just before the transfer may take to enter the queue."""
 _POLL_S = 0.25
 """The interval between polls, each of which may query all voters."""
-_ANSWER_S = 2.0
+_QUERY_TIMEOUT_S = 2.0
 """The query timeout, which is long enough for a hook.
 
 Voters of earlier versions never respond, and so delay the transfer by this much.
@@ -37,24 +39,24 @@ def read_target(session: Session, seat: str, node: str, deadline: Deadline, *, w
     A standby that was started just before the transfer gets `wait_s` to join the queue.
     """
     if wait_s:
-        _await_place(session, seat, node, deadline.within(min(wait_s, deadline.left_s() / 2)))
+        _await_queue_entry(session, seat, node, deadline.within(min(wait_s, deadline.left_s() / 2)))
     return read_view(session, [seat], target=node, fresh_s=NOW_S, deadline=deadline)
 
 
-def _await_place(session: Session, seat: str, node: str, deadline: Deadline) -> None:
-    view = read_queue_view(session, seat, deadline.within(_ANSWER_S))
+def _await_queue_entry(session: Session, seat: str, node: str, deadline: Deadline) -> None:
+    view = read_queue_view(session, seat, deadline.within(_QUERY_TIMEOUT_S))
     while view.queues and node not in view.places(seat):
         sleep(min(_POLL_S, deadline.left_s()))
         if not deadline.left_s():
             return
-        view = read_queue_view(session, seat, deadline.within(_ANSWER_S))
+        view = read_queue_view(session, seat, deadline.within(_QUERY_TIMEOUT_S))
 
 
 def may_wait_unseen(session: Session, view: View, seat: str, node: str, deadline: Deadline) -> bool:
     """Return whether a node that is not in the view's queue may still be a standby. Raises SerfError."""
     try:
         for name in view.names_of(seat):
-            if is_queued(session, name, node, deadline.within(_ANSWER_S)) is not False:
+            if is_queued(session, name, node, deadline.within(_QUERY_TIMEOUT_S)) is not False:
                 return True
         # A voter change that could not carry over all leases has also dropped the queue entries.
         if any(lease.older_s for lease in session.leases(seat, deadline=deadline)):
@@ -62,10 +64,10 @@ def may_wait_unseen(session: Session, view: View, seat: str, node: str, deadline
         log = session.tenures(seat, current=view.tenure(seat), deadline=deadline)
     except NoQuorum:
         return True
-    return _may_have_earlier_run(log, node)
+    return _may_have_old_version_run(log, node)
 
 
-def _may_have_earlier_run(log: Sequence[HistoryEntry], node: str) -> bool:
+def _may_have_old_version_run(log: Sequence[HistoryEntry], node: str) -> bool:
     """Return whether an earlier version may have held the role since a run on `node` last held it."""
     for entry, before in zip_longest(log, log[1:]):
         assert entry is not None
