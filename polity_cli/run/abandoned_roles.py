@@ -1,4 +1,9 @@
-"""Releases the roles that killed processes on this node still hold, or may still win."""
+"""Releases the roles that killed processes on this node still hold, or may still win.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. The *run file* is
+the local lock file that records which role and term a process holds. A *block* is the Python code inside
+`with polity.hold(...)`.
+"""
 
 import os
 from collections.abc import Container
@@ -38,7 +43,7 @@ class AbandonedRoles:
     """
 
     def __init__(self, settings: Settings, node: str, delay_s: float) -> None:
-        self._place = settings.state_dir, settings.namespace, node
+        self._state_location = settings.state_dir, settings.namespace, node
         self._delay_s = delay_s
         self._attempts: dict[RunRecord | None, _ReleaseAttempts] = {}
         """Keyed by the content of each abandoned run file."""
@@ -48,7 +53,7 @@ class AbandonedRoles:
         earlier = self._attempts
         self._attempts = {}
         roles = set()
-        for role, _, lock in orphans(*self._place):
+        for role, _, lock in orphans(*self._state_location):
             record = lock.record()
             delay_s = 0.0 if record and (record.is_block or record.is_lent) else self._delay_s
             attempts = earlier.get(record, _ReleaseAttempts(0, monotonic() + delay_s))

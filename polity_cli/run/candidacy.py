@@ -1,4 +1,10 @@
-"""Runs the election for a role, and ensures that each run gets a term of its own."""
+"""Runs the election for a role, and ensures that each run gets a term of its own.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
+state of a role during one term: its holder, or the fact that it is vacant. A `Job` holds the options of any
+run, including a service or a lock. The *run file* is the local lock file that records which role and term a
+process holds.
+"""
 
 from polity_cli.client.explain import error_of, slot_taken
 from polity_cli.client.role_names import answered
@@ -18,7 +24,7 @@ from polity_cli.run.handover import is_run_here
 from polity_cli.run.job import Job
 from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS, Cause, ending_of, lease_over
 from polity_cli.run.run_locks import RunLock
-from polity_cli.run.slots.runs import known_as_done, not_run, slot_paused
+from polity_cli.run.slots.runs import finished_slot_error, not_run, slot_paused_error
 from polity_cli.run.slots.slot_user import noted
 from polity_cli.run.takeover import HolderWatch, LeaseVerdict, seems_alive
 from polity_cli.system.clock import Deadline
@@ -29,40 +35,40 @@ class HolderInDoubt(LostElection):
 
 
 class Candidacy:
-    """Runs the elections of one run. After a lost election, `lost_in` is the winner's tenure."""
+    """Runs the elections of one run. After a lost election, `winning_tenure` is the winner's tenure."""
 
     def __init__(self, frontend: Frontend) -> None:
         self._frontend = frontend
         self._watches: dict[str, HolderWatch] = {}
         """The lease observer for each seat name."""
-        self._found_taken: dict[str, Tenure] = {}
+        self._first_seen_held: dict[str, Tenure] = {}
         """For a lock without --wait: the tenure in which each seat was first found taken."""
-        self.lost_in: Tenure | None = None
+        self.winning_tenure: Tenure | None = None
 
     def win(self, session: Session, job: Job, lock: RunLock) -> Tenure | None:
         """Win the role. Returns None if the caller should try again at once. Raises PolityError."""
-        if done := known_as_done(session, job):
+        if done := finished_slot_error(session, job):
             raise done
         deadline = Deadline(job.timeout_s)
-        if taken := self._found_taken.get(job.role):
+        if taken := self._first_seen_held.get(job.role):
             # Only read the role, because an election would win it if the holder has finished.
             outcome = session.query(job.role, deadline=deadline)
             current = answered(job.role, outcome, session.electorate())
             if current.term == taken.term:
-                return self._contest(session, job, lock, outcome)
+                return self._take_over_or_lose(session, job, lock, outcome)
             if current.holder != session.node and not _was_abandoned(session, job, taken, current):
-                raise _was_taken(job, taken)
-        return self._request(session, job, lock, deadline)
+                raise _already_held_error(job, taken)
+        return self._request_role(session, job, lock, deadline)
 
-    def _request(self, session: Session, job: Job, lock: RunLock, deadline: Deadline) -> Tenure | None:
-        """Hold an election and act on its outcome. The result is that of `win`."""
+    def _request_role(self, session: Session, job: Job, lock: RunLock, deadline: Deadline) -> Tenure | None:
+        """Hold an election. Return the tenure that was won, or None if the caller should try again."""
         lock.write(job.role, 0)  # the term is not known yet
         try:
             outcome = self._elect(session, job, deadline)
         except NoQuorum:
             lock.clear()
             raise
-        if _is_overtaken(outcome):
+        if _is_superseded(outcome):
             return None
         tenure = outcome.tenure
         error = error_of((Purpose.ELECT, job.role), outcome, session.electorate(), session.last_members)
@@ -71,7 +77,7 @@ class Candidacy:
         if isinstance(error, LostElection | NoQuorum | SlotTaken):
             lock.clear()  # this election won nothing, and cannot win later
         if isinstance(error, LostElection):
-            return self._contest(session, job, lock, outcome)
+            return self._take_over_or_lose(session, job, lock, outcome)
         if isinstance(error, SlotTaken):
             error = not_run(session, job, tenure) or error
         if error is not None:
@@ -114,7 +120,7 @@ class Candidacy:
         """
         lock.clear()  # if the next query fails, the agent must not release a role that another run is using
         if is_run_here(session, job.role, held, Deadline(job.query_timeout_s)):
-            raise _busy(job.role, session.node)
+            raise _invisible_run_error(job.role, session.node)
         self._frontend.before_own_term(session, job.role, held)
         lock.write(job.role, 0)
         outcome = session.transfer(
@@ -132,20 +138,20 @@ class Candidacy:
             return None
         return _tenure_after_transfer(session, job, outcome)
 
-    def _contest(self, session: Session, job: Job, lock: RunLock, lost: Outcome) -> Tenure | None:
+    def _take_over_or_lose(self, session: Session, job: Job, lock: RunLock, lost: Outcome) -> Tenure | None:
         """Take over if the holder's lease has expired and the job allows it, or raise LostElection."""
         held = lost.tenure
         assert held is not None
         if job.is_skipped_in(held):
-            raise slot_paused(job)
+            raise slot_paused_error(job)
         if not (job.wait or job.slot):
-            self._found_taken.setdefault(job.role, held)
+            self._first_seen_held.setdefault(job.role, held)
         state = self._evaluate_holder(session, job, held)
         if state is LeaseVerdict.LAPSED and _may_take_over(job, held):
             return self._take_over(session, job, lock, held)
-        self.lost_in = held
+        self.winning_tenure = held
         is_in_doubt = state is LeaseVerdict.UNKNOWN and self._is_worth_a_retry(session, job, held)
-        raise lost_to(session, job, lost, HolderInDoubt if is_in_doubt else LostElection)
+        raise lost_election_error(session, job, lost, HolderInDoubt if is_in_doubt else LostElection)
 
     def _evaluate_holder(self, session: Session, job: Job, held: Tenure) -> LeaseVerdict:
         """Determine whether the holder is alive. Query the voters only if that affects this job."""
@@ -206,7 +212,7 @@ def _was_abandoned(session: Session, job: Job, taken: Tenure, current: Tenure) -
     return reason.startswith(NOT_STARTED) or ending_of(reason).cause in (Cause.KILLED, Cause.LEASE_OVER)
 
 
-def _was_taken(job: Job, taken: Tenure) -> LostElection:
+def _already_held_error(job: Job, taken: Tenure) -> LostElection:
     assert taken.holder is not None
     return LostElection(
         f"{taken.holder} held {job.role} (term {taken.term}) when this node requested it",
@@ -230,19 +236,19 @@ def _may_leave_slot_free(job: Job, held: Tenure) -> bool:
 
 def _tenure_after_transfer(session: Session, job: Job, outcome: Outcome) -> Tenure | None:
     """Return the tenure that a transfer acquired, or None if it has already ended. Raises PolityError."""
-    if _is_overtaken(outcome):
+    if _is_superseded(outcome):
         return None
     if error := error_of((Purpose.TRANSFER, job.role), outcome, session.electorate()):
         raise error
     return outcome.tenure
 
 
-def _is_overtaken(outcome: Outcome) -> bool:
+def _is_superseded(outcome: Outcome) -> bool:
     """Return whether the role has changed again, which makes the operation's unknown outcome irrelevant."""
     return outcome.verdict is Verdict.UNKNOWN and outcome.tenure is not None
 
 
-def lost_to(
+def lost_election_error(
     session: Session, job: Job, outcome: Outcome, kind: type[LostElection] = LostElection
 ) -> LostElection:
     """Return the error for a job whose role is held by another node according to `outcome`."""
@@ -257,7 +263,7 @@ def lost_to(
     return kind(str(error), holder=error.holder, term=error.term, is_gone=needs_help, hint=error.hint)
 
 
-def run_under_way(role: str, node: str) -> Busy:
+def already_running_error(role: str, node: str) -> Busy:
     return Busy(
         f"another `polity run` of {role} is already running on {node}",
         hint=Hint(
@@ -271,10 +277,10 @@ def leave_term(lock: RunLock, role: str, node: str, current: Tenure | None) -> N
     """Clear the run file, because the term is over. Raises Busy if another run on `node` has the role now."""
     lock.clear()
     if current is not None and current.holder == node:
-        raise _busy(role, node)
+        raise _invisible_run_error(role, node)
 
 
-def _busy(role: str, node: str) -> Busy:
+def _invisible_run_error(role: str, node: str) -> Busy:
     return Busy(
         f"a command may be running for {role} on {node}, started by a `polity run` that is not visible from "
         "here",

@@ -1,4 +1,7 @@
-"""Creates a run for each attempt of a `polity run` command, and collects the results."""
+"""Creates a run for each attempt of a `polity run` command, and collects the results.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it.
+"""
 
 from collections.abc import Callable
 from enum import StrEnum
@@ -66,7 +69,7 @@ class CommandRuns:
         self._frontend = frontend
         self._new_work = new_work
         self._load_settings = load_settings
-        self._failures = failures
+        self._survivable_errors = failures
 
     @property
     def is_slot_free(self) -> bool:
@@ -80,7 +83,7 @@ class CommandRuns:
         self.latest = run
         try:
             ended = run.execute()
-        except self._failures:
+        except self._survivable_errors:
             self.is_working = run.has_started
             if not run.has_started:
                 run.close()

@@ -12,6 +12,9 @@ late heartbeat starts one depends on the cause:
 - If the agent itself does not respond, it may be hung. The renewer starts while the grace period still leaves
   enough time to retry Serf queries.
 - If the voters are only slow, no renewer starts, because voters handle heartbeats before anything else.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. The *electorate*
+is the voter list.
 """
 
 import os
@@ -37,21 +40,21 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import HEARTBEAT_S
 
-_NEWS_AFTER_S = 0.02
+_SUBSCRIBE_AFTER_S = 0.02
 """The delay before subscribing to a role's changes, so that short holds avoid the cost of a subscription."""
-_LONGEST_PAUSE_S = 5.0
+_MAX_RETRY_DELAY_S = 5.0
 """The maximum delay between failed heartbeats. Older agents treat each one as a malformed message."""
 _TICK_S = 0.05
 """How often to check for role changes and overdue roles while a heartbeat is unanswered."""
-_BY_SERF_S = 2.0
+_SERF_CONFIRMATION_S = 2.0
 """Enough time for a confirmation through Serf, even if one query is lost."""
-_MOST_RENEWING = 16
+_MAX_CONCURRENT_RENEWALS = 16
 """The limit on concurrent renewals.
 
 All roles of a process become overdue together, and each query needs a session with about five file
 descriptors.
 """
-_NO_HEARTBEATS = (
+_NO_HEARTBEATS_REASON = (
     "heartbeats require `polity agent`, no voter change in progress, and a lease of at most "
     f"{MAX_HEARTBEAT_LEASE_S} s"
 )
@@ -108,7 +111,7 @@ class Confirmer:
             except BaseException:
                 with _lock:
                     thread.roles = ()
-                    thread.retire()  # a role that was added in the meantime will lose its lease
+                    thread.unregister()  # a role that was added in the meantime will lose its lease
                 raise
         self.is_started = True
 
@@ -148,7 +151,7 @@ class Confirmer:
         bounds = self.bounds
         agent_missed_s = agent_heard_s + max(2 * HEARTBEAT_S, bounds.wait_limit_s)
         # Reserve most of the time for Serf, which can lose one query in five just after nodes have failed.
-        for_serf_s = max(_BY_SERF_S, 2 * (bounds.grace_s - bounds.heartbeat_s) / 3)
+        for_serf_s = max(_SERF_CONFIRMATION_S, 2 * (bounds.grace_s - bounds.heartbeat_s) / 3)
         last_chance_s = self._confirmed_s + bounds.grace_s - for_serf_s
         return max(self.late_s, agent_missed_s, last_chance_s)
 
@@ -176,10 +179,10 @@ class Confirmer:
     def on_failure(self, *, is_answered: bool) -> None:
         """Schedule a retry after a failed heartbeat. `is_answered` is True if a quorum replied."""
         self._failures += 1
-        longest_s = min(self._longest_pause_s(is_answered), _LONGEST_PAUSE_S)
+        longest_s = min(self._max_retry_delay_s(is_answered), _MAX_RETRY_DELAY_S)
         self.due_s = boottime_s() + backoff_s(self._failures, self.bounds.wait_limit_s / 4, longest_s)
 
-    def _longest_pause_s(self, is_answered: bool) -> float:
+    def _max_retry_delay_s(self, is_answered: bool) -> float:
         if boottime_s() < self._confirmed_s + self.bounds.grace_s:
             # Renewers do not scale to hundreds of roles, so heartbeats must resume within the grace period.
             return self.bounds.wait_limit_s
@@ -223,7 +226,7 @@ class _HeartbeatThread:
         self._agent_heard_s = -inf
         self.roles: tuple[Confirmer, ...] = ()
         self.limiters: dict[Bounds, threading.Semaphore] = defaultdict(
-            partial(threading.Semaphore, _MOST_RENEWING)
+            partial(threading.Semaphore, _MAX_CONCURRENT_RENEWALS)
         )
         """One semaphore per `Bounds`, so that short leases never queue behind long leases' slow queries."""
         self.changed = Stop()
@@ -236,9 +239,9 @@ class _HeartbeatThread:
                     self._step(roles, follower)
         finally:
             with _lock:
-                self.retire()  # matters only after a bug; the leases then expire
+                self.unregister()  # matters only after a bug; the leases then expire
 
-    def retire(self) -> None:
+    def unregister(self) -> None:
         if _heartbeat_threads.get(self._key) is self:
             del _heartbeat_threads[self._key]
 
@@ -247,7 +250,7 @@ class _HeartbeatThread:
         with _lock:
             self.changed = Stop()
             if not self.roles:
-                self.retire()
+                self.unregister()
             return self.roles
 
     def _step(self, roles: Sequence[Confirmer], follower: Follower) -> None:
@@ -256,14 +259,14 @@ class _HeartbeatThread:
         due = [role for role in roles if role.due_s <= now_s]
         if due:
             self._confirm(due[:MAX_LEASES_PER_HEARTBEAT], follower)
-        late_s = self._help_late_roles(
+        late_s = self._renew_overdue_roles(
             Confirmer.late_between_heartbeats_s, "its heartbeats are not accepted by a quorum"
         )
-        follow_s = self._follow(roles, follower)
+        follow_s = self._update_subscriptions(roles, follower)
         heartbeat_s = min(role.due_s for role in roles)
-        self._hear_news(follower, min(late_s, follow_s, heartbeat_s) - boottime_s())
+        self._wait_for_notifications(follower, min(late_s, follow_s, heartbeat_s) - boottime_s())
 
-    def _hear_news(self, follower: Follower, timeout_s: float) -> None:
+    def _wait_for_notifications(self, follower: Follower, timeout_s: float) -> None:
         """Wait for change notifications, and query a quorum about each role that has a later term."""
         terms = follower.wait(timeout_s, stop=self.changed)
         if not terms:
@@ -273,9 +276,9 @@ class _HeartbeatThread:
             if term > role.lease.term:
                 role.ask_now(f"a later term, {term}, was announced")
 
-    def _follow(self, roles: Sequence[Confirmer], follower: Follower) -> float:
+    def _update_subscriptions(self, roles: Sequence[Confirmer], follower: Follower) -> float:
         """Subscribe to the roles that have been held long enough. Return when the next one is due."""
-        from_s = {role: role.held.confirmed_s + _NEWS_AFTER_S for role in roles}
+        from_s = {role: role.held.confirmed_s + _SUBSCRIBE_AFTER_S for role in roles}
         now_s = boottime_s()
         wanted = {role for role in roles if from_s[role] <= now_s}
         if wanted != self._followed:
@@ -288,7 +291,7 @@ class _HeartbeatThread:
             self._followed = wanted
         return min((at_s for at_s in from_s.values() if at_s > now_s), default=inf)
 
-    def _help_late_roles(self, late_s: Callable[[Confirmer], float], why: str) -> float:
+    def _renew_overdue_roles(self, late_s: Callable[[Confirmer], float], why: str) -> float:
         """Start a renewer for each overdue role. Return when the next role becomes overdue."""
         now_s = boottime_s()
         for role in self.roles:
@@ -296,15 +299,15 @@ class _HeartbeatThread:
                 role.ask_now(why)
         return min(map(late_s, self.roles), default=inf)
 
-    def _help_during(self, heartbeat: SentHeartbeat) -> float:
-        """Call `_help_late_roles` with deadlines that reflect the agent's reports on this heartbeat."""
+    def _renew_overdue_during(self, heartbeat: SentHeartbeat) -> float:
+        """Call `_renew_overdue_roles` with deadlines that reflect the agent's reports on this heartbeat."""
         if heartbeat.expects_quorum:
-            return self._help_late_roles(
+            return self._renew_overdue_roles(
                 lambda role: role.late_on_healthy_paths_s(self._agent_heard_s),
                 "the local `polity agent` is not responding",
             )
         why = f"its heartbeats do not reach a quorum; suspect connections: {sorted(heartbeat.doubted)}"
-        return self._help_late_roles(lambda role: role.late_s, why)
+        return self._renew_overdue_roles(lambda role: role.late_s, why)
 
     def _confirm(self, due: Sequence[Confirmer], follower: Follower) -> None:
         """Send the two heartbeats of a confirmation, and report the result to each role."""
@@ -313,7 +316,7 @@ class _HeartbeatThread:
         renewed = [role for role in due if self._can_send_heartbeats(role, electorate)]
         for role in due:
             if role not in renewed and not role.has_renewer:
-                role.ask_now(_NO_HEARTBEATS)
+                role.ask_now(_NO_HEARTBEATS_REASON)
         asked_s = boottime_s()
         is_answered = False
         for _ in range(2):
@@ -345,8 +348,8 @@ class _HeartbeatThread:
             if left_s <= 0:
                 break
             if boottime_s() >= asked_s + _TICK_S:
-                self._hear_news(follower, 0)
-            late_in_s = self._help_during(heartbeat) - boottime_s()
+                self._wait_for_notifications(follower, 0)
+            late_in_s = self._renew_overdue_during(heartbeat) - boottime_s()
             timeout_s = max(0.0, min(left_s, late_in_s, _TICK_S))
             if self._sender.listen(heartbeat, timeout_s):
                 self._agent_heard_s = boottime_s()

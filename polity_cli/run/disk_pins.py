@@ -15,6 +15,8 @@ removed.
 The marker also records whether the pin blocks all starts (`polity pin --no-start`). An existing pin gets that
 block through a transfer with such a marker, and is a disk pin from then on. No other kind of pin directly
 follows a pin, so the random claim of an ordinary pin is never mistaken for that marker.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from polity_cli.client.session import Session
@@ -24,18 +26,20 @@ from polity_cli.consensus.tenure import PAUSED, PINNED, Tenure
 from polity_cli.system.clock import Deadline
 
 # The voters store these claim prefixes, so they must not change.
-_AFTER_FAILURE = PINNED + b"f"
-_DURING_PAUSE = PINNED + b"p"
-_NO_START = PINNED + b"F"
-_NO_START_DURING_PAUSE = PINNED + b"P"
-_PAUSE_MARKS = (_DURING_PAUSE, _NO_START_DURING_PAUSE)
+_AFTER_FAILURE_MARK = PINNED + b"f"
+_DURING_PAUSE_MARK = PINNED + b"p"
+_NO_START_MARK = PINNED + b"F"
+_NO_START_DURING_PAUSE_MARK = PINNED + b"P"
+_PAUSE_MARKS = (_DURING_PAUSE_MARK, _NO_START_DURING_PAUSE_MARK)
 
 
 def is_request(role: Tenure) -> bool:
+    """Return whether this tenure of a role is a request for a disk pin."""
     return role.is_pinned
 
 
 def is_pause_or_its_request(role: Tenure) -> bool:
+    """Return whether the role is paused, or a disk pin request has replaced its pause."""
     return role.is_paused or (is_request(role) and role.claim.startswith(_PAUSE_MARKS))
 
 
@@ -51,23 +55,24 @@ def blocks_starts(lock: Tenure) -> bool:
 
 
 def _has_no_start_mark(tenure: Tenure) -> bool:
-    return tenure.is_pinned and tenure.claim.startswith((_NO_START, _NO_START_DURING_PAUSE))
+    return tenure.is_pinned and tenure.claim.startswith((_NO_START_MARK, _NO_START_DURING_PAUSE_MARK))
 
 
 def no_start_mark(lock: Tenure) -> bytes:
     """Return the mark that makes this existing pin block all starts."""
-    return _NO_START_DURING_PAUSE if suspends_pause(lock) else _NO_START
+    return _NO_START_DURING_PAUSE_MARK if suspends_pause(lock) else _NO_START_MARK
 
 
 def suspends_pause(lock: Tenure) -> bool:
+    """Return whether this is a disk pin whose removal must restore a pause."""
     return is_disk_pin(lock) and lock.claim.startswith(_PAUSE_MARKS)
 
 
 def mark_after(role: Tenure, *, no_start: bool = False) -> bytes:
     """Return the mark of a request or a pin that follows this tenure of the role."""
     if no_start or _has_no_start_mark(role):
-        return _NO_START_DURING_PAUSE if is_pause_or_its_request(role) else _NO_START
-    return _DURING_PAUSE if is_pause_or_its_request(role) else _AFTER_FAILURE
+        return _NO_START_DURING_PAUSE_MARK if is_pause_or_its_request(role) else _NO_START_MARK
+    return _DURING_PAUSE_MARK if is_pause_or_its_request(role) else _AFTER_FAILURE_MARK
 
 
 def request(

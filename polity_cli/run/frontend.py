@@ -1,4 +1,7 @@
-"""Defines how a run interacts with its caller: stop requests and progress messages."""
+"""Defines how a run interacts with its caller: stop requests and progress messages.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it.
+"""
 
 import logging
 from collections.abc import Callable, Iterator

@@ -37,6 +37,9 @@ When the voter list changes, active leases are copied to the new voters (`consen
 they cannot all be listed, the rest share one expiry time, `older_s`. The next holder waits for that too,
 unless the command of the immediately preceding tenure is known to have exited. The exit of an older command
 is not enough, because the remaining voters may not know about a later one.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
+state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from typing import NamedTuple
@@ -67,7 +70,7 @@ def wait_for_runs(
     if tenure.released or tenure.term <= 1:
         return Wait()
     leases = session.leases(role, deadline=deadline)
-    latest = _latest(leases)
+    latest = _latest_lease(leases)
     older_s = max(lease.older_s for lease in leases)
     if latest.term > tenure.term:
         return Wait()  # this tenure is over, as the next query will show
@@ -79,6 +82,7 @@ def wait_for_runs(
     # Limit this query. If a dead node delayed our first lease beyond the wait, other runs would take over.
     if not has_ended and not _has_ended(session, role, latest, min(left_s, ANSWER_S)):
         return Wait(max(0, left_s - int(boottime_s() - answered_s)), latest.node, latest.term)
+    # The previous holder's term is 2 lower, because the term in between is reserved for a vacancy.
     is_of_preceding_tenure = latest.term >= tenure.term - 2
     return Wait() if is_of_preceding_tenure else Wait(older_s)
 
@@ -88,7 +92,7 @@ def is_run_here(session: Session, role: str, tenure: Tenure, deadline: Deadline)
 
     Raises NoQuorum, SerfError.
     """
-    latest = _latest(session.leases(role, deadline=deadline))
+    latest = _latest_lease(session.leases(role, deadline=deadline))
     is_its_lease = (latest.node, latest.term) == (session.node, tenure.term)
     return is_its_lease and latest.left_s > 0 and not _has_ended(session, role, latest, ANSWER_S)
 
@@ -103,11 +107,11 @@ def is_held_by_run(session: Session, role: str, tenure: Tenure, deadline: Deadli
 
 def is_outlived(session: Session, role: str, term: int, deadline: Deadline) -> bool:
     """Return whether this term's lease has expired or a later term has one. Raises NoQuorum, SerfError."""
-    latest = _latest(session.leases(role, deadline=deadline))
+    latest = _latest_lease(session.leases(role, deadline=deadline))
     return latest.term > term or (latest.term == term and not latest.left_s)
 
 
-def _latest(leases: list[Lease]) -> Lease:
+def _latest_lease(leases: list[Lease]) -> Lease:
     return max(leases, key=lambda lease: (lease.term, lease.left_s))
 
 

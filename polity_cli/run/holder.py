@@ -12,6 +12,9 @@ returns. The drivers are `runner.py` for a command, `units/supervisor/` for a ma
 - The lease is renewed only before the deadline. A hung driver does not extend the deadline, so its lease
   expires.
 - While the work is *pinned*, no other node can start it (`pins.py`), so the deadline does not apply.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. *Work* is the
+command, service or Python code that the role protects.
 """
 
 from enum import Enum
@@ -66,12 +69,12 @@ class Holder:
         self._started_s = inf
         self._stopped_s = inf
         self._notices: list[Notice] = []
-        self._is_doubtful = False
+        self._is_unconfirmed = False
         self._has_passed_check = False
-        self._doubts = 0
+        self._contact_losses = 0
         self._failed_checks = 0
         """How many health checks in a row have failed."""
-        self._failed_rows = 0
+        self._failure_streaks = 0
 
     def step(self, now_s: float) -> HolderOrder:
         """Return what the driver must do now. Call this after each event, and at `wake_s`."""
@@ -153,13 +156,13 @@ class Holder:
         if self.lost:
             return
         if isinstance(answer, PolityError):
-            self._doubt(answer, self.deadline_s - now_s)
+            self._warn_unconfirmed(answer, self.deadline_s - now_s)
         elif (answer.holder, answer.term) == (self._node, self._term):
             self.deadline_s = max(self.deadline_s, asked_s + self._job.bounds.grace_s)
-            if self._is_doubtful:
+            if self._is_unconfirmed:
                 text = f"contact with the voters is restored: {self._node} still holds {self._job.role}"
-                self._notices.append(Notice(INFO, text, self._doubts))
-            self._is_doubtful = False
+                self._notices.append(Notice(INFO, text, self._contact_losses))
+            self._is_unconfirmed = False
         else:
             holder = f"{answer.holder} holds it" if answer.holder else "it is vacant"
             self.lose(f"{holder} (term {answer.term})", now_s)
@@ -192,24 +195,24 @@ class Holder:
 
     def on_deadline(self, now_s: float) -> None:
         """Mark the role as lost. The watchdog may enforce a deadline before it receives an extension."""
-        silence = f"{UNCONFIRMED}{self._job.bounds.grace_s:g} s"
-        self.lose(silence if self._started_s < inf else TOO_OLD, now_s)
+        reason = f"{UNCONFIRMED}{self._job.bounds.grace_s:g} s"
+        self.lose(reason if self._started_s < inf else TOO_OLD, now_s)
 
     def _expire(self, now_s: float) -> None:
         if now_s >= self.expires_s:
             self.on_deadline(now_s)
 
-    def _doubt(self, error: PolityError, left_s: float) -> None:
-        if not self._is_doubtful:
-            self._doubts += 1
+    def _warn_unconfirmed(self, error: PolityError, left_s: float) -> None:
+        if not self._is_unconfirmed:
+            self._contact_losses += 1
             work = self._job.unit or "the work"
             shown_s = round(left_s, 1 if left_s < 2 else 0)
             consequence = f"Unless a quorum of voters responds, {work} will be stopped in {shown_s:g} s"
             if self.is_pinned:
                 consequence = f"It is pinned, so {work} keeps running"
             text = f"cannot confirm that {self._node} still holds {self._job.role}: {error}. {consequence}"
-            self._notices.append(Notice(WARNING, text, self._doubts))
-        self._is_doubtful = True
+            self._notices.append(Notice(WARNING, text, self._contact_losses))
+        self._is_unconfirmed = True
 
     def _count_check(self, failure: str, now_s: float) -> None:
         """Count the result of one health check, by Docker's rules."""
@@ -218,7 +221,9 @@ class Holder:
         assert check is not None
         if not failure:
             if self._failed_checks:
-                self._notices.append(Notice(INFO, f"{role} passes its health check again", self._failed_rows))
+                self._notices.append(
+                    Notice(INFO, f"{role} passes its health check again", self._failure_streaks)
+                )
             self._failed_checks = 0
             self._has_passed_check = True
         elif self._has_passed_check or now_s >= min(now_s, self._started_s) + check.start_period_s:
@@ -226,9 +231,9 @@ class Holder:
             if self._failed_checks >= check.retries:
                 self.fail(failure, now_s)
             elif self._failed_checks == 1:
-                self._failed_rows += 1
+                self._failure_streaks += 1
                 text = (
                     f"{role} failed a health check, and will be stopped after {check.retries} failures "
                     "in a row"
                 )
-                self._notices.append(Notice(WARNING, f"{text}: {failure}", self._failed_rows))
+                self._notices.append(Notice(WARNING, f"{text}: {failure}", self._failure_streaks))

@@ -1,4 +1,8 @@
-"""Defines the options of a run, and the timing limits that its command must observe."""
+"""Defines the options of a run, and the timing limits that its command must observe.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. A `Job` holds the
+options of any run, including a service or a lock.
+"""
 
 import signal
 from math import ceil, inf
@@ -21,7 +25,7 @@ It is long enough to send mail, and short enough that a job that runs every minu
 does not overrun.
 """
 CLOCKS_DIFFER = 1.1 / 0.9
-"""Linux lets a clock run up to a tenth too fast or too slow while it is corrected (adjtimex(2))."""
+"""The largest ratio between two clocks' rates. Linux may slew each by up to 10% (adjtimex(2))."""
 
 
 class Bounds(NamedTuple):
@@ -164,6 +168,7 @@ class Job(NamedTuple):
 
     @property
     def plain_slot(self) -> str:
+        """The slot without the suffix of a retry."""
         return split_attempt(self.slot)[0]
 
     @property

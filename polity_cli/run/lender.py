@@ -1,4 +1,7 @@
-"""Gives other users' processes access to the agent's state directory (see `transport/lending.py`)."""
+"""Gives other users' processes access to the agent's state directory (see `transport/lending.py`).
+
+The *run file* is the local lock file that records which role and term a process holds.
+"""
 
 import os
 from contextlib import suppress
@@ -18,7 +21,7 @@ class RunFileService:
     """
 
     def __init__(self, state_dir: str, namespace: str, node: str) -> None:
-        self._place = state_dir, namespace, node
+        self._state_location = state_dir, namespace, node
         self._node = node
         self._ledger: Ledger | None = None
         self._failures = 0
@@ -26,25 +29,26 @@ class RunFileService:
     def open_run_file(self, role: str) -> FileIO | None:
         flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK
         try:
-            file = FileIO(os.open(file_of_role(*self._place, role, "run"), flags, 0o600), "r+")
+            file = FileIO(os.open(file_of_role(*self._state_location, role, "run"), flags, 0o600), "r+")
             with suppress(OSError):
                 if not os.fstat(file.fileno()).st_size:
                     # Touch the file, or it might be removed as unused before the borrower locks it.
                     os.utime(file.fileno())
             return file
         except OSError as error:
-            self._log("cannot open a run file for another user", error)
+            self._log_failure("cannot open a run file for another user", error)
             return None
 
     def save_end(self, role: str, term: int, polity: bytes) -> None:
+        """Record in the ledger that the command of `term` has exited. `polity` is the cluster ID."""
         if not 0 < term <= MAX_TERM:
             return
         try:
-            self._ledger = self._ledger or Ledger.open(ledger_path(*self._place), self._node)
+            self._ledger = self._ledger or Ledger.open(ledger_path(*self._state_location), self._node)
             self._ledger.save_end(check_role(role), term, polity)
         except PolityError as error:
-            self._log("cannot record that another user's command has exited", error)
+            self._log_failure("cannot record that another user's command has exited", error)
 
-    def _log(self, what: str, error: Exception) -> None:
+    def _log_failure(self, what: str, error: Exception) -> None:
         self._failures += 1
         logger.warning("%s: %s", what, error, extra=occurrence(self._failures))

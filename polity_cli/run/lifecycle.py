@@ -16,6 +16,10 @@ Whenever this process might hold the role, the role is recorded in the run file 
 `polity agent` or the next run release it if the process is killed.
 
 Terminals and signals are handled by `Frontend` and `RunWork`, not here.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
+state of a role during one term: its holder, or the fact that it is vacant. A `Job` holds the options of any
+run, including a service or a lock. *Work* is the command, service or Python code that the role protects.
 """
 
 import signal
@@ -72,7 +76,7 @@ from polity_cli.run.slots.runs import is_too_old, refusal, too_old
 from polity_cli.run.spread import priority_of
 from polity_cli.run.takeover import first_lease_s
 from polity_cli.run.unfit import UnfitStandby
-from polity_cli.run.use import is_service, record_if_locked_out, record_use, use_of
+from polity_cli.run.use import is_service, record_use, record_use_if_held_permanently, use_of
 from polity_cli.run.waiter import Waiter
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.clock import Deadline, backoff_s, boottime_s
@@ -123,11 +127,11 @@ class Run:
         self._candidacy = Candidacy(frontend)
         self._waiter = Waiter(job, client, frontend)
         self.local_lock = LocalLock(frontend, self._waiter)
-        self._unfit = UnfitStandby(frontend)
+        self._unfit_standby = UnfitStandby(frontend)
         self._reporter = reporter or Reporter(client, job)
         self._owns_reporter = reporter is None
         self._drain = DrainWatch()
-        self._is_cleared = False
+        self._has_passed_drain_check = False
         """Whether a quorum has confirmed, since the win, that neither a drain nor a pause applies."""
         self._ended_up_to: Counter[str] = Counter()
         """For each seat, the term up to which no command is running on this node."""
@@ -156,9 +160,9 @@ class Run:
         except BaseException:
             self._release_unused()
             raise
-        return self.work_under(held)
+        return self.run_and_release(held)
 
-    def work_under(self, held: HeldRole) -> Ended:
+    def run_and_release(self, held: HeldRole) -> Ended:
         """Run the work, and release the role. The role may have been won before this process called exec."""
         self.held = held
         self.local_lock.current = held.lock
@@ -188,7 +192,7 @@ class Run:
         except BaseException as error:
             self._work.dismiss()
             if isinstance(error, PolityError | KeyboardInterrupt):
-                self._sign_off()
+                self._withdraw_from_queue()
             raise
         finally:
             self._waiter.close()
@@ -252,7 +256,7 @@ class Run:
             self.node = session.node
             self.uses_hooks = not session.has_agent
             if self.held is not None:  # an earlier attempt has won the role, and then failed
-                return self._complete_hand_over(session, settings, self.held)
+                return self._complete_handover(session, settings, self.held)
             if not self._choose_seat(session, settings):
                 return None
             self._work.check_may_request(session, self.job)
@@ -267,20 +271,20 @@ class Run:
                     # Confirm before leaving the local gate (`client/gate.py`), because the runs that lost are
                     # waiting for the slot to be marked as used.
                     return self._confirm(session, held)
-            return self._complete_hand_over(session, settings, held)
+            return self._complete_handover(session, settings, held)
 
-    def _complete_hand_over(self, session: Session, settings: Settings, held: HeldRole) -> HeldRole | None:
+    def _complete_handover(self, session: Session, settings: Settings, held: HeldRole) -> HeldRole | None:
         """Perform the steps that follow the election, without blocking other commands on this node."""
-        if not self._is_cleared:
-            with self._as_holder(session, held):
+        if not self._has_passed_drain_check:
+            with self._admitted_as_holder(session, held):
                 self._release_if_barred(session, held)
         has_waited = self._wait_for_earlier_commands(session, held)
         if has_waited:
             self._release_if_unfit(session, settings, held)
-        with self._as_holder(session, held):
+        with self._admitted_as_holder(session, held):
             return self._confirm(session, held)
 
-    def _as_holder(self, session: Session, held: HeldRole) -> AbstractContextManager[None]:
+    def _admitted_as_holder(self, session: Session, held: HeldRole) -> AbstractContextManager[None]:
         """Queue at the local gate, but only briefly: other runs take over if the first lease is late."""
         bounds = self.job.bounds
         wait_s = min(bounds.slack_s, first_lease_s(bounds) / 3)
@@ -289,7 +293,7 @@ class Run:
     # Between two attempts
 
     def _may_retry(self, error: PolityError) -> bool:
-        if self._stop.is_set() or self._is_final(error):
+        if self._stop.is_set() or self._is_permanent_error(error):
             return False
         has_role = self.held is not None
         if has_role and self._waiter.is_out_of_time:
@@ -302,7 +306,7 @@ class Run:
             return True
         return isinstance(error, HolderInDoubt) or self._waiter.may_try_next_seat(error)
 
-    def _is_final(self, error: PolityError) -> bool:
+    def _is_permanent_error(self, error: PolityError) -> bool:
         """Return whether this error is permanent, so that waiting cannot help."""
         if isinstance(error, FoundingRefused):  # the missing voters may still come
             return False
@@ -319,8 +323,8 @@ class Run:
     def _prepare_next_attempt(self, error: PolityError) -> None:
         """Prepare for the next attempt after this error."""
         self._unlock()
-        tenure = self._candidacy.lost_in
-        self._candidacy.lost_in = None
+        tenure = self._candidacy.winning_tenure
+        self._candidacy.winning_tenure = None
         self._waiter.after_failure(error, tenure, has_role=self.held is not None)
 
     def _unlock(self) -> None:
@@ -330,12 +334,12 @@ class Run:
             self.local_lock.close()
             self.local_lock.current = None
 
-    def _sign_off(self) -> None:
+    def _withdraw_from_queue(self) -> None:
         """Tell the voters that this run has stopped waiting: remove its queue entry or `unfit` note."""
         self._waiter.give_up()
-        if self._unfit.is_noted:
+        if self._unfit_standby.is_noted:
             with suppress(PolityError), self._client.session(limit_s=ANSWER_S) as session:
-                self._unfit.withdraw(session)
+                self._unfit_standby.withdraw(session)
 
     # Before step 1: choosing the seat
 
@@ -346,7 +350,7 @@ class Run:
             self._role = self._resolve_name(session)
         self._reporter.connect(session, self._role)
         if is_too_old(self.job):
-            raise self._slot_refusal(session) or too_old(self.job)
+            raise self._slot_error(session) or too_old(self.job)
         policy = settings.failover_of(self._role)
         configured = policy.priority if policy else 0
         priority = priority_of(session.node, configured, self.job.prefer, is_unfit=self._reporter.is_unfit)
@@ -358,11 +362,11 @@ class Run:
         except NotFit as error:
             self._leave_as_unfit(session, error)
             # An ineligible run holds no election, so it would never find out that its slot has been used.
-            if self.job.slot and self.job.wait and (used := self._slot_refusal(session)):
+            if self.job.slot and self.job.wait and (used := self._slot_error(session)):
                 raise used from None
             raise
         self._reporter.tell(Phase.STANDBY)
-        self._unfit.withdraw(session)
+        self._unfit_standby.withdraw(session)
         if not seat:
             return False
         self.job = self.job._replace(role=seat_name(self._role, seat), seat=seat)
@@ -400,9 +404,9 @@ class Run:
             self._reporter.tell(Phase.STANDBY)
         self._waiter.leave_queue(session)
         if not self._stop.is_set():
-            self._unfit.on_unfit(session, self.job, why)
+            self._unfit_standby.on_unfit(session, self.job, why)
 
-    def _slot_refusal(self, session: Session) -> SlotTaken | None:
+    def _slot_error(self, session: Session) -> SlotTaken | None:
         """Return the error for a slot that a quorum knows to be used or paused."""
         with suppress(NoQuorum, NotFounded), self._waiter.admitted(session, Caller.OTHER):
             return refusal(session, self.job._replace(role=self._role))
@@ -426,8 +430,8 @@ class Run:
         try:
             tenure = self._candidacy.win(session, job, lock)
         except LostElection:
-            if self._candidacy.lost_in is not None and not job.wait:  # a waiter does this itself
-                record_if_locked_out(session, job, self._candidacy.lost_in)
+            if self._candidacy.winning_tenure is not None and not job.wait:  # a waiter does this itself
+                record_use_if_held_permanently(session, job, self._candidacy.winning_tenure)
             raise
         if tenure is None:
             return None
@@ -449,7 +453,7 @@ class Run:
         )
         self._reporter.tell(Phase.STARTING, seat=self.job.role, term=tenure.term)
         self._earlier_until_s = 0.0
-        self._is_cleared = False
+        self._has_passed_drain_check = False
         self.was_released = False
         # Write after setting `held`, so that `execute` releases the role if the disk is full.
         lock.write(self.job.role, tenure.term)
@@ -479,7 +483,7 @@ class Run:
             self.held = None
             raise
         self._check_clock(session, held)
-        self._is_cleared = True
+        self._has_passed_drain_check = True
 
     def _check_unpaused(self, session: Session, deadline: Deadline) -> None:
         """Raise Paused if seat 1 is paused. A run that has won seat 1 does not need to check."""
@@ -510,7 +514,7 @@ class Run:
             if polls:
                 pause_s = backoff_s(polls, first_s, _LONGEST_POLL_S)
                 self._stop.wait(min(self._earlier_until_s - boottime_s(), pause_s))
-            with self._as_holder(session, held):
+            with self._admitted_as_holder(session, held):
                 if not self._is_earlier_running(session, held):
                     return polls > 0
             if self._waiter.is_out_of_time:
@@ -537,7 +541,7 @@ class Run:
             self._earlier_until_s = until_s
         left_s = self._earlier_until_s - boottime_s()
         if left_s <= 0:
-            why = _why_free(held.tenure, wait)
+            why = _why_no_wait(held.tenure, wait)
             logger.debug("%s: not waiting for a previous holder in term %d, because %s", role, term, why)
             self._ended_up_to[role] = term  # this term's command has not started yet
             return False
@@ -641,7 +645,7 @@ class Run:
             self._reporter.close()
 
 
-def _why_free(tenure: Tenure, wait: Wait) -> str:
+def _why_no_wait(tenure: Tenure, wait: Wait) -> str:
     """Return why the winner of this tenure need not wait any longer, for the log."""
     if tenure.term <= 1:
         return "no node has held the role before"

@@ -1,6 +1,9 @@
 """Acquires the node-local lock on a role, so that a node runs only one command for the role at a time.
 
 This is step 1 of `lifecycle.py`. `run_locks.py` implements the lock file itself.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *block* is the
+Python code inside `with polity.hold(...)`.
 """
 
 from functools import partial
@@ -10,7 +13,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.errors import (
     PolityError,
 )
-from polity_cli.run.candidacy import run_under_way
+from polity_cli.run.candidacy import already_running_error
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.handover import is_outlived
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
@@ -40,16 +43,16 @@ class LocalLock:
         has_other_run = partial(has_runner, settings.namespace, session.node, role, agent=address)
         # The agent also holds the lock, for at most this long, while it releases a killed run's role.
         deadline = Deadline(QUERY_TIMEOUT_S)
-        passes_frozen = self._may_pass_frozen_block(session, job, settings)
+        passes_frozen = self._is_locked_by_frozen_block(session, job, settings)
         if self._waiter.is_out_of_time and not passes_frozen and not job.slot and has_other_run():
-            raise run_under_way(role, session.node)
+            raise already_running_error(role, session.node)
         while (lock := self._try_lock(session, job, settings, address, passes_frozen=passes_frozen)) is None:
             if self._frontend.stop.is_set():
                 raise not_started()
             # The other run may be another job that is about to use this job's slot, which must be reported.
             may_wait = bool(job.slot) and not self._waiter.is_out_of_time
             if not deadline.left_s() or (not may_wait and has_other_run()):
-                raise self._locked_out(session, job)
+                raise self._lock_busy_error(session, job)
             self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
             self._frontend.stop.wait(_POLL_S)
         return lock
@@ -75,7 +78,7 @@ class LocalLock:
             )
         return self.current
 
-    def _may_pass_frozen_block(self, session: Session, job: Job, settings: Settings) -> bool:
+    def _is_locked_by_frozen_block(self, session: Session, job: Job, settings: Settings) -> bool:
         """Return whether the local lock belongs to a block whose lease has expired."""
         if not (job.is_block and job.takes_over):
             return False
@@ -90,8 +93,8 @@ class LocalLock:
         deadline = Deadline(self._waiter.limited(QUERY_TIMEOUT_S))
         return term > 0 and is_outlived(session, job.role, term, deadline)
 
-    def _locked_out(self, session: Session, job: Job) -> PolityError:
+    def _lock_busy_error(self, session: Session, job: Job) -> PolityError:
         """Return the error for a lock that is in use. For a job, it describes the state of the slot."""
         if job.slot and (error := not_run(session, job)):
             return error
-        return run_under_way(job.role, session.node)
+        return already_running_error(job.role, session.node)

@@ -29,7 +29,7 @@ def check_eligible(policy: FailoverPolicy | None, node: str, stop: Stop) -> None
     """Run the role's `only_if` command, if there is one. Raises NotFit unless it succeeds."""
     if policy is None or not policy.only_if:
         return
-    why = _why_unfit(policy, node, stop)
+    why = _why_ineligible(policy, node, stop)
     if why != "":
         raise check_failed(
             f"{node} is not eligible to hold {policy.role}: {why or 'interrupted'}",
@@ -38,31 +38,31 @@ def check_eligible(policy: FailoverPolicy | None, node: str, stop: Stop) -> None
         )
 
 
-def _why_unfit(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
-    """Call `_poll` safely. If SIGCHLD is ignored, `subprocess` would report every exit as a success."""
+def _why_ineligible(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
+    """Call `_run_check` safely. If SIGCHLD is ignored, `subprocess` would report every exit as a success."""
     if signal.getsignal(signal.SIGCHLD) is not signal.SIG_IGN:
-        return _poll(policy, node, stop)
+        return _run_check(policy, node, stop)
     if current_thread() is not main_thread():  # only the main thread can change a handler
-        return _poll_with_proof(policy, node, stop)
+        return _run_check_with_marker_file(policy, node, stop)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     try:
-        return _poll(policy, node, stop)
+        return _run_check(policy, node, stop)
     finally:
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)
 
 
-def _poll_with_proof(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
+def _run_check_with_marker_file(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
     """Run the check through a shell, which creates a file after a success."""
     with TemporaryDirectory() as folder:
-        proof = os.path.join(folder, "fit")
-        only_if = "/bin/sh", "-c", '"$@" && : >"$0"', proof, *policy.only_if
-        why = _poll(policy._replace(only_if=only_if), node, stop)
-        if why == "" and not os.path.exists(proof):
+        marker_file = os.path.join(folder, "fit")
+        only_if = "/bin/sh", "-c", '"$@" && : >"$0"', marker_file, *policy.only_if
+        why = _run_check(policy._replace(only_if=only_if), node, stop)
+        if why == "" and not os.path.exists(marker_file):
             return "only_if has failed"
         return why
 
 
-def _poll(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
+def _run_check(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
     """Run the check. Return the reason for a failure, an empty string on success, or None if stopped."""
     check = FitnessCheck(policy, node)
     try:

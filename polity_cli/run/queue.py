@@ -1,4 +1,7 @@
-"""Maintains a waiting run's entry in the role's queue (`consensus/places.py`), and computes its position."""
+"""Maintains a waiting run's entry in the role's queue (`consensus/places.py`), and computes its position.
+
+A *place* is a waiting process's entry in the role's queue.
+"""
 
 import os
 from contextlib import suppress
@@ -22,12 +25,12 @@ PLACE_S = 90
 
 Each renewal costs a commit on every voter, and happens more than 30 s before the entry expires.
 """
-_MISSING_S = 10.0
+_RENEW_IF_MISSING_S = 10.0
 """The delay before renewing an entry that a voter does not list.
 
 The voter may have rebooted, but it may also be unable to store entries, so do not retry immediately.
 """
-SILENT_VOTERS_S = 60.0
+UNANSWERED_QUEUE_RETRY_S = 60.0
 """The retry delay for unanswered queue queries. Older voters do not support them, and log each one."""
 
 
@@ -52,28 +55,28 @@ class QueueView:
         self._ahead: list[Place] = []
         self._skipped = 0
         """The number of additional entries ahead that the excerpt omits."""
-        self._heard_s = -inf
+        self._last_read_s = -inf
         self._excerpts_from_s = inf
         """When to start requesting excerpts instead of the whole queue. Infinite until the queue is long."""
 
     @property
     def is_known(self) -> bool:
-        return self._heard_s > -inf
+        return self._last_read_s > -inf
 
     def read(
         self, session: Session, own: Place | None, deadline: Deadline, *, is_local: bool
     ) -> RoleQueue | None:
-        """Return `RoleQueue.excerpt`, or None if no voter answers. Raises SerfError, LedgerError."""
+        """Return the queue near `own`, or None if no voter answers. Raises SerfError, LedgerError."""
         self._own = own or self._own
         excerpt = None
         if own is not None and not is_local:
             excerpt = self._ask_for_excerpt(session, own, deadline)
-        excerpt = excerpt or self._cut_from_whole(session, deadline)
+        excerpt = excerpt or self._excerpt_of_full_queue(session, deadline)
         if excerpt is None:
             return None
         queue, self._skipped = excerpt
         self._ahead = [place for place in queue.places if place.is_ahead_of(self._own)]
-        self._heard_s = monotonic()
+        self._last_read_s = monotonic()
         return queue
 
     def _ask_for_excerpt(
@@ -83,23 +86,23 @@ class QueueView:
             return None
         excerpt = excerpt_of(session, self._role, own, deadline=deadline)
         if excerpt is None:
-            self._excerpts_from_s = monotonic() + SILENT_VOTERS_S
+            self._excerpts_from_s = monotonic() + UNANSWERED_QUEUE_RETRY_S
         return excerpt
 
-    def _cut_from_whole(self, session: Session, deadline: Deadline) -> tuple[RoleQueue, int] | None:
-        whole = queue_of(session, self._role, deadline=deadline)
-        if whole is None:
+    def _excerpt_of_full_queue(self, session: Session, deadline: Deadline) -> tuple[RoleQueue, int] | None:
+        full_queue = queue_of(session, self._role, deadline=deadline)
+        if full_queue is None:
             return None
-        if len(whole.places) > NEAREST and self._excerpts_from_s == inf:
+        if len(full_queue.places) > NEAREST and self._excerpts_from_s == inf:
             self._excerpts_from_s = -inf
-        return whole.excerpt(self._own)
+        return full_queue.excerpt(self._own)
 
-    def forget_if_lapsed(self) -> None:
+    def drop_expired_entries(self) -> None:
         """Drop entries that must have expired. Call this when a quorum replies but no queue is returned."""
-        if monotonic() > self._heard_s + PLACE_S:
+        if monotonic() > self._last_read_s + PLACE_S:
             self._ahead = []
             self._skipped = 0
-            self._heard_s = -inf
+            self._last_read_s = -inf
 
     def position(self, session: Session) -> Position:
         """Count the live waiters ahead, extrapolating for the unlisted ones. Raises SerfError."""
@@ -121,7 +124,7 @@ class OwnPlace:
         self.place = Place(session.node, priority, queue.next_ticket(time()), number)
         self._role = role
         self._renewed_s = -inf
-        self._answered = 0
+        self._answered_request = 0
         """The latest liveness request from a drain that a renewal has answered."""
 
     def renew(self, session: Session, queue: RoleQueue | None, deadline: Deadline) -> None:
@@ -129,7 +132,7 @@ class OwnPlace:
         session.renew_place(self._role, self.place, PLACE_S, deadline=deadline)
         self._renewed_s = monotonic()
         if queue is not None:
-            self._answered = queue.question
+            self._answered_request = queue.question
 
     def step_back(self, queue: RoleQueue) -> None:
         """Move behind all waiters with the same priority. The next `renew` sends this to the voters."""
@@ -147,16 +150,16 @@ class OwnPlace:
 
     def is_asked(self, queue: RoleQueue | None) -> bool:
         """Return whether a drain is waiting for this entry to be renewed (`maintenance/confirmation.py`)."""
-        return queue is not None and queue.question not in (0, self._answered)
+        return queue is not None and queue.question not in (0, self._answered_request)
 
     def renew_at_s(self, every_s: float, queue: RoleQueue | None) -> float:
         """Return when to renew: sooner if `queue` lacks this entry, and immediately if a drain asks."""
         if self.is_asked(queue):
             return -inf
         is_missing = queue is not None and self.place not in queue.places
-        return self._renewed_s + (_MISSING_S if is_missing else every_s)
+        return self._renewed_s + (_RENEW_IF_MISSING_S if is_missing else every_s)
 
-    def has_lapsed_neighbour(self, queue: RoleQueue) -> bool:
+    def has_expired_local_waiter(self, queue: RoleQueue) -> bool:
         """Return whether another local waiter's entry has expired.
 
         That process may be suspended, and still receive the agent's notifications instead of this one.

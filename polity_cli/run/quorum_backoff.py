@@ -14,11 +14,11 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import backoff_s
 from polity_cli.system.log import logger
 
-_LONGEST_PAUSE_S = 60.0
+_MAX_DELAY_S = 60.0
 """The maximum delay between attempts without a quorum. It is long because queries pile up at hooks."""
-_AGENTS_PAUSE_S = 15.0
+_MAX_DELAY_WITH_AGENT_S = 15.0
 """The maximum delay on a node that runs `polity agent`, where queries do not pile up."""
-_NODES_PER_PAUSE = 10
+_NODES_PER_DELAY_STEP = 10
 """If the queue is unknown, every node may have a competing run.
 
 The maximum delay is then multiplied by the number of nodes divided by this.
@@ -54,9 +54,11 @@ class QuorumBackoff:
         is_voter_back = bool(voters - earlier_voters)
         if has_agent and not had_agent:
             self.failures = 0  # the other agents may be starting too
-        seats.locate(session)
-        crowd = seats.slowness if seats.has_position else max(1.0, len(alive) / _NODES_PER_PAUSE)
-        until_s = self._failed_s + jitter * self._backoff_s(job, seats, crowd, has_agent=has_agent)
+        seats.update_position(session)
+        contention = (
+            seats.delay_factor if seats.has_position else max(1.0, len(alive) / _NODES_PER_DELAY_STEP)
+        )
+        until_s = self._failed_s + jitter * self._backoff_s(job, seats, contention, has_agent=has_agent)
         if not self.failures or is_voter_back or monotonic() >= until_s:
             why = (
                 "a voter or `polity agent` is reachable again"
@@ -71,13 +73,13 @@ class QuorumBackoff:
             )
             self._failed_s = -inf
             return None
-        return min(until_s, monotonic() + min(POLL_S * crowd, LONGEST_SLEEP_S))
+        return min(until_s, monotonic() + min(POLL_S * contention, LONGEST_SLEEP_S))
 
-    def _backoff_s(self, job: Job, seats: Seats, crowd: float, *, has_agent: bool) -> float:
-        """Return the current retry delay. `crowd` grows with the number of competing runs."""
+    def _backoff_s(self, job: Job, seats: Seats, contention: float, *, has_agent: bool) -> float:
+        """Return the current retry delay. `contention` grows with the number of competing runs."""
         bounds = job.bounds
-        longest_s = _LONGEST_PAUSE_S
+        longest_s = _MAX_DELAY_S
         if has_agent:
-            alone_s = min(max(self._query_interval_s, bounds.lease_s), _AGENTS_PAUSE_S)
-            longest_s = min(crowd * alone_s, longest_s)
-        return backoff_s(self.failures, bounds.check_s * seats.slowness, longest_s)
+            uncontended_s = min(max(self._query_interval_s, bounds.lease_s), _MAX_DELAY_WITH_AGENT_S)
+            longest_s = min(contention * uncontended_s, longest_s)
+        return backoff_s(self.failures, bounds.check_s * seats.delay_factor, longest_s)

@@ -91,7 +91,7 @@ def lease_over(holder: str | None) -> str:
 
 
 class Cause(Enum):
-    """Why a run ended. `ending_of` parses it from a reason, and `_MEANINGS` lists its consequences."""
+    """Why a run ended. `ending_of` parses it from a reason, and `_EFFECTS` lists its consequences."""
 
     ENDED = "ended"
     """The command ended by itself."""
@@ -130,7 +130,7 @@ class _CauseEffects(Flag):
 
 _CRASH = _CauseEffects.FAILURE | _CauseEffects.UNPLANNED | _CauseEffects.RETRY
 _LOSS = _CauseEffects.LOST_LEASE | _CauseEffects.OUTAGE | _CauseEffects.UNPLANNED | _CauseEffects.RETRY
-_MEANINGS = {
+_EFFECTS = {
     Cause.ENDED: _CRASH,
     Cause.TIMED_OUT: _CRASH,
     Cause.UNHEALTHY: _CRASH,
@@ -163,40 +163,40 @@ class Ending(NamedTuple):
     @property
     def is_failure(self) -> bool:
         """Whether the work failed on its node, as opposed to being stopped or interrupted."""
-        return self._means(_CauseEffects.FAILURE)
+        return self._has_effect(_CauseEffects.FAILURE)
 
     @property
     def is_unplanned(self) -> bool:
         """Whether running work has stopped although nobody had asked for that."""
-        return self._means(_CauseEffects.UNPLANNED)
+        return self._has_effect(_CauseEffects.UNPLANNED)
 
     @property
     def is_lost_lease(self) -> bool:
         """Whether the work stopped because its node lost contact with a quorum."""
-        return self._means(_CauseEffects.LOST_LEASE)
+        return self._has_effect(_CauseEffects.LOST_LEASE)
 
     @property
     def calls_for_retry(self) -> bool:
         """Whether this proves that a job did not complete. A manual recall proves nothing."""
-        return self._means(_CauseEffects.RETRY)
+        return self._has_effect(_CauseEffects.RETRY)
 
     @property
     def is_withdrawn(self) -> bool:
         """Whether the role was withdrawn from a run that may have been alive and well."""
-        return self._means(_CauseEffects.WITHDRAWN)
+        return self._has_effect(_CauseEffects.WITHDRAWN)
 
     @property
     def may_be_outage(self) -> bool:
         """Whether the node may have been partitioned or down. After a power loss, runs count as killed."""
-        return self._means(_CauseEffects.OUTAGE)
+        return self._has_effect(_CauseEffects.OUTAGE)
 
     @property
     def is_by_others(self) -> bool:
         """Whether another node has ended the term, because the holder was silent."""
-        return self._means(_CauseEffects.BY_OTHERS)
+        return self._has_effect(_CauseEffects.BY_OTHERS)
 
-    def _means(self, flag: _CauseEffects) -> bool:
-        return self.code != 0 and flag in _MEANINGS[self.cause]
+    def _has_effect(self, flag: _CauseEffects) -> bool:
+        return self.code != 0 and flag in _EFFECTS[self.cause]
 
 
 _PATTERNS = {
@@ -260,6 +260,7 @@ def is_requested_move(entry: HistoryEntry, previous: HistoryEntry | None) -> boo
     A run transfers a role only to start a new term on the holder, or in a failover. A requested move always
     has a reason, so an entry whose reason was lost counts as a failover.
     """
+    # A transfer increases the term by 2, because it skips the term of the vacancy.
     if not entry.is_transfer or previous is None or previous.term != entry.term - 2:
         return False
     return (

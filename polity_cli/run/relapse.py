@@ -13,26 +13,28 @@ from polity_cli.errors import Busy
 from polity_cli.run.job import Job
 from polity_cli.system.clock import Deadline, backoff_s
 
-_FIRST_S = 5.0
+_FIRST_DELAY_S = 5.0
 """The initial delay between starts. It is longer than a restart by systemd takes."""
-_LONGEST_S = 60.0
+_MAX_DELAY_S = 60.0
 """The maximum delay, which limits how long a repaired service stays down."""
-_EVERYWHERE = 6
+_FAILURES_TO_DELAY_ALL = 6
 """After this many failures, nodes that have not tried yet also wait.
 
 Otherwise the service would cycle rapidly through a large cluster.
 """
-_ENTRIES = 4 * _EVERYWHERE
-"""Each run adds two entries to the log, and some runs end in other ways."""
+_LOG_ENTRIES_TO_READ = 4 * _FAILURES_TO_DELAY_ALL
+"""How much of the log to read. Each run adds two entries, and some runs end in other ways."""
 
 
 class RetryDelayed(Busy):
     """The seat is vacant, but this node waits because the service has just failed."""
 
 
-def pause_before(session: Session, job: Job, role: str, vacancy: Tenure) -> tuple[float, Busy] | None:
+def restart_delay_for(session: Session, job: Job, role: str, vacancy: Tenure) -> tuple[float, Busy] | None:
     """Return how long to delay requesting a vacant seat and why, or None for no delay. Raises NoQuorum."""
-    log = session.tenures(role, current=vacancy, limit=_ENTRIES, deadline=Deadline(job.query_timeout_s))
+    log = session.tenures(
+        role, current=vacancy, limit=_LOG_ENTRIES_TO_READ, deadline=Deadline(job.query_timeout_s)
+    )
     left_s = pause_s(log, session.node, time())
     if not left_s:
         return None
@@ -53,8 +55,8 @@ def pause_s(log: Sequence[HistoryEntry], node: str, now: float) -> float:
     if not runs:
         return 0.0
     has_tried = any(run.holder == node for run in runs)
-    if not has_tried and len(streak) < _EVERYWHERE:
+    if not has_tried and len(streak) < _FAILURES_TO_DELAY_ALL:
         return 0.0
-    delay_s = backoff_s(len(streak) - 1, _FIRST_S, _LONGEST_S)
+    delay_s = backoff_s(len(streak) - 1, _FIRST_DELAY_S, _MAX_DELAY_S)
     left_s = max(0.0, runs[0].at + delay_s - now)
     return min(left_s, delay_s)  # the voters' clocks may be ahead

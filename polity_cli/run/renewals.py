@@ -1,4 +1,7 @@
-"""Passes confirmation results from background threads to the thread that drives a `Holder`."""
+"""Passes confirmation results from background threads to the thread that drives a `Holder`.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant.
+"""
 
 from collections import deque
 from collections.abc import Callable
@@ -56,7 +59,7 @@ class Renewals:
                 self.held = self.held._replace(electorate=answer.electorate)
                 asked_s = -inf  # the new cluster has no lease yet
                 answer = answer.tenure
-            if isinstance(answer, PolityError) or not self._sets_aside(answer):
+            if isinstance(answer, PolityError) or not self._save_if_tolerated(answer):
                 self.holder.on_answer(asked_s, answer, boottime_s())
             if isinstance(answer, Tenure) and self.held.is_held_in(answer):
                 self.confirmed_s = max(self.confirmed_s, asked_s)
@@ -86,7 +89,7 @@ class Renewals:
             holder.covered_until_s - boottime_s(),
         )
 
-    def _sets_aside(self, tenure: Tenure) -> bool:
+    def _save_if_tolerated(self, tenure: Tenure) -> bool:
         """Return whether to hide this tenure from the holder. If so, save it in `other_tenure`."""
         if not self._tolerates(tenure) or self.held.is_held_in(tenure):
             return False

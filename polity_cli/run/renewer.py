@@ -1,6 +1,9 @@
 """Confirms a role with `Renew` and `who` queries, as the fallback for heartbeats.
 
 These queries work with every voter and transport, but each renewal requires a commit to disk.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. The *electorate*
+is the voter list.
 """
 
 from collections.abc import Callable
@@ -18,9 +21,9 @@ from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import GOSSIP_TICK_S
 
-_SHORTEST_PAUSE_S = 0.02
+_MIN_DELAY_S = 0.02
 """The minimum delay between queries, even after `hurry`, which limits the load from a contended role."""
-_SHORTEST_LIMIT_S = 0.8
+_MIN_TIMEOUT_S = 0.8
 """The minimum timeout for a confirmation.
 
 Over Serf, each of its two round trips takes one gossip interval, or two if a message is lost.
@@ -69,7 +72,7 @@ class Renewer:
         self._held = held
         self._on_answer = on_answer
         self._stopped = Stop(stop)
-        self._hurried = Stop(self._stopped)
+        self._wake_early = Stop(self._stopped)
         self._asked_s = held.confirmed_s
         self._confirmed_s = held.confirmed_s
         self._next_query_s = -inf
@@ -82,33 +85,33 @@ class Renewer:
 
     def hurry(self) -> None:
         """Ask again without waiting for the next check."""
-        self._hurried.set()
+        self._wake_early.set()
 
     def run(self) -> None:
         while not self._stopped.is_set():
-            self._hurried = Stop(self._stopped)
+            self._wake_early = Stop(self._stopped)
             self._asked_s = boottime_s()
             try:
                 with self._limiter:
                     if self._stopped.is_set() or not self._goes_on():
                         return
                     tenure = self._ask()
-                pause_s = self._pause_after_answer_s()
+                delay_s = self._delay_after_answer_s()
                 self._on_answer(self._asked_s, tenure)
             except PolityError as error:
-                pause_s = self._pause_after_error_s()
+                delay_s = self._delay_after_error_s()
                 if not self._stopped.is_set():
                     self._on_answer(self._asked_s, error)
             # Count from when the query was sent, because a slow reply leaves little of the grace period.
-            next_s = self._asked_s + pause_s
-            self._stopped.wait(min(_SHORTEST_PAUSE_S, next_s - boottime_s()))
-            self._hurried.wait(next_s - boottime_s())
+            next_s = self._asked_s + delay_s
+            self._stopped.wait(min(_MIN_DELAY_S, next_s - boottime_s()))
+            self._wake_early.wait(next_s - boottime_s())
 
     def _ask(self) -> Tenure:
         """Renew the lease, and return the tenure that a quorum then reports. Raises PolityError."""
         held = self._held
         bounds = held.job.bounds
-        limit_s = min(QUERY_TIMEOUT_S, max(_SHORTEST_LIMIT_S, bounds.grace_s / 2))
+        limit_s = min(QUERY_TIMEOUT_S, max(_MIN_TIMEOUT_S, bounds.grace_s / 2))
         # Let other holders on this node go first, while the grace period has room for two confirmations.
         wait_until_s = self._confirmed_s + min(bounds.slack_s, bounds.grace_s - 2 * self._took_s)
         with (
@@ -152,14 +155,14 @@ class Renewer:
         else:
             raise NoQuorum(f"cannot reach a quorum of voters; Serf shows {len(alive)} voters alive")
 
-    def _pause_after_answer_s(self) -> float:
+    def _delay_after_answer_s(self) -> float:
         """Return the delay until the next query. It grows after a slow reply, to limit the load on Serf."""
         bounds = self._held.job.bounds
         if self._took_s < GOSSIP_TICK_S:
             return bounds.check_s
         return max(bounds.check_s, bounds.given_lease_s / 4)
 
-    def _pause_after_error_s(self) -> float:
+    def _delay_after_error_s(self) -> float:
         """Return the delay until the next query, so that several fit into the remaining grace period."""
         if self._has_lapsed():
             return QUERY_TIMEOUT_S

@@ -2,6 +2,9 @@
 
 The agent replies with whether the node is `unfit`, and with the log level for a supervisor. A run also works
 without an agent, and its work never waits for this connection.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. A `WorkReport`
+(`work`) is one node's status report on one service or job.
 """
 
 import threading
@@ -27,7 +30,7 @@ from polity_cli.wire.report import STEADY_S, TELL, LostQuorum, Origin, Phase, Sh
 
 _RECONNECT_S = 3.0
 """The initial reconnect delay. It is short, so that a restarted agent quickly learns what is running."""
-_WITHOUT_AGENT_S = 60.0
+_MAX_RECONNECT_S = 60.0
 """The maximum reconnect delay. On a node that votes through a hook, each attempt costs a call to Serf."""
 
 
@@ -39,13 +42,13 @@ class Reporter:
 
     def __init__(self, client: Client, job: Job, members: tuple[str, ...] = (), fence: str = "") -> None:
         self._client = client
-        self._work = _definition(job)._replace(members=members, fence=fence)
+        self._work = _initial_report(job)._replace(members=members, fence=fence)
         self._lock = threading.Lock()
         self._link: AgentLink | None = None
         self._node = ""
         self._since_s = monotonic()
         """When the current phase began."""
-        self._was_steady = False
+        self._was_stable = False
         """Whether the latest start succeeded, so that a later failure does not count as a failed start."""
         self._is_unfit = False
         self._has_thread = False
@@ -109,9 +112,9 @@ class Reporter:
     def _begin_phase(self, phase: Phase) -> None:
         """Restart the phase's clock, and note whether the service was up for long enough."""
         if phase == Phase.STARTING:
-            self._was_steady = False
+            self._was_stable = False
         elif self._work.phase == Phase.UP and monotonic() >= self._since_s + STEADY_S:
-            self._was_steady = True
+            self._was_stable = True
         self._since_s = monotonic()
 
     def describe(self, **fields: Any) -> None:
@@ -142,7 +145,7 @@ class Reporter:
     def on_end(self, failure: str, *, has_succeeded: bool = False) -> None:
         """Report that the work has stopped. `failure` is empty unless the work itself failed."""
         self.tell(Phase.STOPPING)
-        if self._work.kind == Kind.SERVICE and failure and not self._was_steady:
+        if self._work.kind == Kind.SERVICE and failure and not self._was_stable:
             self.on_failed_start(failure)
         elif self._work.kind == Kind.JOB and has_succeeded:
             with self._lock:
@@ -166,7 +169,7 @@ class Reporter:
     def override_start_result(self, *, is_excused: bool) -> None:
         """Override whether the next stop counts as a failed start, for cases that the phases do not cover."""
         with self._lock:
-            self._was_steady = is_excused
+            self._was_stable = is_excused
 
     def on_failed_start(self, why: str) -> None:
         """Report why the work did not start. For a service, this marks the node as `unfit`."""
@@ -190,21 +193,21 @@ class Reporter:
 
     def _stay_connected(self) -> None:
         """Read the agent's replies, and reconnect when it restarts, until `close` is called."""
-        searches = 1
-        while not self._closed.wait(backoff_s(searches, _RECONNECT_S, _WITHOUT_AGENT_S)):
+        attempts = 1
+        while not self._closed.wait(backoff_s(attempts, _RECONNECT_S, _MAX_RECONNECT_S)):
             self._reconnect()
             link = self._link
             if link is None:
-                searches += 1
+                attempts += 1
                 continue
-            searches = 1
+            attempts = 1
             with suppress(OSError, ValueError):  # another thread has closed the link
                 self._listen(link)
 
     def _listen(self, link: AgentLink) -> None:
         """Handle each reply as it arrives, until the link is closed."""
         while link.is_open and not self._closed.is_set():
-            link.wait(_WITHOUT_AGENT_S)
+            link.wait(_MAX_RECONNECT_S)
             with self._lock:
                 self._poll_link()
 
@@ -236,10 +239,10 @@ class Reporter:
             return False
         link.notice_hang_up()  # so that no send waits for an agent that hangs
         while reply := link.next():
-            self._take_answer(decode(reply[2]) or {})
+            self._handle_reply(decode(reply[2]) or {})
         return link.is_open
 
-    def _take_answer(self, answer: Body) -> None:
+    def _handle_reply(self, answer: Body) -> None:
         if level := answer.get("log_level"):
             set_level(str(level))
         is_unfit = answer.get("is_unfit") is True
@@ -281,7 +284,7 @@ def _origin_of(job: Job) -> Origin:
     return Origin.RUN
 
 
-def _definition(job: Job) -> WorkReport:
+def _initial_report(job: Job) -> WorkReport:
     """Return the initial report for a job. It is empty for a plain lock."""
     use = use_of(job)
     if use is None or use.kind is Kind.LOCK:

@@ -9,6 +9,9 @@ A process with a different state directory gets the file from the agent (`transp
 A frozen Python block would keep its lock forever. Each role therefore has a *spare* lock, with its own file
 and sockets, which another block can take once the frozen block's lease has expired. The leases then provide
 mutual exclusion, as they do for two containers without a common lock (`run/handover.py`).
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *block* is the
+Python code inside `with polity.hold(...)`.
 """
 
 import errno
@@ -34,10 +37,10 @@ _RETRY_S = 30.0
 """The interval between attempts to release an abandoned role."""
 _LOCK_TIMEOUT_S = 0.3
 """How long to wait for the lock, which other processes take briefly when they read the file."""
-_UNUSED_S = 5.0
+_REMOVE_UNUSED_AFTER_S = 5.0
 """An empty file is removed after this time. Earlier versions may lock a file that they have opened before its
 removal, but only within `_LOCK_TIMEOUT_S`."""
-_SPARE = "\n"
+_SPARE_LOCK_SUFFIX = "\n"
 """The suffix of a spare lock's name. No role name can contain this character."""
 _CONTENT_BYTES = 400
 _ROLE_HASH_LENGTH = 16
@@ -193,12 +196,12 @@ def lock_run(
     role's two locks. Raises BadConfiguration.
     """
     takes_spare = passes_frozen and _is_bound(_runner_socket(namespace, node, role, agent))
-    name = role + _SPARE if takes_spare else role
+    name = role + _SPARE_LOCK_SUFFIX if takes_spare else role
     path = file_of_role(state_dir, namespace, node, name, "run")
-    if lender is None or _has_agents_files(state_dir, namespace, node):
+    if lender is None or _shares_agent_state_dir(state_dir, namespace, node):
         lock = _lock(path, create=True)
     else:
-        lock = _lock_lent(path, name, lender)
+        lock = _lock_borrowed_file(path, name, lender)
     if lock is None:
         return None
     lock.is_block = is_block
@@ -206,7 +209,7 @@ def lock_run(
     with suppress(BlockingIOError):
         lock.node_socket = _bind(lock.name)
         lock.runner_socket = _bind(_runner_socket(namespace, node, name, agent))
-        if passes_frozen or not _is_bound(_runner_socket(namespace, node, role + _SPARE, agent)):
+        if passes_frozen or not _is_bound(_runner_socket(namespace, node, role + _SPARE_LOCK_SUFFIX, agent)):
             return lock
     lock.close()
     return None
@@ -220,12 +223,14 @@ def term_of_block(
     If the lease of that term is over, the block is frozen, and the caller may take the free lock.
     """
     names = [
-        name for name in (role, role + _SPARE) if _is_bound(_runner_socket(namespace, node, name, agent))
+        name
+        for name in (role, role + _SPARE_LOCK_SUFFIX)
+        if _is_bound(_runner_socket(namespace, node, name, agent))
     ]
     if len(names) != 1:
         return 0
     path = file_of_role(state_dir, namespace, node, names[0], "run")
-    is_own = _has_agents_files(state_dir, namespace, node)
+    is_own = _shares_agent_state_dir(state_dir, namespace, node)
     with suppress(OSError):
         fd = None if lender is None or is_own else lender.borrow(names[0])
         if fd is None:
@@ -236,7 +241,7 @@ def term_of_block(
     return 0
 
 
-def _has_agents_files(state_dir: str, namespace: str, node: str) -> bool:
+def _shares_agent_state_dir(state_dir: str, namespace: str, node: str) -> bool:
     return locks.is_writable(file_of(state_dir, namespace, node, "socket")) and locks.is_writable(state_dir)
 
 
@@ -262,7 +267,9 @@ def has_runner(namespace: str, node: str, role: str, *, agent: str) -> bool:
 
     Returns False if that cannot be determined.
     """
-    return any(_is_bound(_runner_socket(namespace, node, name, agent)) for name in (role, role + _SPARE))
+    return any(
+        _is_bound(_runner_socket(namespace, node, name, agent)) for name in (role, role + _SPARE_LOCK_SUFFIX)
+    )
 
 
 @contextmanager
@@ -368,7 +375,7 @@ def remove_unused(state_dir: str, namespace: str, node: str) -> None:
 
 
 def _is_unused(stat: os.stat_result) -> bool:
-    return not stat.st_size and abs(time() - stat.st_mtime) > _UNUSED_S
+    return not stat.st_size and abs(time() - stat.st_mtime) > _REMOVE_UNUSED_AFTER_S
 
 
 def paths(state_dir: str, namespace: str, node: str) -> list[str]:
@@ -411,7 +418,7 @@ def is_left_behind(path: str) -> bool:
         return True
 
 
-def _lock_lent(path: str, role: str, lender: AgentFiles) -> RunLock | None:
+def _lock_borrowed_file(path: str, role: str, lender: AgentFiles) -> RunLock | None:
     """Lock the agent's run file, or else the file at `path`."""
     fd = lender.borrow(role)
     is_borrowed = fd is not None
@@ -422,19 +429,19 @@ def _lock_lent(path: str, role: str, lender: AgentFiles) -> RunLock | None:
             if not lender.has_agent:
                 raise
             # A restart of the agent must not end a waiting run. The sockets still exclude other runs.
-            fd = _nameless_file()
+            fd = _open_anonymous_file()
     fd = locks.acquire_open(fd, _LOCK_TIMEOUT_S)
     if fd is None:
         return None
     if is_borrowed and not os.fstat(fd).st_nlink:  # the agent has just removed it
         os.close(fd)
-        return _lock_lent(path, role, lender)
+        return _lock_borrowed_file(path, role, lender)
     lock = RunLock("the run file in the state directory of `polity agent`", fd)
     lock.is_lent = True
     return lock
 
 
-def _nameless_file() -> int:
+def _open_anonymous_file() -> int:
     """Open a new file in memory. Some builds of Python, like conda's, lack `os.memfd_create`."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create("polity-run")

@@ -19,7 +19,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
-from polity_cli.run.process.watchdog import POLL_S, WatchdogEvent, WatchdogOrder, cannot_end
+from polity_cli.run.process.watchdog import POLL_S, WatchdogEvent, WatchdogOrder, cannot_kill_message
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
 from polity_cli.run.renewals import Renewals, log_notices
@@ -38,10 +38,10 @@ ROLE_LOST = 122
 """The exit code of a run that has lost its role."""
 UNHEALTHY = 123
 """The exit code of a run whose command has failed its health checks."""
-_START_FAILURES = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
+_EXIT_CODE_BY_ERRNO = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
 _INSPECT_EVERY_S = 0.5
 """How often to reap unrelated orphans, and to retry starting the confirmer."""
-_ANSWERED = b"\0"
+_WAKE_BYTE = b"\0"
 """The wake-up byte for other threads. Signal numbers use the same pipe, but no signal has the number 0."""
 _WATCHDOG_LATE_S = 0.25
 """How late the watchdog may be in stopping the command before the runner kills the command itself."""
@@ -103,22 +103,22 @@ class Runner:
         self._renewals = Renewals(held, self._holder, self._wake_up)
         self._orders: dict[str, str] = {}
         """The latest order of each kind that was sent to the watchdog, keyed by its first word."""
-        self._wake = -1
+        self._wake_read_fd = -1
         """A pipe that receives the number of each signal, and a byte for each answer of the confirmer."""
-        self._waker = -1
-        """The write end of the `_wake` pipe."""
+        self._wake_write_fd = -1
+        """The write end of the `_wake_read_fd` pipe."""
         self._previous_wakeup_fd = -1
-        self._ignored: list[int] = []
+        self._ignored_signals: list[int] = []
         """The signals that this runner has begun to ignore."""
         self._pid = 0
         """The command's first process, or 0 before its start."""
         self._ended: Ended | None = None
         self._has_survivors = False
         self._has_detached = False
-        self._has_cut_children = False
+        self._has_stopped_children = False
         self._failure = ""
         """Why another thread wants the command stopped."""
-        self._ready = select.poll()
+        self._poller = select.poll()
         self._checker: Checker | None = None
         self._is_ending = False
         """Whether the watchdog has replied to `end`, meaning that the command was still running."""
@@ -134,22 +134,22 @@ class Runner:
         If `cancelled_by` returns the number of an earlier signal, nothing is started.
         """
         try:
-            self._wake, self._waker = os.pipe()
-            for fd in (self._wake, self._waker):
+            self._wake_read_fd, self._wake_write_fd = os.pipe()
+            for fd in (self._wake_read_fd, self._wake_write_fd):
                 os.set_blocking(fd, False)
-            self._previous_wakeup_fd = _pass_signals_to(self._waker)
+            self._previous_wakeup_fd = _pass_signals_to(self._wake_write_fd)
             self._watchdog.prepare(self._held.job, self._held.node, self._held.lock)
             self._orphans = Orphans(self._watchdog.pid)
             self._alarm = Alarm()
             self._start_checks()
         except OSError as error:  # too little memory, or too many processes or open files
-            self._ended = self._unstarted(error.errno or 0)
+            self._ended = self._report_start_failure(error.errno or 0)
             return
         # Ctrl-Z would stop only this process, while the command runs on. So would writing to the terminal
         # while the command has it and `stty tostop` is set.
         for number in (signal.SIGTSTP, signal.SIGTTOU):
             if signal.signal(number, signal.SIG_IGN) is signal.SIG_DFL:
-                self._ignored.append(number)
+                self._ignored_signals.append(number)
         self._order(f"{WatchdogOrder.UNTIL} {self._holder.deadline_s}")
         if cancelling := cancelled_by():
             self._watchdog.order(f"{WatchdogOrder.SIGNAL} {cancelling}")
@@ -159,8 +159,8 @@ class Runner:
     def wait(self) -> Ended:
         """Wait until the command has ended, and stop it if the role is lost."""
         if self._ended is None:
-            for source in (self._watchdog.events, self._wake, self._alarm.fileno()):
-                self._ready.register(source, select.POLLIN)
+            for source in (self._watchdog.events, self._wake_read_fd, self._alarm.fileno()):
+                self._poller.register(source, select.POLLIN)
             with closing(self._alarm):
                 while self._ended is None:
                     self._wait_for_events(self._orphans)
@@ -168,7 +168,7 @@ class Runner:
         self._renewals.confirmer.stop()
         signal.set_wakeup_fd(self._previous_wakeup_fd, warn_on_full_buffer=False)
         if self._held.job.retries:  # the command of the next attempt would ignore them too
-            for number in self._ignored:
+            for number in self._ignored_signals:
                 signal.signal(number, signal.SIG_DFL)
         assert self._ended is not None
         return with_stop_cause(self._ended)
@@ -182,7 +182,7 @@ class Runner:
         """Sleep until something happens, and act on it."""
         sleep_s = self._sleep_s(orphans, has_confirmer=self._start_confirmer())
         self._alarm.set(boottime_s() + sleep_s)
-        ready = dict(self._ready.poll())
+        ready = dict(self._poller.poll())
         self._forward_signals()  # first, because the same signal may have ended the command or a check
         if self._watchdog.events in ready:
             self._read_events(orphans)
@@ -249,13 +249,13 @@ class Runner:
         if job.health is not None:
             environment = environment_of(job, held.node) | {"POLITY_TERM": str(held.tenure.term)}
             self._checker = Checker(job.health, environment)
-            self._ready.register(self._checker.results, select.POLLIN)
+            self._poller.register(self._checker.results, select.POLLIN)
 
     def _stop_checks(self) -> None:
         checker = self._checker
         if checker is not None:
             self._checker = None
-            self._ready.unregister(checker.results)
+            self._poller.unregister(checker.results)
             checker.close()
 
     def _report_ending(self) -> None:
@@ -275,11 +275,11 @@ class Runner:
 
     def _wake_up(self) -> None:
         with suppress(OSError):
-            os.write(self._waker, _ANSWERED)
+            os.write(self._wake_write_fd, _WAKE_BYTE)
 
     def _forward_signals(self) -> None:
         with suppress(BlockingIOError):
-            for number in os.read(self._wake, 4096):
+            for number in os.read(self._wake_read_fd, 4096):
                 if number in _SIGNALS:
                     self._watchdog.order(f"{WatchdogOrder.SIGNAL} {number}")
                     self._note_signal(number)
@@ -299,7 +299,7 @@ class Runner:
                 self._pid = int(rest[0])
                 self._holder.on_start(boottime_s())
             case WatchdogEvent.FAILED:
-                self._ended = self._unstarted(int(rest[0]))
+                self._ended = self._report_start_failure(int(rest[0]))
             case WatchdogEvent.CANCELLED:
                 why = "interrupted; nothing was started"
                 logger.info(why)
@@ -325,7 +325,7 @@ class Runner:
                 self._on_left_behind(" ".join(rest))
             case WatchdogEvent.SURVIVORS:
                 self._has_survivors = True
-                logger.error("%s", cannot_end(map(int, rest)))
+                logger.error("%s", cannot_kill_message(map(int, rest)))
             case WatchdogEvent.ENDED:
                 self._ended = self._ended_with(exit_code_of(int(rest[0])))
 
@@ -333,7 +333,7 @@ class Runner:
         """Note that the watchdog stops these processes, which have outlived the command."""
         job = self._held.job
         if job.slot:
-            self._has_cut_children = job.linger_s > 0
+            self._has_stopped_children = job.linger_s > 0
             logger.warning(
                 "the command of %s exited but left background processes, which polity is stopping: %s. Use "
                 "--linger (currently %.10g s) to give them more time; --max-runtime and stop requests "
@@ -359,22 +359,22 @@ class Runner:
             may_run_on=self._has_survivors,
             has_detached=self._has_detached,
             stopped_by=self._stopped_by,
-            has_cut_children=self._has_cut_children,
+            has_cut_children=self._has_stopped_children,
         )
         if self._is_ending and self._holder.unhealthy:
             return ended._replace(unhealthy=self._holder.unhealthy)
         if self._is_ending:
             return ended._replace(code=TIMED_OUT_CODE, timed_out_s=self._held.job.max_runtime_s)
-        has_obeyed = boottime_s() < self._unclear_signal_s + _OBEYS_S
-        if has_obeyed and not self._stopped_by and not self._holder.lost:
+        exited_after_signal = boottime_s() < self._unclear_signal_s + _OBEYS_S
+        if exited_after_signal and not self._stopped_by and not self._holder.lost:
             return ended._replace(stopped_by=self._unclear_signal)
         return ended
 
-    def _unstarted(self, number: int) -> Ended:
+    def _report_start_failure(self, number: int) -> Ended:
         """Report that the command failed to start with errno `number`. The exit code follows env(1)."""
         why = f"{self._held.job.argv[0]} cannot be started: {os.strerror(number)}"
         logger.error("%s", why)
-        return Ended(_START_FAILURES.get(number, 126), unstarted=why)
+        return Ended(_EXIT_CODE_BY_ERRNO.get(number, 126), unstarted=why)
 
     def _lose(self, why: str) -> None:
         self._holder.lose(why, boottime_s())
@@ -419,11 +419,11 @@ class Runner:
         """
         self._watchdog.wait()  # This process adopts the watchdog's children only after it has exited.
         self._lose(WATCHDOG_KILLED)
-        left = orphans.kill()
-        if left:
-            logger.error("%s", cannot_end(left))
+        survivors = orphans.kill()
+        if survivors:
+            logger.error("%s", cannot_kill_message(survivors))
         # The watchdog may have been killed before it could report the start.
-        has_run = self._pid != 0 or left is not None
+        has_run = self._pid != 0 or survivors is not None
         self._ended = Ended(128 + signal.SIGKILL, self._holder.lost, may_run_on=has_run)
 
 

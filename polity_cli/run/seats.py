@@ -1,7 +1,7 @@
 """Tracks the seats of a role, and decides which one a run requests next. Without `--max` there is one seat.
 
-A *hint* is unconfirmed state from this node's ledger or voter, or from any single voter. *News* is a change
-notification. Both are used only to decide when to query a quorum.
+A *hint* is unconfirmed state from this node's ledger or voter, or from any single voter. Hints and change
+notifications are used only to decide when to query a quorum.
 
 A seat is *open* if it is vacant, if this node holds it but no run uses it, or if failover is enabled and the
 holder's lease appears to have expired. With f open seats, the first f waiters request them immediately, each
@@ -11,6 +11,9 @@ delay. Seats are always won by election, so an incorrect queue cannot produce tw
 Only the waiters *near* the front watch the seats: two per seat, plus one. The others refresh their hints
 rarely, or when notifications show enough handovers to bring them near the front. The cost of a failover is
 therefore independent of the queue length.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
+state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from collections.abc import Mapping, Sequence
@@ -23,24 +26,24 @@ from polity_cli.client.waiters import has_heartbeats_here, has_local_queues, que
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
-from polity_cli.run.queue import SILENT_VOTERS_S, Position, QueueView, own_address
+from polity_cli.run.queue import UNANSWERED_QUEUE_RETRY_S, Position, QueueView, own_address
 from polity_cli.run.run_locks import has_runner
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline, backoff_s
 
 POLL_S = 0.5
 """The polling interval for changes that cause no notification: local locks, renewals and Serf membership."""
-DOUBT_S = 1.0
+MIN_LEASE_QUERY_INTERVAL_S = 1.0
 """The minimum interval between lease queries. Voters report leases in whole seconds."""
-_ANSWERS_PER_ELECTION = 25
+_ROUND_TRIPS_PER_ELECTION = 25
 """The time allowed for an election, in quorum round trips."""
-_ANSWERS_PER_START = 5
+_ROUND_TRIPS_PER_START = 5
 """The approximate number of round trips that a winner needs to mark its slot as used."""
 _READS_PER_ELECTION = 20
 """While a seat is vacant, about this many waiters from the back refresh their hints per election time."""
 LONGEST_SLEEP_S = 10.0
 """The maximum sleep. Nothing notifies a waiter that `only_if` fails, or that the waiters ahead have died."""
-_SETTLED_S = 5.0
+_NON_VOTER_REFRESH_S = 5.0
 """The refresh interval on a non-voter, needed because gossip may lose notifications.
 
 It is shorter just after a change, because another change may follow.
@@ -65,11 +68,11 @@ class SeatState:
         self.renewed_s = -inf
         """When a hint has last shown a renewal."""
         self._renewed_until_s = 0.0
-        self.is_end_news = False
+        self.is_expiry_notified = False
         """Whether the agent will wake this run when the lease ends."""
-        self.heard_term = 0
+        self.notified_term = 0
         """The highest term seen in a notification since the last hint."""
-        self.heard_s = 0.0
+        self.notified_s = 0.0
         self.open_since_s = inf
         self.paused_until_s: float | None = None
         """When this vacancy opens, if the service is unhealthy (`relapse.py`); None until the log is read."""
@@ -99,7 +102,7 @@ class SeatState:
         self.lease_until_s = monotonic() + hint.lease_ms / 1000 if hint and hint.lease_ms else 0.0
         if before is None:
             self._renewed_until_s = self.lease_until_s
-        elif self.lease_until_s > self._renewed_until_s + DOUBT_S:
+        elif self.lease_until_s > self._renewed_until_s + MIN_LEASE_QUERY_INTERVAL_S:
             self.renewed_s = monotonic()
             self._renewed_until_s = self.lease_until_s
         self._renewed_until_s = min(self._renewed_until_s, self.lease_until_s)
@@ -117,12 +120,13 @@ class SeatState:
         return self.tenure is not None and self.tenure.holder == node
 
     @property
-    def hand_overs_heard(self) -> int:
+    def notified_handovers(self) -> int:
         """The number of handovers announced since the last hint. Each one takes two terms."""
-        return max(0, self.heard_term - (self.tenure.term if self.tenure else 0) + 1) // 2
+        return max(0, self.notified_term - (self.tenure.term if self.tenure else 0) + 1) // 2
 
     @property
     def is_in_doubt(self) -> bool:
+        """Whether the last attempt could not determine if the holder is alive."""
         return self.doubted_s > -inf and not self.is_refused
 
 
@@ -148,7 +152,7 @@ class Seats:
         self._job = job
         self._node = session.node
         self._read_s = -inf
-        self._silences = 0
+        self._unanswered_reads = 0
         """The number of consecutive reads for which no voter returned a hint."""
         self._answer_s = 0.0
         self._quorum_s = 0.0
@@ -163,13 +167,14 @@ class Seats:
         return self._view.is_known
 
     @property
-    def is_near(self) -> bool:
+    def is_near_front(self) -> bool:
+        """Whether this run is close enough to the front of the queue to watch the seats."""
         return self.position.ahead <= 2 * len(self.all)
 
     @property
-    def slowness(self) -> int:
+    def delay_factor(self) -> int:
         """The multiplier for retry delays, so that a long queue causes little more load than a short one."""
-        return 1 if self.is_near else 1 + self.position.ahead // len(self.all)
+        return 1 if self.is_near_front else 1 + self.position.ahead // len(self.all)
 
     def renewed_s(self, asked_s: float) -> float:
         """Return when all holders were last seen renewing, provided that none has changed since `asked_s`.
@@ -189,7 +194,7 @@ class Seats:
             self._read_s = monotonic()
             self.is_outdated = False
 
-    def locate(self, session: Session) -> None:
+    def update_position(self, session: Session) -> None:
         """Update `position` from the Serf status of the waiters ahead. Raises SerfError."""
         if self._job.wait:
             self.position = self._view.position(session)
@@ -198,23 +203,24 @@ class Seats:
         """Record that a quorum has answered, and how long that took; 0 if the time is unknown."""
         if answer_s:
             self._quorum_s = answer_s
-            self._time_answers(answer_s)
-        if self._silences:
-            self._view.forget_if_lapsed()
+            self._record_round_trip(answer_s)
+        if self._unanswered_reads:
+            self._view.drop_expired_entries()
 
-    def hear(self, terms: Mapping[str, int]) -> bool:
+    def record_notifications(self, terms: Mapping[str, int]) -> bool:
         """Record the result of `Follower.wait`. Returns whether the hints are worth reading again."""
         for seat in self.all:
-            if terms.get(seat.role, 0) > seat.heard_term:
-                seat.heard_term = terms[seat.role]
-                seat.heard_s = monotonic()
-        still_ahead = self.position.ahead - sum(seat.hand_overs_heard for seat in self.all)
+            if terms.get(seat.role, 0) > seat.notified_term:
+                seat.notified_term = terms[seat.role]
+                seat.notified_s = monotonic()
+        still_ahead = self.position.ahead - sum(seat.notified_handovers for seat in self.all)
         return bool(terms) and (self.is_local or still_ahead <= 2 * len(self.all))
 
-    def unfilled_at_s(self) -> float:
+    def vacancy_overdue_at_s(self) -> float:
         """Return when an announced vacancy will have lasted so long that all waiters ahead may have left."""
-        vacant = [seat for seat in self.all if seat.hand_overs_heard and seat.heard_term % 2 == 0]
-        vacant_since_s = min((seat.heard_s for seat in vacant), default=inf)
+        # Vacancies have even terms.
+        vacant = [seat for seat in self.all if seat.notified_handovers and seat.notified_term % 2 == 0]
+        vacant_since_s = min((seat.notified_s for seat in vacant), default=inf)
         return vacant_since_s + self.election_s * (1 + self.position.ahead / _READS_PER_ELECTION)
 
     def next_opening(self, session: Session, asked_s: float) -> tuple[float, int]:
@@ -222,23 +228,23 @@ class Seats:
         now_s = monotonic()
         for seat in self.all:
             seat.open_since_s = min(seat.open_since_s, now_s) if self._is_open(session, seat) else inf
-        opened = [seat for seat in self.all if seat.is_open]
-        if not opened:
+        open_seats = [seat for seat in self.all if seat.is_open]
+        if not open_seats:
             return inf, 1
-        first = opened[0]
+        first = open_seats[0]
         if first.tenure is None or self._job.ends_in(first.tenure):
             return first.not_before_s, first.number
         # A seat that was just refused must not keep the run from the other seats.
-        ready = [seat for seat in opened if seat.not_before_s <= now_s]
-        return self._first_turn(ready or opened, asked_s)
+        ready = [seat for seat in open_seats if seat.not_before_s <= now_s]
+        return self._first_turn(ready or open_seats, asked_s)
 
-    def _first_turn(self, opened: Sequence[SeatState], asked_s: float) -> tuple[float, int]:
+    def _first_turn(self, open_seats: Sequence[SeatState], asked_s: float) -> tuple[float, int]:
         """Return the earliest time at which this run may request a seat, and that seat's number.
 
         Seats that this node already holds are shared among its own waiters.
         """
-        own = [seat for seat in opened if seat.is_held_by(self._node)]
-        free = [seat for seat in opened if seat not in own]
+        own = [seat for seat in open_seats if seat.is_held_by(self._node)]
+        free = [seat for seat in open_seats if seat not in own]
         free.sort(key=lambda seat: (not seat.is_held_by(None), seat.doubted_s))
         ahead, ahead_here = self.position
         turns = []
@@ -268,7 +274,7 @@ class Seats:
             if seat.is_in_doubt:  # the holder may renew
                 times_s.append(now_s + POLL_S)
             if seat.is_open:  # Serf may report that a waiter ahead has failed.
-                times_s.append(now_s + POLL_S * self.slowness)
+                times_s.append(now_s + POLL_S * self.delay_factor)
             elif not is_held_here:
                 times_s.append(self._opens_at_s(seat))
         return min(times_s)
@@ -280,74 +286,82 @@ class Seats:
         tenure = seat.tenure
         if tenure is None or tenure.holder != self._node or tenure.has_had(job.slot):
             return True
-        has_lapsed = seat.hint is not None and seat.hint.lease_term == tenure.term and not seat.hint.lease_ms
-        if has_lapsed and job.is_block and job.takes_over:
+        has_expired = seat.hint is not None and seat.hint.lease_term == tenure.term and not seat.hint.lease_ms
+        if has_expired and job.is_block and job.takes_over:
             return True  # the holder may be frozen
-        if self._has_one_chance:
+        if self._is_single_attempt:
             return True
         return not has_runner(session.namespace, self._node, seat.role, agent=own_address(session))
 
     @property
-    def _has_one_chance(self) -> bool:
+    def _is_single_attempt(self) -> bool:
         """Whether the run makes one attempt for a single seat. That attempt also reports the holder."""
         return not self._job.wait and len(self.all) == 1
 
     def _opens_at_s(self, seat: SeatState) -> float:
         """Return when the seat is open if nothing changes, and if no run on this node uses it."""
-        if seat.is_refused or (seat.hand_overs_heard and not self.is_near):  # the hint is outdated
+        if seat.is_refused or (seat.notified_handovers and not self.is_near_front):  # the hint is outdated
             return inf
         if seat.number > 1 and self.all[0].is_held_by(PAUSED):
             return inf
         if seat.paused_until_s is not None:
             return seat.paused_until_s
         if seat.is_in_doubt:
-            return self._doubt_ends_at_s(seat)
+            return self._recheck_lease_at_s(seat)
         tenure = seat.tenure
         if tenure is None or tenure.holder in (None, self._node) or self._job.ends_in(tenure):
             return -inf  # the attempt finds out, or reports that the slot is used or paused
-        if self._has_one_chance:
+        if self._is_single_attempt:
             return -inf
         if not (self._job.takes_over and tenure.is_of_a_run):
             return inf
         return self._take_over_at_s(seat, tenure)
 
-    def _doubt_ends_at_s(self, seat: SeatState) -> float:
+    def _recheck_lease_at_s(self, seat: SeatState) -> float:
         """Return when to query a holder's lease again. Each query slows down the holder's own operations."""
-        pause_s = max(DOUBT_S, min(_ANSWERS_PER_START * self._answer_s, FIRST_LEASE_S))
+        delay_s = max(MIN_LEASE_QUERY_INTERVAL_S, min(_ROUND_TRIPS_PER_START * self._answer_s, FIRST_LEASE_S))
         lease_until_s = 0.0 if seat.renewed_s > seat.doubted_s else seat.lease_until_s
-        return max(seat.doubted_s + pause_s, min(lease_until_s, seat.doubted_s + QUERY_TIMEOUT_S))
+        return max(seat.doubted_s + delay_s, min(lease_until_s, seat.doubted_s + QUERY_TIMEOUT_S))
 
     def _take_over_at_s(self, seat: SeatState, tenure: Tenure) -> float:
         """Return when the lease of a run on another node can be presumed to have expired."""
         hint = seat.hint
         if hint is None or not self._job.wait:
-            return -inf if self.is_near else inf
+            return -inf if self.is_near_front else inf
         if hint.lease_term >= tenure.term:
             return inf if hint.lease_ms else -inf
         # The holder is starting or waiting for an earlier lease, or this voter has missed its lease.
         return seat.changed_s + (self._job.bounds.lease_s if hint.lease_ms else self.election_s)
 
-    def _time_answers(self, answer_s: float) -> None:
+    def _record_round_trip(self, answer_s: float) -> None:
         self._answer_s = answer_s
-        self.election_s = min(max(DOUBT_S, _ANSWERS_PER_ELECTION * answer_s), FIRST_LEASE_S)
+        self.election_s = min(
+            max(MIN_LEASE_QUERY_INTERVAL_S, _ROUND_TRIPS_PER_ELECTION * answer_s), FIRST_LEASE_S
+        )
 
     def _read_at_s(self) -> float:
         """Return when to refresh the hints: periodically, or sooner to check on a vacancy or a lease."""
-        watched = self.all if self._job.takes_over and self.is_near else ()
-        lease_ends_s = [seat.lease_until_s for seat in watched if seat.lease_until_s and not seat.is_end_news]
-        return min(self._read_s + self._read_every_s(), self.unfilled_at_s(), *lease_ends_s)
+        watched = self.all if self._job.takes_over and self.is_near_front else ()
+        lease_ends_s = [
+            seat.lease_until_s for seat in watched if seat.lease_until_s and not seat.is_expiry_notified
+        ]
+        return min(self._read_s + self._read_every_s(), self.vacancy_overdue_at_s(), *lease_ends_s)
 
     def _read_every_s(self) -> float:
         every_s = self.election_s * max(0.5, self.position.ahead)
         if self.is_local:  # only the first local waiter is notified, so the others poll in case it hangs
             return every_s if self.position.here else inf
         # Query the voters less often when they respond slowly.
-        every_s = min(every_s, LONGEST_SLEEP_S * self.election_s / DOUBT_S, SILENT_VOTERS_S)
+        every_s = min(
+            every_s, LONGEST_SLEEP_S * self.election_s / MIN_LEASE_QUERY_INTERVAL_S, UNANSWERED_QUEUE_RETRY_S
+        )
         if self.is_served and not self.position.here and not any(seat.is_open for seat in self.all):
             unchanged_s = self._read_s - max(seat.changed_s for seat in self.all)
-            every_s = max(every_s, min(unchanged_s / 10, _SETTLED_S))
-        if self._silences:
-            every_s = max(every_s, backoff_s(self._silences, 2 * self.election_s, SILENT_VOTERS_S))
+            every_s = max(every_s, min(unchanged_s / 10, _NON_VOTER_REFRESH_S))
+        if self._unanswered_reads:
+            every_s = max(
+                every_s, backoff_s(self._unanswered_reads, 2 * self.election_s, UNANSWERED_QUEUE_RETRY_S)
+            )
         return every_s
 
     def _read(self, session: Session, own: Place | None, deadline: Deadline) -> None:
@@ -355,21 +369,21 @@ class Seats:
         self.is_local = has_local_queues(session, deadline)
         first, *others = self.all
         for seat in self.all:
-            seat.heard_term = 0
+            seat.notified_term = 0
         started_s = monotonic()
         first.note_hint(self._view.read(session, own, deadline, is_local=self.is_local))
         if first.hint is None:
-            self._silences += 1
+            self._unanswered_reads += 1
             for seat in others:
                 seat.note_hint(None)
         elif self.is_local:
-            self._silences = 0
+            self._unanswered_reads = 0
             for seat in others:
                 seat.note_hint(queue_of(session, seat.role, deadline=deadline))
         else:
-            self._silences = 0
+            self._unanswered_reads = 0
             if self._quorum_s:
-                self._time_answers(max(self._quorum_s, monotonic() - started_s))
+                self._record_round_trip(max(self._quorum_s, monotonic() - started_s))
             self._list_additional_seats(session, deadline)
         for seat in self.all:
             self._note_heartbeats(session, seat, deadline)
@@ -389,7 +403,7 @@ class Seats:
     def _note_heartbeats(self, session: Session, seat: SeatState, deadline: Deadline) -> None:
         """Determine whether the local agent receives the seat's heartbeats, and will announce the expiry."""
         has_heartbeats = self.is_local and has_heartbeats_here(session, seat.role, deadline)
-        seat.is_end_news = has_heartbeats and self.is_served and not self.position.here
+        seat.is_expiry_notified = has_heartbeats and self.is_served and not self.position.here
         if has_heartbeats and seat.hint is not None and not session.has_agent:
             # After the agent dies, the ledger shows the lease for another minute, so only a quorum is
             # reliable.

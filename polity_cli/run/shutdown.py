@@ -13,12 +13,17 @@ from polity_cli.system import systemd
 from polity_cli.wire.report import ShutdownNotice
 
 SHUTDOWN_HINT = "it becomes a standby again after the shutdown"
-_ASK_S = 1.0
+_SYSTEMD_TIMEOUT_S = 1.0
 """The timeout for querying systemd, which delays the release of the role. It usually takes milliseconds."""
 
 
 def with_stop_cause(ended: Ended) -> Ended:
-    if ended.stopped_by == signal.SIGTERM and systemd.is_running() and systemd.is_shutting_down(_ASK_S):
+    """Return `ended`, with a system shutdown as its cause if that is why SIGTERM arrived."""
+    if (
+        ended.stopped_by == signal.SIGTERM
+        and systemd.is_running()
+        and systemd.is_shutting_down(_SYSTEMD_TIMEOUT_S)
+    ):
         return ended._replace(stop_cause=reasons.stopped_at_shutdown(ended.code))
     return ended
 

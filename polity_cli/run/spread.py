@@ -7,6 +7,9 @@ priority would have at least two fewer, the successor moves to the end of the qu
 A failover to the successor does not change these counts. When a node fails or is drained, the queues are
 therefore already in the right order, and nothing has to be decided. Like the queue itself, this has no effect
 on safety.
+
+A *place* is a waiting process's entry in the role's queue. A *tenure* is the state of a role during one term:
+its holder, or the fact that it is vacant.
 """
 
 from collections import Counter
@@ -27,16 +30,16 @@ from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum
-from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, Seats
+from polity_cli.run.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger
 
 _BY_LEDGER_S = 30.0
 """How often to recompute the load, because a standby is not notified when other services move."""
-_BY_QUORUM_S = 120.0
+_QUORUM_RECOMPUTE_S = 120.0
 """The interval on a node that has to query the voters."""
-_BETWEEN_STEPS_S = 5.0
+_MIN_MOVE_INTERVAL_S = 5.0
 """The minimum time between moves, so that standbys whose ledgers disagree do not swap places rapidly."""
 
 
@@ -70,25 +73,25 @@ class CandidateQueue(NamedTuple):
 
 
 def balanced_successors(
-    successions: Collection[CandidateQueue], own_services: Mapping[str, int]
+    candidate_queues: Collection[CandidateQueue], own_services: Mapping[str, int]
 ) -> dict[str, str]:
     """Return the best first standby for each seat of one holder. `own_services` is each node's current load.
 
     All standbys compute the same result, so only as many move back as necessary. The most recently changed
     queues are adjusted first, because their standbys have just been woken by a notification.
     """
-    successors = {succession.seat: succession.standbys[0] for succession in successions}
+    successors = {candidates.seat: candidates.standbys[0] for candidates in candidate_queues}
     load = Counter(own_services) + Counter(successors.values())
-    newest_first = sorted(successions, key=lambda succession: (-succession.last_ticket, succession.seat))
+    newest_first = sorted(candidate_queues, key=lambda candidates: (-candidates.last_ticket, candidates.seat))
     has_changed = True
     while has_changed:
         has_changed = False
         for seat, standbys, _ in newest_first:
-            lightest = min(standbys, key=load.__getitem__)
-            if load[successors[seat]] - load[lightest] >= 2:
+            least_loaded = min(standbys, key=load.__getitem__)
+            if load[successors[seat]] - load[least_loaded] >= 2:
                 load[successors[seat]] -= 1
-                load[lightest] += 1
-                successors[seat] = lightest
+                load[least_loaded] += 1
+                successors[seat] = least_loaded
                 has_changed = True
     return successors
 
@@ -100,51 +103,57 @@ class StandbyBalancer:
         self.wake_at_s = inf
         """When to call again. Infrequent checks wait until the run wakes up for another reason."""
         self._role = role
-        self._seen: object = None
-        self._counts = 0
+        self._last_queue_state: object = None
+        self._computations = 0
         """The number of load computations since the role or its queue last changed."""
-        self._count_at_s = inf
-        self._stepped_s = -inf
+        self._compute_at_s = inf
+        self._moved_back_s = -inf
         self._holders: dict[str, str | None] = {}
 
     def should_step_back(self, session: Session, seats: Seats) -> bool:
         """Return whether another standby should be first in the queue. Raises SerfError, LedgerError."""
         queue = seats.queue
         if queue is None or seats.position.ahead or not _is_standing_by(seats, queue, session.node):
-            self._seen = None
+            self._last_queue_state = None
             self.wake_at_s = inf
             return False
         self._note_change(queue, is_local=seats.is_local)
-        if monotonic() < self._count_at_s:
+        if monotonic() < self._compute_at_s:
             return False
-        successor = self._count(session)
+        successor = self._compute_successor(session)
         if successor == session.node:
             return False
         logger.debug(
             "%s: moving to the end of the queue, because %s has fewer services", self._role, successor
         )
-        self._stepped_s = monotonic()
+        self._moved_back_s = monotonic()
         return True
 
     def _note_change(self, queue: RoleQueue, *, is_local: bool) -> None:
         """Schedule a load computation after a change, with a delay if it requires querying the voters."""
         seen = queue.tenure.term, queue.last_ticket, queue.places
-        if seen == self._seen:
+        if seen == self._last_queue_state:
             return
-        self._seen = seen
-        self._counts = 0
-        settled_s = monotonic() if is_local else monotonic() + DOUBT_S
-        self._count_at_s = max(settled_s, self._stepped_s + _BETWEEN_STEPS_S)
-        self.wake_at_s = self._count_at_s
+        self._last_queue_state = seen
+        self._computations = 0
+        settled_s = monotonic() if is_local else monotonic() + MIN_LEASE_QUERY_INTERVAL_S
+        self._compute_at_s = max(settled_s, self._moved_back_s + _MIN_MOVE_INTERVAL_S)
+        self.wake_at_s = self._compute_at_s
 
-    def _count(self, session: Session) -> str:
+    def _compute_successor(self, session: Session) -> str:
         """Return the node that should be first in the queue, and schedule the next load computation."""
-        deadline = Deadline(DOUBT_S)  # Keep this short, because the holder may die in the meantime.
+        deadline = Deadline(
+            MIN_LEASE_QUERY_INTERVAL_S
+        )  # Keep this short, because the holder may die in the meantime.
         tenures = tenures_in_ledger(session, deadline)
-        self._counts += 1
-        pause_s = _BY_QUORUM_S if tenures is None else backoff_s(self._counts, DOUBT_S, _BY_LEDGER_S)
-        self._count_at_s = monotonic() + pause_s
-        self.wake_at_s = self._count_at_s if pause_s < LONGEST_SLEEP_S else inf
+        self._computations += 1
+        delay_s = (
+            _QUORUM_RECOMPUTE_S
+            if tenures is None
+            else backoff_s(self._computations, MIN_LEASE_QUERY_INTERVAL_S, _BY_LEDGER_S)
+        )
+        self._compute_at_s = monotonic() + delay_s
+        self.wake_at_s = self._compute_at_s if delay_s < LONGEST_SLEEP_S else inf
         if tenures is not None:
             return self._best_successor(session, tenures, deadline)
         if session.has_agent:  # this many queries would overload hooks
@@ -160,7 +169,7 @@ class StandbyBalancer:
         tenures = session.holders(deadline=deadline)
         before = self._holders
         self._holders = {seat: tenure.holder for seat, tenure in services_in(tenures).items()}
-        if self._counts > 1 and self._holders == before:
+        if self._computations > 1 and self._holders == before:
             return session.node
         return self._best_successor(session, tenures, deadline)
 
@@ -174,9 +183,9 @@ class StandbyBalancer:
             for seat, tenure in services.items()
             if tenure.holder == holder and not tenures.get(lock_of(seat), VACANT).is_pinned
         ]
-        successions = _candidate_queues(session, holder, seats, uses_in(tenures), deadline)
+        candidate_queues = _candidate_queues(session, holder, seats, uses_in(tenures), deadline)
         own_services = Counter(tenure.holder for tenure in services.values() if tenure.holder)
-        return balanced_successors(successions, own_services).get(self._role, session.node)
+        return balanced_successors(candidate_queues, own_services).get(self._role, session.node)
 
 
 def _is_standing_by(seats: Seats, queue: RoleQueue, node: str) -> bool:
@@ -194,14 +203,14 @@ def _candidate_queues(
         queues[seat] = queue_of(session, role, deadline=deadline) or RoleQueue()
     nodes = {place.node for queue in queues.values() for place in queue.places}
     alive = {node for node, status in session.status_of(nodes).items() if status == MemberStatus.ALIVE}
-    successions = []
+    candidate_queues = []
     for seat, queue in queues.items():
         places = [place for place in queue.places if place.node in alive and place.node != holder]
         if seat not in uses or uses[seat].seats > 1:
             places = places[:1]  # the queue serves several holders, so it keeps its order
         if places:
-            successions.append(CandidateQueue(seat, _top_priority_nodes(places), queue.last_ticket))
-    return successions
+            candidate_queues.append(CandidateQueue(seat, _top_priority_nodes(places), queue.last_ticket))
+    return candidate_queues
 
 
 def _top_priority_nodes(places: Sequence[Place]) -> list[str]:

@@ -21,6 +21,9 @@ its lease.
 A live holder can still be replaced by mistake. Replies that are further apart than the lease's slack (13 s by
 default, or 24% of `--lease`) can come from voters that each missed different renewals. The only consequence
 is a restart of the command.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
+state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from collections import Counter
@@ -63,10 +66,10 @@ def first_lease_s(bounds: Bounds) -> float:
 def lease_is_over(tenure: Tenure, leases: Collection[Lease]) -> bool:
     """Return whether a run held this tenure and its lease has expired, given a quorum's `leases`."""
     had_lease = any((lease.node, lease.term) == (tenure.holder, tenure.term) for lease in leases)
-    return tenure.is_of_a_run and had_lease and not _may_run(tenure, leases)
+    return tenure.is_of_a_run and had_lease and not _may_be_running(tenure, leases)
 
 
-def _may_run(tenure: Tenure, leases: Collection[Lease]) -> bool:
+def _may_be_running(tenure: Tenure, leases: Collection[Lease]) -> bool:
     """Return whether a command may be running.
 
     As in `handover.py`, only the latest term counts: a voter that was away may show an earlier one.
@@ -95,7 +98,7 @@ class HolderWatch:
         """The reading of the latest renewal, keyed by voter and epoch."""
         self._renewals: Counter[bytes] = Counter()
         """The number of renewals seen at each voter."""
-        self._idle_since_s: float | None = None
+        self._no_lease_since_s: float | None = None
 
     def evaluate(self, session: Session, role: str, tenure: Tenure, deadline: Deadline) -> LeaseVerdict:
         """Read the leases from a quorum, and return the verdict on the holder.
@@ -105,7 +108,7 @@ class HolderWatch:
         asked_s = boottime_s()
         leases = session.leases(role, deadline=deadline)
         holders_leases = [lease for lease in leases if lease.term == tenure.term]
-        if _may_run(tenure, leases):
+        if _may_be_running(tenure, leases):
             return self._evaluate_renewals(
                 holders_leases, asked_s, is_alive=seems_alive(session, tenure.holder)
             )
@@ -118,7 +121,7 @@ class HolderWatch:
     ) -> LeaseVerdict:
         """Count the holder's renewals while any lease may be active. The holder may not have one yet."""
         self.has_seen_lease = True
-        self._idle_since_s = None
+        self._no_lease_since_s = None
         for lease in holders_leases:
             if self._is_renewed(lease, asked_s):
                 self._renewals[lease.voter] += 1
@@ -128,10 +131,10 @@ class HolderWatch:
         )
 
     def _evaluate_without_lease(self, tenure: Tenure, asked_s: float) -> LeaseVerdict:
-        if self._idle_since_s is None:
-            self._idle_since_s = boottime_s()
+        if self._no_lease_since_s is None:
+            self._no_lease_since_s = boottime_s()
         wait_limit_s = self._first_lease_s if tenure.is_leased else _UNMARKED_FIRST_LEASE_S
-        if asked_s - self._idle_since_s < wait_limit_s:
+        if asked_s - self._no_lease_since_s < wait_limit_s:
             return LeaseVerdict.UNKNOWN
         return LeaseVerdict.LAPSED if tenure.is_leased else LeaseVerdict.STAYS
 

@@ -1,4 +1,8 @@
-"""Handles a standby that is ineligible or drained: reports why, and releases roles transferred to it."""
+"""Handles a standby that is ineligible or drained: reports why, and releases roles transferred to it.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
+state of a role during one term: its holder, or the fact that it is vacant.
+"""
 
 from contextlib import suppress
 from math import inf
@@ -61,7 +65,7 @@ class UnfitStandby:
             return
         self._poll_at_s = monotonic() + LONGEST_SLEEP_S
         with suppress(NoQuorum, NotFounded):
-            self._pass_on_seats(session, job, why)
+            self._vacate_transferred_seats(session, job, why)
             if is_service(job) and monotonic() >= self._renew_at_s:
                 note = self._new_note(session, job.role, why)
                 session.renew_place(job.role, note, PLACE_S, deadline=Deadline(ANSWER_S))
@@ -100,16 +104,16 @@ class UnfitStandby:
         self._note = UnfitNote(session.node, why, self._ticket)
         return self._note
 
-    def _pass_on_seats(self, session: Session, job: Job, why: str) -> None:
+    def _vacate_transferred_seats(self, session: Session, job: Job, why: str) -> None:
         """Release each seat that was transferred to this node but cannot be used here."""
         deadline = Deadline(QUERY_TIMEOUT_S)
         seats = seat_names(session, job.role, job.seats, deadline) if job.seats > 1 else [job.role]
         for seat in seats:
             tenure = _transferred_here(session, seat, deadline, needs_run=is_service(job))
             if tenure is not None:
-                self._pass_on(session, seat, tenure, why)
+                self._vacate_seat(session, seat, tenure, why)
 
-    def _pass_on(self, session: Session, seat: str, tenure: Tenure, why: str) -> None:
+    def _vacate_seat(self, session: Session, seat: str, tenure: Tenure, why: str) -> None:
         """Vacate a seat without marking it as released, so the next holder still waits for old leases."""
         if disk_pins.is_request(tenure):
             disk_pins.withdraw(session, seat, tenure, Deadline(QUERY_TIMEOUT_S))
@@ -144,8 +148,8 @@ def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_
         return tenure
     if not entry_of(tenure, 0, is_chosen=True).is_transfer:
         return None
-    was_of_a_run = tenure.after[ID_BYTES:].startswith(LEASED)
-    if not (needs_run or was_of_a_run):
+    was_held_by_run = tenure.after[ID_BYTES:].startswith(LEASED)
+    if not (needs_run or was_held_by_run):
         return None
     if is_run_here(session, seat, tenure, deadline):
         return None

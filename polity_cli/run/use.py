@@ -1,4 +1,8 @@
-"""Records whether a role is a service, a job or a lock, so `polity status` knows what should be running."""
+"""Records whether a role is a service, a job or a lock, so `polity status` knows what should be running.
+
+A `Job` holds the options of any run, including a service or a lock. A *block* is the Python code inside `with
+polity.hold(...)`.
+"""
 
 from math import inf
 
@@ -36,7 +40,7 @@ def is_service(job: Job) -> bool:
     return use is not None and use.kind is Kind.SERVICE
 
 
-def record_if_locked_out(session: Session, job: Job, tenure: Tenure) -> bool:
+def record_use_if_held_permanently(session: Session, job: Job, tenure: Tenure) -> bool:
     """Record a job or service whose role is held permanently, since no run may ever win and record it."""
     if job.seats != 1 or job.keep:
         return False

@@ -30,6 +30,7 @@ class WaitMessages:
         self._last_topic = topic
 
     def note_once(self, topic: str, text: str) -> None:
+        """Show a notice, unless it is empty or one with this topic has been shown."""
         if text and topic not in self.noted:
             self.noted.add(topic)
             self._frontend.advise(text)

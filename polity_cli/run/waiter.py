@@ -3,6 +3,10 @@
 `Run.acquire` alternates between `choose_seat`, which examines the seats (`seats.py`), and `sleep`, which
 waits for a reason to check again. A waiting run joins the role's queue, and requests a seat when one is open
 and the run is next. A non-waiting run does not join the queue, and gives up once all seats have been refused.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *place* is a
+waiting process's entry in the role's queue. A *hint* is one voter's unconfirmed view of a role. A `Job` holds
+the options of any run, including a service or a lock.
 """
 
 import random
@@ -31,29 +35,29 @@ from polity_cli.errors import (
     Paused,
     PolityError,
 )
-from polity_cli.run.candidacy import HolderInDoubt, lost_to, run_under_way
+from polity_cli.run.candidacy import HolderInDoubt, already_running_error, lost_election_error
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import OwnPlace
 from polity_cli.run.quorum_backoff import QuorumBackoff
-from polity_cli.run.relapse import pause_before
-from polity_cli.run.seats import DOUBT_S, LONGEST_SLEEP_S, POLL_S, Seats, SeatState
+from polity_cli.run.relapse import restart_delay_for
+from polity_cli.run.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, POLL_S, Seats, SeatState
 from polity_cli.run.slots.waiting_slot import WaitingSlot
 from polity_cli.run.spread import StandbyBalancer
-from polity_cli.run.use import is_service, record_if_locked_out
+from polity_cli.run.use import is_service, record_use_if_held_permanently
 from polity_cli.run.wait_messages import WaitMessages
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 
 _ASK_QUORUM_S = 5.0
 """How often the first waiter asks a quorum unless it sees renewals, in case its voter has missed a change."""
-_RARELY_S = 55.0
+_MAX_INTERVAL_S = 55.0
 """The longest interval between a waiter's renewals and quorum queries.
 
 It is below a minute, because a ledger rewrites entries that are a minute old.
 """
-_RARELY_JITTER_S = 20.0
-"""Up to half of this is subtracted from `_RARELY_S`, so that waiters do not all renew at the same time."""
+_INTERVAL_JITTER_S = 20.0
+"""Up to half of this is subtracted from `_MAX_INTERVAL_S`, so that waiters do not all renew at once."""
 _FIRST_RETRY_S = 0.05
 """The first retry delay.
 
@@ -62,7 +66,7 @@ releases its lock quickly.
 """
 _LAST_TRY_S = 3.0
 """The minimum time for a final operation after the wait has timed out. It is enough even with hooks."""
-_REFUSALS = LostElection | Busy
+_SEAT_TAKEN_ERRORS = LostElection | Busy
 """The errors that mean that a seat is taken."""
 _NO_QUORUM_ERRORS = NoQuorum | OutcomeUnknown
 """The errors that mean that too few voters responded."""
@@ -78,10 +82,10 @@ class Waiter:
         self.messages = WaitMessages(frontend)
         self._backoff = QuorumBackoff(_ASK_QUORUM_S)
         self._slot = WaitingSlot(client)
-        self._limit_s = monotonic() + job.wait_for_s
+        self._deadline_s = monotonic() + job.wait_for_s
         self._jitter = random.uniform(0.5, 1.0)
         """A random factor that keeps runs that started together from sending queries at the same time."""
-        self._rarely_s = _RARELY_S - _RARELY_JITTER_S * (1 - self._jitter)
+        self._max_interval_s = _MAX_INTERVAL_S - _INTERVAL_JITTER_S * (1 - self._jitter)
         self._node = ""
         self._seats: Seats | None = None
         self._seat = 0
@@ -96,12 +100,12 @@ class Waiter:
         """When a quorum last reported the holders of the seats."""
         self._eligible_s = -inf
         """When the node last passed its eligibility check."""
-        self._pause_until_s = -inf
+        self._delay_until_s = -inf
         """`sleep` ignores notifications until this time."""
         self._poll_at_s = -inf
         """`sleep` waits for notifications until this time."""
         self._recorded_term = 0
-        """The latest term for which `record_if_locked_out` has succeeded."""
+        """The latest term for which `record_use_if_held_permanently` has succeeded."""
 
     @property
     def is_following(self) -> bool:
@@ -123,7 +127,7 @@ class Waiter:
     @property
     def has_time(self) -> bool:
         """Whether the job's time limit for waiting has not been reached yet."""
-        return monotonic() < self._limit_s
+        return monotonic() < self._deadline_s
 
     @property
     def is_out_of_time(self) -> bool:
@@ -132,11 +136,11 @@ class Waiter:
 
     def may_try_next_seat(self, why: PolityError) -> bool:
         """Return whether this error refuses only one of several seats."""
-        return self._job.seats > 1 and self._seat > 0 and isinstance(why, _REFUSALS)
+        return self._job.seats > 1 and self._seat > 0 and isinstance(why, _SEAT_TAKEN_ERRORS)
 
     def limited(self, timeout_s: float) -> float:
         """Return `timeout_s`, shortened so that it expires soon after the job's time limit for waiting."""
-        return min(timeout_s, max(self._limit_s - monotonic(), _LAST_TRY_S))
+        return min(timeout_s, max(self._deadline_s - monotonic(), _LAST_TRY_S))
 
     def admitted(self, session: Session, caller: Caller) -> AbstractContextManager[None]:
         """Queue at the local gate (`client/gate.py`) until admitted, or until the wait times out."""
@@ -146,10 +150,10 @@ class Waiter:
             session,
             caller,
             self.limited(self._job.timeout_s),
-            wait_s=self._limit_s - monotonic(),
+            wait_s=self._deadline_s - monotonic(),
             # The first job that cron starts cannot see the others yet.
             expects_backlog=bool(self._job.slot),
-            is_fixed=self._limit_s < inf,
+            is_fixed=self._deadline_s < inf,
             on_wait=self._frontend.show_progress,
         )
 
@@ -170,13 +174,13 @@ class Waiter:
             check_eligible()
             self._seats = Seats(session, job)
             self._job = job
-        self._follow_priority(session, self._seats, priority)
+        self._update_priority(session, self._seats, priority)
         check_at_s = self._backoff.next_check_s(session, self._job, self._seats, self._jitter)
         if check_at_s is not None:
-            self._check_limit()
+            self._check_deadline()
             self._poll_at_s = check_at_s
             return 0
-        seat = self._look(session, self._seats, priority, check_eligible)
+        seat = self._poll_seats(session, self._seats, priority, check_eligible)
         if seat:
             check_eligible()
             self._seat = seat
@@ -191,24 +195,24 @@ class Waiter:
         if self._job.wait or not is_intermediate:
             self.messages.report_cause(self._job, why)
         if has_role or self._seats is None:
-            self._plan_pause(why, has_role=has_role)
-        elif isinstance(why, _REFUSALS):
+            self._schedule_retry(why, has_role=has_role)
+        elif isinstance(why, _SEAT_TAKEN_ERRORS):
             self._note_refusal(self._seats, why, tenure)
         elif isinstance(why, _NO_QUORUM_ERRORS):
-            self._note_silence(self._seats)
+            self._record_no_quorum(self._seats)
         else:
-            self._plan_pause(why, has_role=False)
+            self._schedule_retry(why, has_role=False)
 
     def sleep(self, *, has_role: bool = False) -> None:
         """Sleep until there is a reason to check again. Raises SlotTaken if another run has replaced it."""
-        poll_at_s = min(self._poll_at_s, self._limit_s)
+        poll_at_s = min(self._poll_at_s, self._deadline_s)
         self._poll_at_s = -inf
-        if max(poll_at_s, self._pause_until_s) <= monotonic():
+        if max(poll_at_s, self._delay_until_s) <= monotonic():
             return
         self._slot.check(self._job, self._why, has_role=has_role)
-        self._frontend.stop.wait(self._pause_until_s - monotonic())
+        self._frontend.stop.wait(self._delay_until_s - monotonic())
         if self._seats is not None and poll_at_s > monotonic():
-            self._await_news(self._seats, poll_at_s - monotonic())
+            self._await_notification(self._seats, poll_at_s - monotonic())
         self._slot.check(self._job, self._why, has_role=has_role)
 
     def leave_queue(self, session: Session) -> None:
@@ -223,7 +227,7 @@ class Waiter:
     def give_up(self) -> None:
         """Leave the queue at the end of the run, so that the next waiter is not delayed."""
         if self._place is not None and not self._backoff.failures:
-            with suppress(PolityError), self._client.session(limit_s=DOUBT_S) as session:
+            with suppress(PolityError), self._client.session(limit_s=MIN_LEASE_QUERY_INTERVAL_S) as session:
                 self.leave_queue(session)
 
     def close(self) -> None:
@@ -232,18 +236,18 @@ class Waiter:
 
     # After a failed attempt
 
-    def _plan_pause(self, why: PolityError, *, has_role: bool) -> None:
+    def _schedule_retry(self, why: PolityError, *, has_role: bool) -> None:
         """Schedule a timed retry, because no notification will arrive for this kind of error."""
-        pause_s = self._job.bounds.check_s
+        delay_s = self._job.bounds.check_s
         if isinstance(why, NotFit):
-            pause_s = max(pause_s, DOUBT_S)
+            delay_s = max(delay_s, MIN_LEASE_QUERY_INTERVAL_S)
         if isinstance(why, Drained | Paused):
-            pause_s = min(pause_s, LONGEST_SLEEP_S)
-        self._pause_until_s = monotonic() + pause_s * random.uniform(0.5, 1.0)
+            delay_s = min(delay_s, LONGEST_SLEEP_S)
+        self._delay_until_s = monotonic() + delay_s * random.uniform(0.5, 1.0)
         if not has_role:
-            self._pause_until_s = min(self._pause_until_s, self._limit_s)
+            self._delay_until_s = min(self._delay_until_s, self._deadline_s)
 
-    def _note_silence(self, seats: Seats) -> None:
+    def _record_no_quorum(self, seats: Seats) -> None:
         """Record that no quorum answered, which delays the next attempt."""
         self._backoff.note_failure()
         self._jitter = random.uniform(0.5, 1.0)
@@ -262,7 +266,7 @@ class Waiter:
             seat.note(tenure)
         if self._job.wait:
             self._asked_s = now_s
-            seat.not_before_s = now_s + self._pause_after_refusal_s(seats, now_s - seat.open_since_s)
+            seat.not_before_s = now_s + self._delay_after_refusal_s(seats, now_s - seat.open_since_s)
             seat.doubted_s = -inf
             seat.is_refused = False
         else:
@@ -270,34 +274,34 @@ class Waiter:
             seat.doubted_s = now_s if isinstance(why, HolderInDoubt) else -inf
             seat.is_refused = not seat.is_in_doubt
 
-    def _pause_after_refusal_s(self, seats: Seats, open_s: float) -> float:
+    def _delay_after_refusal_s(self, seats: Seats, open_s: float) -> float:
         """Return the delay before requesting a seat again that has appeared open for `open_s`."""
-        usual_s = max(self._job.bounds.check_s, DOUBT_S)
+        usual_s = max(self._job.bounds.check_s, MIN_LEASE_QUERY_INTERVAL_S)
         if seats.queue is None and self._job.seats == 1:  # there are no hints to time the retry
-            return self._jitter * usual_s * seats.slowness
+            return self._jitter * usual_s * seats.delay_factor
         # The pause doubles while the seat seems open.
-        longest_s = min(usual_s, _ASK_QUORUM_S) * seats.slowness
+        longest_s = min(usual_s, _ASK_QUORUM_S) * seats.delay_factor
         return min(max(_FIRST_RETRY_S, open_s), longest_s)
 
     # Sleeping
 
-    def _await_news(self, seats: Seats, timeout_s: float) -> None:
+    def _await_notification(self, seats: Seats, timeout_s: float) -> None:
         """Sleep until a notification concerns this run, or for at most `timeout_s`."""
         follower = self._follow(seats)
-        if self._may_miss_news(seats, follower):
+        if self._may_miss_notifications(seats, follower):
             timeout_s = min(timeout_s, POLL_S)
         is_urgent = seats.is_local and not seats.position.ahead
         until_s = monotonic() + timeout_s
         wake_s = until_s
         while terms := follower.wait(wake_s - monotonic(), is_urgent=is_urgent):
             seats.is_served = follower.is_served
-            if seats.hear(terms):
+            if seats.record_notifications(terms):
                 # With a hook, every local waiter sees the change, and too many would query the voters.
                 is_first_here = self._place is not None and not seats.position.here
                 if seats.queue is not None and (seats.is_served or is_first_here):
                     seats.is_outdated = True
                 return
-            wake_s = min(until_s, seats.unfilled_at_s())
+            wake_s = min(until_s, seats.vacancy_overdue_at_s())
 
     def _follow(self, seats: Seats) -> Follower:
         """Return the subscription to changes of the seats, opening it on the first call."""
@@ -312,11 +316,11 @@ class Waiter:
             self._follower.close()
             self._follower = None
 
-    def _may_miss_news(self, seats: Seats, follower: Follower) -> bool:
+    def _may_miss_notifications(self, seats: Seats, follower: Follower) -> bool:
         """Return whether notifications from this node's voter may fail to reach this run."""
         if not seats.is_local:
             return False
-        if self._place and seats.queue and self._place.has_lapsed_neighbour(seats.queue):
+        if self._place and seats.queue and self._place.has_expired_local_waiter(seats.queue):
             return True
         return follower.is_blind
 
@@ -330,7 +334,9 @@ class Waiter:
 
     # Looking at the seats
 
-    def _look(self, session: Session, seats: Seats, priority: int, check_eligible: Callable[[], None]) -> int:
+    def _poll_seats(
+        self, session: Session, seats: Seats, priority: int, check_eligible: Callable[[], None]
+    ) -> int:
         """Perform any due queue maintenance. Return the number of the seat to request now, or 0."""
         is_first_poll = self._why is None
         while not self._frontend.stop.is_set():
@@ -347,7 +353,7 @@ class Waiter:
                 continue
 
             if is_due:
-                if self._pauses_for_health(session, seats.all[seat - 1]):
+                if self._start_restart_delay(session, seats.all[seat - 1]):
                     continue
                 _log_candidacy(seats, seats.all[seat - 1])
                 return seat
@@ -355,10 +361,10 @@ class Waiter:
             ask_at_s = self._ask_at_s(session, seats)
             if now_s >= ask_at_s:
                 self._ask_quorum(session, seats)
-                self._check_limit()
+                self._check_deadline()
                 continue
 
-            if not self._has_hope(seats):
+            if not self._may_get_seat(seats):
                 raise all_held(session, seats.as_last_held(), takes_over=self._job.takes_over)
 
             renew_at_s = self._renew_at_s(seats)
@@ -369,22 +375,22 @@ class Waiter:
                     self._renew(session, self._place, seats)
                 continue
 
-            if self._gives_way(session, seats):
+            if self._move_back_for_balance(session, seats):
                 continue
 
-            count_at_s = inf if self._balancer is None else self._balancer.wake_at_s
-            self._poll_at_s = min(due_s, ask_at_s, renew_at_s, count_at_s, seats.poll_at_s())
+            balance_at_s = inf if self._balancer is None else self._balancer.wake_at_s
+            self._poll_at_s = min(due_s, ask_at_s, renew_at_s, balance_at_s, seats.poll_at_s())
             return 0
         return 0
 
-    def _has_hope(self, seats: Seats) -> bool:
+    def _may_get_seat(self, seats: Seats) -> bool:
         """Return whether a seat that is closed now may still open for this run."""
         return self._job.wait or any(seat.is_in_doubt for seat in seats.all)
 
     def _update(self, session: Session, seats: Seats, *, is_first_poll: bool) -> bool:
         """Refresh the hints and the queue position. Return False to go straight to an election instead."""
         try:
-            if self._has_hope(seats):
+            if self._may_get_seat(seats):
                 seats.update(session, self._own_place)
         except NotFounded:
             return False
@@ -394,10 +400,10 @@ class Waiter:
             raise
         if self._job.seats > 1 and self._why is None:
             self._ask_quorum(session, seats)  # the ledger may not know yet of a seat that this node holds
-        seats.locate(session)
+        seats.update_position(session)
         return True
 
-    def _pauses_for_health(self, session: Session, seat: SeatState) -> bool:
+    def _start_restart_delay(self, session: Session, seat: SeatState) -> bool:
         """Delay the request for a vacant seat if its runs keep failing their health checks.
 
         Return whether a delay was started. Raises NoQuorum.
@@ -410,12 +416,12 @@ class Waiter:
         if vacancy is None or not vacancy.is_vacant or not vacancy.term:
             return False
         with self.admitted(session, Caller.OTHER):
-            pause = pause_before(session, job, seat.role, vacancy)
-        if pause is None:
+            delay = restart_delay_for(session, job, seat.role, vacancy)
+        if delay is None:
             seat.paused_until_s = monotonic()
             return False
-        pause_s, why = pause
-        seat.paused_until_s = monotonic() + pause_s
+        delay_s, why = delay
+        seat.paused_until_s = monotonic() + delay_s
         self._why = why
         self.messages.report_cause(self._job, why)
         return True
@@ -426,7 +432,7 @@ class Waiter:
     def _own_place(self) -> Place | None:
         return None if self._place is None else self._place.place
 
-    def _follow_priority(self, session: Session, seats: Seats, priority: int) -> None:
+    def _update_priority(self, session: Session, seats: Seats, priority: int) -> None:
         """Rejoin the queue if this run's priority has changed, unless the voters are unreachable."""
         if self._place is None or self._place.place.priority == priority or self._backoff.failures:
             return
@@ -451,9 +457,9 @@ class Waiter:
         seats.is_outdated = seats.queue is not None
         if priority:  # nodes with a better priority may be starting at this moment too
             for seat in seats.all:
-                seat.not_before_s = min(monotonic() + seats.election_s, self._limit_s)
+                seat.not_before_s = min(monotonic() + seats.election_s, self._deadline_s)
 
-    def _gives_way(self, session: Session, seats: Seats) -> bool:
+    def _move_back_for_balance(self, session: Session, seats: Seats) -> bool:
         """Move to the end of the queue if that balances the load (`spread.py`). Return whether it did."""
         if self._balancer is None or self._place is None or seats.queue is None:
             return False
@@ -469,7 +475,7 @@ class Waiter:
     def _renew_at_s(self, seats: Seats) -> float:
         if self._place is None:
             return inf
-        return self._place.renew_at_s(self._rarely_s, seats.queue)
+        return self._place.renew_at_s(self._max_interval_s, seats.queue)
 
     def _renew(self, session: Session, place: OwnPlace, seats: Seats) -> None:
         with self.admitted(session, Caller.OTHER):
@@ -484,20 +490,20 @@ class Waiter:
         if not self._job.wait:
             is_unasked = self._job.seats > 1 and self._asked_s == -inf
             return -inf if is_unasked else inf
-        if seats.position.ahead and any(self._seems_given_here(session, seat) for seat in seats.all):
+        if seats.position.ahead and any(self._seems_transferred_here(session, seat) for seat in seats.all):
             return -inf
-        latest_s = min(self._asked_s + self._rarely_s, self._limit_s)
-        if not seats.is_near:
+        latest_s = min(self._asked_s + self._max_interval_s, self._deadline_s)
+        if not seats.is_near_front:
             return latest_s
         check_s = self._job.bounds.check_s
-        first_waiters_s = max(check_s, _ASK_QUORUM_S if seats.queue else DOUBT_S)
+        first_waiters_s = max(check_s, _ASK_QUORUM_S if seats.queue else MIN_LEASE_QUERY_INTERVAL_S)
         every_s = first_waiters_s * (1 + seats.position.ahead)
         regular_s = self._asked_s + self._jitter * every_s
         # While this run sees the holders renew their leases, a query would return nothing new.
         unrenewed_s = seats.renewed_s(self._asked_s) + LONGEST_SLEEP_S + check_s
         return min(max(regular_s, unrenewed_s), latest_s)
 
-    def _seems_given_here(self, session: Session, seat: SeatState) -> bool:
+    def _seems_transferred_here(self, session: Session, seat: SeatState) -> bool:
         """Return whether the hints show that this node holds an open seat, and no quorum has said so yet."""
         return seat.is_held_by(session.node) and self._asked_s <= seat.open_since_s < inf
 
@@ -505,7 +511,11 @@ class Waiter:
         """Find out and report why this run still waits. Raises NoQuorum, SerfError."""
         job = self._job
         with self.admitted(session, Caller.OTHER):
-            why = self._ask_who(session, seats) if job.seats == 1 else self._ask_about_seats(session, seats)
+            why = (
+                self._query_holder(session, seats)
+                if job.seats == 1
+                else self._ask_about_seats(session, seats)
+            )
         self._asked_s = monotonic()
         self._backoff.failures = 0
         seats.note_quorum(session.answer_s)
@@ -513,24 +523,24 @@ class Waiter:
             self._why = why
             if job.wait:
                 self.messages.report_cause(self._job, why)
-        elif not any(_is_paused_for_health(seat) for seat in seats.all):
+        elif not any(_is_restart_delayed(seat) for seat in seats.all):
             self._why = Busy(
                 f"other processes are ahead in the queue for {job.role}", hint="see `polity who`"
             )
 
-    def _ask_who(self, session: Session, seats: Seats) -> PolityError | None:
+    def _query_holder(self, session: Session, seats: Seats) -> PolityError | None:
         """Query a single-seat role. Return the error that reports its holder, or None if it is vacant."""
         role = self._job.role
         outcome = session.query(role, deadline=Deadline(self.limited(self._job.query_timeout_s)))
         tenure = answered(role, outcome, session.electorate())
         seats.all[0].note(tenure)
         if tenure.holder == session.node:
-            return run_under_way(role, session.node)
-        if tenure.term != self._recorded_term and record_if_locked_out(session, self._job, tenure):
+            return already_running_error(role, session.node)
+        if tenure.term != self._recorded_term and record_use_if_held_permanently(session, self._job, tenure):
             self._recorded_term = tenure.term
         if tenure.is_vacant:
             return None
-        return lost_to(session, self._job, outcome)
+        return lost_election_error(session, self._job, outcome)
 
     def _ask_about_seats(self, session: Session, seats: Seats) -> PolityError | None:
         """Query several seats, and show any warnings once. Returns None if a seat is free."""
@@ -546,13 +556,13 @@ class Waiter:
             return all_held(session, seating, takes_over=job.takes_over)
         return None
 
-    def _check_limit(self) -> None:
+    def _check_deadline(self) -> None:
         """Raise the error that caused the wait, if the job's time limit for waiting has been reached."""
         if not self.has_time and self._why is not None:
             raise self._why
 
 
-def _is_paused_for_health(seat: SeatState) -> bool:
+def _is_restart_delayed(seat: SeatState) -> bool:
     return seat.paused_until_s is not None and seat.paused_until_s > monotonic()
 
 

@@ -1,4 +1,8 @@
-"""Defines the interface for the work that a run performs, and the result of that work."""
+"""Defines the interface for the work that a run performs, and the result of that work.
+
+A *run* is one process's attempt to acquire a role, work while holding it, and release it. *Work* is the
+command, service or Python code that the role protects.
+"""
 
 from typing import NamedTuple
 
@@ -8,7 +12,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
 from polity_cli.run.run_locks import RunLock
 
-_SIGNALLED = 128
+_SIGNAL_EXIT_BASE = 128
 """Exit codes of this value or higher mean that a signal stopped the run."""
 
 
@@ -76,7 +80,7 @@ class Ended(NamedTuple):
         if self.lost or self.stopped_by or self.timed_out_s:
             return ""
         if self.unstarted:
-            return self.unstarted if self.code < _SIGNALLED else ""
+            return self.unstarted if self.code < _SIGNAL_EXIT_BASE else ""
         if self.code or self.has_detached:
             return self.reason
         return ""

@@ -2,6 +2,8 @@
 
 A work lock is a second role that records on which node a managed service may still be running. It has no run
 file and no queue, so the agent never releases it for a killed process, and a drain never moves it.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from collections.abc import Callable, Collection, Iterator
@@ -65,16 +67,18 @@ class WorkLock:
         first_lease = Deadline(self._job.bounds.lease_s)
         attempt = _LockAttempt()
         while not stop.is_set():
-            pause_s = _SLOW_POLL_S
+            delay_s = _SLOW_POLL_S
             try:
                 with self._session(stop) as session:
                     if session.has_agent and first_lease.left_s():
-                        pause_s = _AGENTS_POLL_S
+                        delay_s = _AGENTS_POLL_S
                     if attempt.own is None:
                         attempt = self._win(session, name)
                     if attempt.own is not None:
                         own = attempt.own
-                        wait = wait_for_runs(session, name, own, ended_up_to=own.term, deadline=_soon())
+                        wait = wait_for_runs(
+                            session, name, own, ended_up_to=own.term, deadline=_query_deadline()
+                        )
                         if wait.left_s:
                             attempt = _LockAttempt(own, wait.node)
                         elif held := self._confirm(session, name, own):
@@ -84,7 +88,7 @@ class WorkLock:
                 on_wait(f"the service may still be running on {attempt.awaited or 'another node'}")
             except PolityError as error:
                 on_wait(str(error))
-            stop.wait(pause_s)
+            stop.wait(delay_s)
         return None
 
     def pin_on_request(self, session: Session, seat: str, request: Tenure) -> bool:
@@ -94,16 +98,18 @@ class WorkLock:
         all previous holders.
         """
         name = lock_of(seat)
-        log = session.tenures(seat, current=request, limit=1, deadline=_soon())
+        log = session.tenures(seat, current=request, limit=1, deadline=_query_deadline())
         reason = next((entry.reason for entry in log if entry.term == request.term), pins.PIN)
         with session.changing_work_locks():
-            if not session.tenure_of(name, deadline=_soon()).is_vacant:
+            if not session.tenure_of(name, deadline=_query_deadline()).is_vacant:
                 own = self._win(session, name).own
                 if own is None or own.is_pinned:
                     return own is not None
-                session.recall(name, term=own.term, reason=WORK_GONE, deadline=_soon())
-            outcome = session.elect(name, mark=disk_pins.mark_after(request), reason=reason, deadline=_soon())
-            if session.tenure_of(seat, deadline=_soon()).term != request.term:
+                session.recall(name, term=own.term, reason=WORK_GONE, deadline=_query_deadline())
+            outcome = session.elect(
+                name, mark=disk_pins.mark_after(request), reason=reason, deadline=_query_deadline()
+            )
+            if session.tenure_of(seat, deadline=_query_deadline()).term != request.term:
                 free(session, name, WORK_GONE)
                 return False
         return outcome.verdict is Verdict.WON
@@ -116,15 +122,15 @@ class WorkLock:
         """
         with self._session(stop) as session:
             for name in self._names:
-                tenure = session.tenure_of(name, deadline=_soon())
-                if tenure.holder == session.node and is_in_use(session, name, tenure, _soon()):
+                tenure = session.tenure_of(name, deadline=_query_deadline())
+                if tenure.holder == session.node and is_in_use(session, name, tenure, _query_deadline()):
                     return self._confirm(session, name, tenure)
         return None
 
     def was_unblocked(self, held: HeldRole, stop: Stop) -> bool:
         """Return whether an operator has released this lock. Raises PolityError."""
         with self._session(stop) as session:
-            current = session.tenure_of(held.job.role, deadline=_soon())
+            current = session.tenure_of(held.job.role, deadline=_query_deadline())
         later_terms = current.term - held.tenure.term
         if later_terms <= 0:
             return False
@@ -139,7 +145,9 @@ class WorkLock:
         term = held.tenure.term
         logger.debug("%s: releasing term %d: %s", name, term, reason)
         with held.session(QUERY_TIMEOUT_S, Stop()) as session, session.changing_work_locks():
-            outcome = session.recall(name, term=term, released=True, reason=reason, deadline=_soon())
+            outcome = session.recall(
+                name, term=term, released=True, reason=reason, deadline=_query_deadline()
+            )
             if outcome.verdict is not Verdict.RECALLED:
                 session.note_end(name, term, held.electorate.polity)
             check_released(session, name, outcome)
@@ -154,7 +162,7 @@ class WorkLock:
         pinned = None
         with self._session(Stop()) as session:
             for name in self._names:
-                tenure = session.tenure_of(name, deadline=_soon())
+                tenure = session.tenure_of(name, deadline=_query_deadline())
                 if tenure.is_pinned and tenure.holder == session.node:
                     pinned = name
                 else:
@@ -168,14 +176,14 @@ class WorkLock:
 
     def _win(self, session: Session, name: str) -> _LockAttempt:
         """Try to get a new tenure of the lock. A lock that is pinned to this node keeps its tenure."""
-        tenure = session.tenure_of(name, deadline=_soon())
+        tenure = session.tenure_of(name, deadline=_query_deadline())
         if tenure.is_pinned and tenure.holder == session.node:
             logger.debug("%s: keeping term %d, because it is pinned to this node", name, tenure.term)
             return _LockAttempt(tenure)
-        if tenure.ends_pin and session.tenure_of(self._job.role, deadline=_soon()).is_paused:
+        if tenure.ends_pin and session.tenure_of(self._job.role, deadline=_query_deadline()).is_paused:
             return _LockAttempt()  # the role is paused again, but this node has not been notified yet
         if tenure.is_vacant:
-            outcome = session.elect(name, leased=self._dead_run_detector, deadline=_soon())
+            outcome = session.elect(name, leased=self._dead_run_detector, deadline=_query_deadline())
         elif tenure.holder == session.node or self._has_lapsed(session, name, tenure):
             outcome = session.transfer(
                 name,
@@ -183,7 +191,7 @@ class WorkLock:
                 term=tenure.term,
                 anew=True,
                 leased=self._dead_run_detector,
-                deadline=_soon(),
+                deadline=_query_deadline(),
             )
         else:
             return _LockAttempt(awaited=tenure.holder)
@@ -201,7 +209,7 @@ class WorkLock:
             self._watch = HolderWatch(tenure.term, self._job.bounds)
         if not tenure.is_leased:
             return False
-        return self._watch.evaluate(session, name, tenure, _soon()) is LeaseVerdict.LAPSED
+        return self._watch.evaluate(session, name, tenure, _query_deadline()) is LeaseVerdict.LAPSED
 
     def _confirm(self, session: Session, name: str, tenure: Tenure) -> HeldRole | None:
         """Record a lease, and have a quorum confirm the lock. Returns None if the tenure is over."""
@@ -214,7 +222,7 @@ class WorkLock:
             lock=cast(RunLock, None),  # a work lock has no run file
             confirmed_s=boottime_s(),
         )
-        current = held.confirm(session, _soon())
+        current = held.confirm(session, _query_deadline())
         if not held.is_held_in(current):
             logger.debug("%s: lost term %d, because a quorum reports %s", name, tenure.term, current)
             return None
@@ -226,7 +234,7 @@ class WorkLock:
 
 def free(session: Session, name: str, reason: str) -> None:
     """Recall a lock without marking it as released, since the service may still be on another node."""
-    outcome = session.recall(name, holder=session.node, final=True, reason=reason, deadline=_soon())
+    outcome = session.recall(name, holder=session.node, final=True, reason=reason, deadline=_query_deadline())
     check_released(session, name, outcome)
     if outcome.tenure is not None and outcome.verdict is Verdict.RECALLED:
         logger.debug(
@@ -292,5 +300,5 @@ def unblock(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bo
     return outcome.verdict is Verdict.RECALLED
 
 
-def _soon() -> Deadline:
+def _query_deadline() -> Deadline:
     return Deadline(QUERY_TIMEOUT_S)

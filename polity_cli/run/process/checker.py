@@ -45,14 +45,16 @@ class Checker:
     """
 
     def __init__(self, check: HealthCheck, environment: Mapping[str, str], *, probes: bool = False) -> None:
-        self.results, theirs = os.pipe()
+        self.results, write_end = os.pipe()
         try:
-            self.pid = fork(partial(_serve, check, environment, theirs, probes), {theirs}, drop=self.results)
+            self.pid = fork(
+                partial(_serve, check, environment, write_end, probes), {write_end}, drop=self.results
+            )
         except OSError:
             os.close(self.results)
             raise
         finally:
-            os.close(theirs)
+            os.close(write_end)
 
     def read(self) -> list[str] | None:
         """Return one string per new result: the reason for a failure, or an empty string for a pass.
@@ -71,12 +73,12 @@ def check_once(check: HealthCheck, environment: Mapping[str, str]) -> str:
 
     Return the reason for a failure, or an empty string. Raises OSError.
     """
-    results, theirs = os.pipe()
+    results, write_end = os.pipe()
     with open(results, "rb") as answers:
         try:
-            pid = fork(partial(_serve_once, check, environment, theirs), {theirs}, drop=results)
+            pid = fork(partial(_serve_once, check, environment, write_end), {write_end}, drop=results)
         finally:
-            os.close(theirs)
+            os.close(write_end)
         answer = answers.readline().decode()
     with suppress(ChildProcessError):  # SIGCHLD may be ignored
         os.waitpid(pid, 0)
@@ -87,34 +89,34 @@ def _serve(
     check: HealthCheck, environment: Mapping[str, str], results: int, probes: bool, mask: Mask
 ) -> NoReturn:
     """Run the check periodically until the runner is gone. This runs in the checker process."""
-    _prepare(environment, mask)
+    _set_up_process(environment, mask)
     runner = select.poll()
     runner.register(results, 0)  # a pipe without a reader reports an error
     with suppress(BrokenPipeError):
         due_s = boottime_s() + check.interval_s
-        pause_s = 0.0 if probes else check.interval_s
-        while not runner.poll(ceil(pause_s * 1000)):
+        delay_s = 0.0 if probes else check.interval_s
+        while not runner.poll(ceil(delay_s * 1000)):
             is_probe = probes and boottime_s() < due_s
             if _run_and_report(check, results, PROBE_PREFIX if is_probe else ""):
                 probes = False
             if not is_probe:
                 due_s = boottime_s() + check.interval_s
-            pause_s = max(0.0, due_s - boottime_s())
+            delay_s = max(0.0, due_s - boottime_s())
             if probes:
-                pause_s = min(pause_s, PROBE_INTERVAL_S)
+                delay_s = min(delay_s, PROBE_INTERVAL_S)
     os._exit(0)
 
 
 def _serve_once(check: HealthCheck, environment: Mapping[str, str], results: int, mask: Mask) -> NoReturn:
     os.environ.clear()
     os.chdir("/")
-    _prepare(environment, mask)
+    _set_up_process(environment, mask)
     with suppress(BrokenPipeError):
         _run_and_report(check, results)
     os._exit(0)
 
 
-def _prepare(environment: Mapping[str, str], mask: Mask) -> None:
+def _set_up_process(environment: Mapping[str, str], mask: Mask) -> None:
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, waitpid(2) would not return the exit status
     for number in STOP_SIGNALS:  # systemd may send them to all processes of a unit
         signal.signal(number, signal.SIG_IGN)
@@ -136,14 +138,14 @@ def _run_and_report(check: HealthCheck, results: int, prefix: str = "") -> bool:
 
 def _run(check: HealthCheck, results: int) -> str:
     """Run the check once, and kill any remaining processes. Return why it failed, or an empty string."""
-    with ExitStack() as undo:
-        output, theirs = os.pipe()
-        undo.callback(os.close, output)
+    with ExitStack() as cleanup:
+        output, write_end = os.pipe()
+        cleanup.callback(os.close, output)
         os.set_blocking(output, False)
-        _redirect(theirs, 1, 2)  # stays open until the next check, so the pipe never reports EOF
+        _redirect(write_end, 1, 2)  # stays open until the next check, so the pipe never reports EOF
         command = launch(("/bin/sh", "-c", check.command), ignored=())
         try:
-            text = _watch(command, output, results, boottime_s() + check.timeout_s)
+            text = _wait_for_check(command, output, results, boottime_s() + check.timeout_s)
             has_ended = command.has_ended()
         finally:
             _kill(command)
@@ -158,7 +160,7 @@ def _run(check: HealthCheck, results: int) -> str:
     return f"the check {how}"
 
 
-def _watch(command: RunningCommand, output: int, results: int, until_s: float) -> bytes:
+def _wait_for_check(command: RunningCommand, output: int, results: int, until_s: float) -> bytes:
     """Wait until the check exits, times out, or the runner is gone. Return the tail of its output."""
     text = b""
     ready = select.poll()
@@ -167,8 +169,8 @@ def _watch(command: RunningCommand, output: int, results: int, until_s: float) -
         if fd is not None:
             ready.register(fd, select.POLLIN)
     while not command.has_ended() and (left_s := until_s - boottime_s()) > 0:
-        pause_s = min(left_s, POLL_S) if command.end_fd is None else left_s
-        events = dict(ready.poll(ceil(1000 * pause_s)))
+        delay_s = min(left_s, POLL_S) if command.end_fd is None else left_s
+        events = dict(ready.poll(ceil(1000 * delay_s)))
         if results in events:
             break
         if output in events:
@@ -198,12 +200,12 @@ def finds_itself(command: str) -> bool:
     """Return whether a check searches command lines for a pattern that its own text matches."""
     if "grep -v grep" in command:
         return False
-    own_line = f"polity --health-cmd {command} --"
+    own_command = f"polity --health-cmd {command} --"
     with suppress(ValueError, re.error), catch_warnings(action="ignore"):
         steps = _simple_commands(command)
-        has_ps = any(basename(words[0]) == "ps" for words in steps)
-        for words in steps:
-            if _searches_command_lines(words, has_ps=has_ps) and re.search(_pattern_in(words), own_line):
+        has_ps = any(basename(args[0]) == "ps" for args in steps)
+        for args in steps:
+            if _searches_command_lines(args, has_ps=has_ps) and re.search(_pattern_in(args), own_command):
                 return True
     return False
 
@@ -213,28 +215,28 @@ def _simple_commands(line: str) -> list[list[str]]:
     tokens = shlex.shlex(line, posix=True, punctuation_chars=True)
     tokens.whitespace_split = True
     parts = groupby(tokens, lambda token: not token.strip("();<>|&"))
-    return [list(words) for is_operator, words in parts if not is_operator]
+    return [list(args) for is_operator, args in parts if not is_operator]
 
 
-def _searches_command_lines(words: list[str], *, has_ps: bool) -> bool:
+def _searches_command_lines(args: list[str], *, has_ps: bool) -> bool:
     """Return whether a command matches substrings of command lines: `pgrep -f`, or `ps` with `grep`."""
     flags = ""
-    for word in words:
-        if word.startswith("--"):
-            flags += _LONG_FLAGS.get(word, "")
-        elif word.startswith("-"):
-            flags += word
+    for arg in args:
+        if arg.startswith("--"):
+            flags += _LONG_FLAGS.get(arg, "")
+        elif arg.startswith("-"):
+            flags += arg
     if "x" in flags:
         return False
-    names = set(map(basename, words))
+    names = set(map(basename, args))
     if names & {"pgrep", "pkill"} and "f" in flags:
         return True
     return has_ps and bool(names & {"grep", "egrep"})
 
 
-def _pattern_in(words: list[str]) -> str:
+def _pattern_in(args: list[str]) -> str:
     """Return the last word that is neither an option nor a number."""
-    for word in reversed(words):
-        if not word.startswith("-") and not word.isdigit():
-            return word
+    for arg in reversed(args):
+        if not arg.startswith("-") and not arg.isdigit():
+            return arg
     return ""

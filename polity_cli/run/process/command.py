@@ -38,7 +38,7 @@ class RunningCommand:
             self.end_fd = os.pidfd_open(pid)
         self._stop_sent_s = -inf
         """When the group last got the stop signal."""
-        self.was_asked_to_end = False
+        self.got_stop_signal = False
 
     def has_ended(self) -> bool:
         """Return whether the command's first process has ended.
@@ -69,7 +69,7 @@ class RunningCommand:
             self._stop_sent_s = boottime_s()
         is_allowed = processes.signal_group(self.pid, number)
         if number in (*STOP_SIGNALS, self._stop_signal):
-            self.was_asked_to_end = True
+            self.got_stop_signal = True
             processes.signal_group(self.pid, signal.SIGCONT)  # a stopped process would not handle it
         return is_allowed
 
@@ -78,7 +78,7 @@ class RunningCommand:
 
         Some programs abort their clean-up at a second signal.
         """
-        self.was_asked_to_end = True
+        self.got_stop_signal = True
         running = self.running()
         outside = set(running) - set(processes.members(self.pid))
         if boottime_s() >= self._stop_sent_s + grace_s:

@@ -32,7 +32,7 @@ def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int) -> i
             signal.set_wakeup_fd(-1)
             gc.freeze()  # collecting the runner's garbage could close descriptor numbers that are reused here
             os.close(drop)
-            _close_others(keep)
+            _close_other_fds(keep)
             os.setpgid(0, 0)
             serve(mask)
         except BaseException:  # noqa: BLE001 - the frames below belong to the runner
@@ -43,9 +43,9 @@ def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int) -> i
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
-def _close_others(mine: Collection[int]) -> None:
+def _close_other_fds(keep_fds: Collection[int]) -> None:
     """Close the descriptors that exec(2) would close, except these."""
     for fd in map(int, os.listdir("/proc/self/fd")):
         with suppress(OSError):  # the descriptor that listed the folder is closed by now
-            if fd not in mine and not os.get_inheritable(fd):
+            if fd not in keep_fds and not os.get_inheritable(fd):
                 os.close(fd)

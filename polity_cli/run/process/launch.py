@@ -28,13 +28,13 @@ def launch(
     if stop_signal != signal.SIGTERM:
         # A shell starts background jobs with INT and QUIT ignored, and a script cannot trap such a signal.
         ignored = set(ignored) - {stop_signal}
-    words = (ctypes.c_char_p * (len(argv) + 1))(*map(os.fsencode, argv), None)
+    c_argv = (ctypes.c_char_p * (len(argv) + 1))(*map(os.fsencode, argv), None)
     parent = os.getpid()
     parent_death = ParentDeathSignal()
     failure_r, failure_w = os.pipe()
     pid = os.fork()
     if pid == 0:
-        _exec(words, parent, parent_death, ignored, failure_w)
+        _exec(c_argv, parent, parent_death, ignored, failure_w)
     parent_death.close_parents_copy()
     os.close(failure_w)
     failure = os.read(failure_r, 16)
@@ -46,7 +46,7 @@ def launch(
 
 
 def _exec(
-    words: ctypes.Array[ctypes.c_char_p],
+    c_argv: ctypes.Array[ctypes.c_char_p],
     parent: int,
     parent_death: ParentDeathSignal,
     ignored: Collection[int],
@@ -65,7 +65,7 @@ def _exec(
         restore_signals(ignored)
         precedence.give_up()
         # Like env(1), execvp has /bin/sh run a script that has no #! line.
-        libc.execvp(words[0], words)
+        libc.execvp(c_argv[0], c_argv)
         os.write(failure, str(ctypes.get_errno()).encode())
     except OSError as error:
         os.write(failure, str(error.errno).encode())

@@ -20,16 +20,16 @@ class Orphans:
     def __init__(self, watchdog: int) -> None:
         processes.adopt_orphans()
         self._watchdog = watchdog
-        self._earlier = set(processes.children(os.getpid())) - {watchdog}
+        self._preexisting = set(processes.children(os.getpid())) - {watchdog}
         """Children from before the run are not reaped here, since other code may wait for them."""
-        self._unrelated = self._earlier
-        self.may_be_unrelated = os.getpid() == 1 or bool(self._earlier)
+        self._unrelated = self._preexisting
+        self.may_be_unrelated = os.getpid() == 1 or bool(self._preexisting)
         """Whether this process can adopt orphans that do not descend from the command."""
 
     def note_unrelated(self) -> None:
         """Record the current children as unrelated, and reap them. The watchdog must be alive."""
         children = set(processes.children(os.getpid())) - {self._watchdog}
-        for child in children - self._earlier:
+        for child in children - self._preexisting:
             reap(child)
         self._unrelated = self._unrelated | children
 

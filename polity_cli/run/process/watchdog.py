@@ -52,9 +52,9 @@ POLL_S = 0.05
 """The polling interval for processes whose exit causes no event: a twentieth of the shortest lease."""
 _CHECK_STOPPED_S = 0.5
 """The maximum sleep, because a stopped command or a resume from suspend does not wake the watchdog."""
-_MOST_NAMED = 5
+_MAX_LISTED_PROCESSES = 5
 """The maximum number of processes to list in a message."""
-_FINAL_MESSAGE_S = 0.3
+_LEFTOVER_EXIT_WAIT_S = 0.3
 """How long processes that outlive the command, such as a `tee`, may take to end by themselves.
 
 They get half of the kill grace at most, so that the stop signal reaches them before KILL.
@@ -125,9 +125,9 @@ def serve(assignment: Assignment, orders: int, events: int, mask: Collection[int
     processes.adopt_orphans()
     watchdog = _CommandWatchdog(assignment, orders, events, ignored)
     watchdog.serve()
-    if watchdog.is_orphan and watchdog.survivors:
-        _warn(cannot_end(watchdog.survivors))
-    elif watchdog.is_orphan and watchdog.term:
+    if watchdog.is_runner_dead and watchdog.survivors:
+        _warn(cannot_kill_message(watchdog.survivors))
+    elif watchdog.is_runner_dead and watchdog.term:
         _release_role(assignment, watchdog.term, ignored)
     os._exit(0)
 
@@ -161,7 +161,7 @@ class _CommandWatchdog:
         self._is_done = False
         self.term = ""
         """The term in which the runner holds the role; empty until `go`."""
-        self.is_orphan = False
+        self.is_runner_dead = False
         """Whether the runner has died."""
         self.survivors: list[int] = []
         """Processes of the command that could not be killed."""
@@ -173,7 +173,7 @@ class _CommandWatchdog:
                 status = self._supervise()
             if status is not None:
                 self._report(WatchdogEvent.ENDED, status)
-        while not (self._is_done or self.is_orphan):
+        while not (self._is_done or self.is_runner_dead):
             self._follow_orders()
 
     def _supervise(self) -> int | None:
@@ -182,12 +182,12 @@ class _CommandWatchdog:
         if command is None:
             return None
         self._let_run(command)
-        ended_by_itself = command.has_ended() and not command.was_asked_to_end
+        ended_by_itself = command.has_ended() and not command.got_stop_signal
         if ended_by_itself and self._assignment.linger_s:
             self._let_children_finish(command)
-            self._end(command, names_rest=False)
+            self._end(command, report_leftovers=False)
         else:
-            self._end(command, names_rest=ended_by_itself)
+            self._end(command, report_leftovers=ended_by_itself)
         return command.reap()
 
     def _may_start(self) -> bool:
@@ -201,7 +201,7 @@ class _CommandWatchdog:
                     os.environ["POLITY_TERM"] = self.term
                 elif order == WatchdogOrder.SIGNAL and int(rest[0]) in STOP_SIGNALS:
                     cancelled_by = rest[0]
-            if self._is_done or self.is_orphan:
+            if self._is_done or self.is_runner_dead:
                 return False
         if cancelled_by:
             self._report(WatchdogEvent.CANCELLED, cancelled_by)
@@ -229,15 +229,15 @@ class _CommandWatchdog:
                 return
             command.reap_orphans()
             continue_if_stopped(command.pid, self._runner_group)
-            pause_s = POLL_S if command.end_fd is None else _CHECK_STOPPED_S
-            self._follow_orders(command, min(left_s, pause_s), command.end_fd)
+            delay_s = POLL_S if command.end_fd is None else _CHECK_STOPPED_S
+            self._follow_orders(command, min(left_s, delay_s), command.end_fd)
 
     def _let_children_finish(self, command: RunningCommand) -> None:
         """Wait until the command's background processes exit or have to be stopped."""
         started_s = boottime_s()
         until_s = started_s + self._assignment.linger_s
         while running := command.running():
-            names = processes.describe(running[:_MOST_NAMED])  # before a signal ends them
+            names = processes.describe(running[:_MAX_LISTED_PROCESSES])  # before a signal ends them
             now_s = boottime_s()
             if now_s >= self._deadline_s:
                 self._report(WatchdogEvent.STOPPING)
@@ -245,41 +245,45 @@ class _CommandWatchdog:
             elif now_s >= until_s:
                 self._must_stop = True
             elif not self._must_stop:
-                pause_s = min(max(EXIT_POLL_S, now_s - started_s), _CHECK_STOPPED_S)
-                self._follow_orders(command, min(pause_s, until_s - now_s, self._deadline_s - now_s))
-            if self._must_stop or self._is_done or command.was_asked_to_end:
+                delay_s = min(max(EXIT_POLL_S, now_s - started_s), _CHECK_STOPPED_S)
+                self._follow_orders(command, min(delay_s, until_s - now_s, self._deadline_s - now_s))
+            if self._must_stop or self._is_done or command.got_stop_signal:
                 self._report(WatchdogEvent.LEFT, names)
                 return
             command.reap_orphans()
 
-    def _end(self, command: RunningCommand, *, names_rest: bool) -> None:
+    def _end(self, command: RunningCommand, *, report_leftovers: bool) -> None:
         """Stop all processes of the command, because the role is about to be released.
 
-        With `names_rest`, they first get a moment to exit, and those that remain are reported to the runner.
+        With `report_leftovers`, they first get a moment to exit, and those that remain are reported.
         """
         # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
         started_s = boottime_s()
         kill_at_s = min(started_s, self._deadline_s) + self._assignment.kill_grace_s
-        ask_at_s = started_s + min(_FINAL_MESSAGE_S, self._assignment.kill_grace_s / 2) if names_rest else 0.0
-        was_asked = False
+        signal_at_s = (
+            started_s + min(_LEFTOVER_EXIT_WAIT_S, self._assignment.kill_grace_s / 2)
+            if report_leftovers
+            else 0.0
+        )
+        was_signalled = False
         while not self._is_done:
-            running, search_s = _search(command)
+            running, search_s = _find_processes(command)
             now_s = boottime_s()
             if not running:
                 break
             if now_s >= kill_at_s:
                 self._kill(command, running, search_s)
                 break
-            pause_s = min(_pause_s(now_s - started_s, search_s), kill_at_s - now_s)
-            if now_s < ask_at_s:
-                pause_s = min(pause_s, ask_at_s - now_s)
-            elif not was_asked:
-                if names_rest:
-                    self._report(WatchdogEvent.LEFT, processes.describe(running[:_MOST_NAMED]))
+            delay_s = min(_poll_interval_s(now_s - started_s, search_s), kill_at_s - now_s)
+            if now_s < signal_at_s:
+                delay_s = min(delay_s, signal_at_s - now_s)
+            elif not was_signalled:
+                if report_leftovers:
+                    self._report(WatchdogEvent.LEFT, processes.describe(running[:_MAX_LISTED_PROCESSES]))
                 command.ask_to_end(self._assignment.kill_grace_s)
-                was_asked = True
-            self._wait_for_end(command, pause_s)
+                was_signalled = True
+            self._wait_for_end(command, delay_s)
         hand_terminal(command.pid, self._runner_group)
 
     def _kill(self, command: RunningCommand, running: list[int], search_s: float) -> None:
@@ -290,7 +294,7 @@ class _CommandWatchdog:
             self._wait_for_end(command, max(EXIT_POLL_S, search_s))
             if self._is_done:
                 return
-            running, search_s = _search(command)
+            running, search_s = _find_processes(command)
             if running and boottime_s() >= give_up_at_s:
                 self.survivors = running
                 self._report(WatchdogEvent.SURVIVORS, *running)
@@ -322,14 +326,14 @@ class _CommandWatchdog:
 
         This method also handles `until`, `done` and the death of the runner.
         """
-        wake = [] if self.is_orphan else [self._orders]
+        wake = [] if self.is_runner_dead else [self._orders]
         if end_fd is not None:
             wake.append(end_fd)
         if self._orders not in _wait_for(wake, limit_s):
             return
         data = os.read(self._orders, 4096)
         if not data:
-            self.is_orphan = True
+            self.is_runner_dead = True
             self._must_stop = True
         *lines, self._buffer = (self._buffer + data).split(b"\n")
         for line in lines:
@@ -346,7 +350,7 @@ class _CommandWatchdog:
             os.write(self._events, line.encode() + b"\n")
 
 
-def _search(command: RunningCommand) -> tuple[list[int], float]:
+def _find_processes(command: RunningCommand) -> tuple[list[int], float]:
     """Return the command's running processes, and how long it took to find them."""
     started_s = boottime_s()
     command.reap_orphans()
@@ -354,15 +358,15 @@ def _search(command: RunningCommand) -> tuple[list[int], float]:
     return running, boottime_s() - started_s
 
 
-def _pause_s(waited_s: float, search_s: float) -> float:
+def _poll_interval_s(waited_s: float, search_s: float) -> float:
     """Return the time until the next search for the processes of a command that is ending."""
     # Most processes end at once, and the next holder is waiting, so the first pauses are short.
-    pause_s = min(POLL_S, max(EXIT_POLL_S, waited_s))
+    delay_s = min(POLL_S, max(EXIT_POLL_S, waited_s))
     # If the command has thousands of processes, the search for them is slow, so search less often.
-    return max(pause_s, 10 * search_s)
+    return max(delay_s, 10 * search_s)
 
 
-def cannot_end(pids: Iterable[int]) -> str:
+def cannot_kill_message(pids: Iterable[int]) -> str:
     """Return the message about processes of the command that could not be killed."""
     return (
         f"cannot kill {processes.describe(pids)}. The next holder waits only for --grace plus --kill-grace, "

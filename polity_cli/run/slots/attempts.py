@@ -28,12 +28,12 @@ def split_attempt(recorded: str) -> tuple[str, int]:
 
 def check_id_for_attempts(slot_id: str, option: str) -> None:
     """Raise BadInput unless the ID can have the several attempts that `option` asks for."""
-    room = MAX_SLOT_BYTES - len(attempt_slot("", 1 + MOST_RETRIES))
+    max_len = MAX_SLOT_BYTES - len(attempt_slot("", 1 + MOST_RETRIES))
     _, attempt = split_attempt(slot_id)
     # If the ID ended in a letter, its retries could sort after the next ID.
-    if not slot_id[-1].isdigit() or len(slot_id) > room or attempt > 1:
+    if not slot_id[-1].isdigit() or len(slot_id) > max_len or attempt > 1:
         raise BadInput(
             f"the ID {slot_id} does not work with {option}",
-            hint=f"use an ID of up to {room} characters that ends with a digit and does not contain +try, "
+            hint=f"use an ID of up to {max_len} characters that ends with a digit and does not contain +try, "
             "for example 2026-11-24 or build-7",
         )

@@ -28,7 +28,7 @@ def future_slot(session: Session, job: Job, used: str, deadline: Deadline) -> Un
     if not behind or len(behind) < agreeing:
         return None
     is_undecided = len(behind) == agreeing or len(behind) < min(2, len(voters))
-    if is_undecided and _follows(job, used):
+    if is_undecided and _is_next_slot(job, used):
         return None
     return Unfit(
         f"nothing was started for the slot {job.plain_slot} of {job.role}: this node's clock appears to be "
@@ -58,7 +58,7 @@ def _ask_clocks(
     return agreeing, behind
 
 
-def _follows(job: Job, used: str) -> bool:
+def _is_next_slot(job: Job, used: str) -> bool:
     """Return whether the job's schedule has no other slot between `used` and the job's slot."""
     before = time_of(job.plain_slot) - timedelta(minutes=1)
     return not is_after(slot_of(job.line, before.astimezone(cron_zone())), used)

@@ -25,17 +25,19 @@ _ALIASES = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
-_UNTIL_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b", re.IGNORECASE)
+_RANGE_TO_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b", re.IGNORECASE)
 _MINUTE = timedelta(minutes=1)
 _DAY = timedelta(days=1)
 _SEARCHED_YEARS = 50
 """The search limit, as in CronSim. A schedule might match only times that a clock change skips."""
 _ZONE_FILE = "/etc/localtime"
 _CRONIE = "/usr/sbin/crond"
-"""Debian's daemon is /usr/sbin/cron."""
-_JUST_NOW = timedelta(minutes=5)
-_SLOT = "%Y-%m-%dT%H:%MZ"
-_HINT = "copy the five fields from the crontab and quote them: --slot '0 3 * * *'; or use --slot @daily"
+"""The path of cronie's daemon. Debian's cron is /usr/sbin/cron instead."""
+_DUE_WINDOW = timedelta(minutes=5)
+_SLOT_FORMAT = "%Y-%m-%dT%H:%MZ"
+_SCHEDULE_HINT = (
+    "copy the five fields from the crontab and quote them: --slot '0 3 * * *'; or use --slot @daily"
+)
 
 
 def slot_of(line: str, now: datetime | None = None) -> str:
@@ -71,8 +73,10 @@ def _nearest_slot(line: str, now: datetime, *, is_past: bool) -> str:
     zone = now.tzinfo
     now = now.astimezone(UTC)
     # Near a repeated hour, the clock has shown later times already, or will show earlier times again.
-    shown = [(now + step).astimezone(zone).replace(tzinfo=None) - step for step in (-_DAY, 0 * _DAY, _DAY)]
-    start = max(shown) + _MINUTE if is_past else min(shown)
+    wall_times = [
+        (now + step).astimezone(zone).replace(tzinfo=None) - step for step in (-_DAY, 0 * _DAY, _DAY)
+    ]
+    start = max(wall_times) + _MINUTE if is_past else min(wall_times)
     result = []
     with suppress(CronSimError):  # each field is valid by itself
         for local in CronSim(fields, start, reverse=is_past):
@@ -81,10 +85,10 @@ def _nearest_slot(line: str, now: datetime, *, is_past: bool) -> str:
             result += on_wanted_side
             if times and on_wanted_side == times:
                 nearest = max(result) if is_past else min(result)
-                return nearest.strftime(_SLOT)
+                return nearest.strftime(_SLOT_FORMAT)
             if abs(local.year - now.year) > _SEARCHED_YEARS:
                 break
-    raise _never_runs(line)
+    raise _never_runs_error(line)
 
 
 def has_fixed_time(fields: str) -> bool:
@@ -113,7 +117,7 @@ def times_of(line: str) -> str:
     try:
         parsed = CronSim(schedule_of(line), datetime.now(UTC))
     except CronSimError:
-        raise _never_runs(line) from None
+        raise _never_runs_error(line) from None
     weekdays = {0 if day == 7 else day for day in parsed.weekdays}
     fields = parsed.minutes, parsed.hours, parsed.days, parsed.months, weekdays
     return repr(([sorted(map(str, field)) for field in fields], parsed.day_and))
@@ -123,12 +127,12 @@ def warnings_about(line: str, now: datetime | None = None) -> list[str]:
     """Return warnings if Debian's cron would not run the valid schedule `line` at the expected times."""
     result = []
     days = line.split()[-1]
-    if _UNTIL_SUNDAY.search(days) and not os.path.exists(_CRONIE):
-        fixed = _UNTIL_SUNDAY.sub(r"\1-7", days)
+    if _RANGE_TO_SUNDAY.search(days) and not os.path.exists(_CRONIE):
+        fixed = _RANGE_TO_SUNDAY.sub(r"\1-7", days)
         result.append(
             f"Debian's cron ignores a range of days that ends with Sunday: write {fixed} instead of {days}"
         )
-    if os.environ.get("CRON_TZ") and _is_due_by_system_alone(line, now or datetime.now(UTC)):
+    if os.environ.get("CRON_TZ") and _is_due_only_in_system_zone(line, now or datetime.now(UTC)):
         result.append(
             f"'{line}' is due now in the system's time zone, but not in CRON_TZ={os.environ['CRON_TZ']}, "
             "which sets the slots. Debian's cron ignores CRON_TZ: remove it, and write the times in the "
@@ -137,25 +141,25 @@ def warnings_about(line: str, now: datetime | None = None) -> list[str]:
     return result
 
 
-def _is_due_by_system_alone(line: str, now: datetime) -> bool:
+def _is_due_only_in_system_zone(line: str, now: datetime) -> bool:
     """Return whether the job is due now only in the system's time zone.
 
     This is checked because cronie and systemd timers do support other zones.
     """
     by_system = time_of(slot_of(line, now.astimezone(_system_zone())))
-    if now - by_system >= _JUST_NOW:
+    if now - by_system >= _DUE_WINDOW:
         return False
     return by_system > time_of(slot_of(line, now.astimezone(cron_zone())))
 
 
 def time_of(slot: str) -> datetime:
     """Return the time of a slot that `slot_of` has returned."""
-    return datetime.strptime(slot, _SLOT).replace(tzinfo=UTC)
+    return datetime.strptime(slot, _SLOT_FORMAT).replace(tzinfo=UTC)
 
 
 def slot_at(time_s: int) -> str:
     """Return the slot for a Unix time."""
-    return datetime.fromtimestamp(time_s, UTC).strftime(_SLOT)
+    return datetime.fromtimestamp(time_s, UTC).strftime(_SLOT_FORMAT)
 
 
 def cron_zone() -> tzinfo:
@@ -167,7 +171,7 @@ def cron_zone() -> tzinfo:
     if not name:
         return _system_zone()
     try:
-        return _zone_in(name) if os.path.isabs(name) else ZoneInfo(name)
+        return _load_zone_file(name) if os.path.isabs(name) else ZoneInfo(name)
     except (ZoneInfoNotFoundError, OSError, ValueError):
         raise BadInput(
             f"the time zone CRON_TZ={name} is not known on this node",
@@ -199,7 +203,7 @@ def zone_named(name: str) -> tzinfo | None:
 
 def _system_zone() -> tzinfo:
     try:
-        return _zone_in(_ZONE_FILE)
+        return _load_zone_file(_ZONE_FILE)
     except (OSError, ValueError):
         return UTC
 
@@ -208,7 +212,7 @@ def schedule_of(line: str) -> str:
     """Return the five fields of `line` in a form that CronSim reads as cron does. Raises BadInput."""
     fields = _ALIASES.get(line.strip().lower(), line).split()
     if line.strip().lower() == "@reboot":
-        raise BadInput("@reboot is not supported, because it does not specify a time", hint=_HINT)
+        raise BadInput("@reboot is not supported, because it does not specify a time", hint=_SCHEDULE_HINT)
     if line.strip().startswith("@") and len(fields) == 1:
         raise BadInput(
             f"{line!r} is not a cron schedule", hint=f"use five fields, or one of {', '.join(_ALIASES)}"
@@ -216,10 +220,10 @@ def schedule_of(line: str) -> str:
     if len(fields) != len(_FIELDS):
         raise BadInput(
             f"{line!r} is not a cron schedule: it has {len(fields)} fields instead of {len(_FIELDS)}",
-            hint=_HINT,
+            hint=_SCHEDULE_HINT,
         )
     # A range may end with Sunday, though that is 0: sat-sun.
-    fields[-1] = _UNTIL_SUNDAY.sub(r"\1-7", fields[-1])
+    fields[-1] = _RANGE_TO_SUNDAY.sub(r"\1-7", fields[-1])
     for index, (name, field) in enumerate(zip(_FIELDS, fields, strict=True)):
         alone = ["*"] * len(_FIELDS)
         alone[index] = field
@@ -233,7 +237,7 @@ def schedule_of(line: str) -> str:
     return " ".join(fields)
 
 
-def _never_runs(line: str) -> BadInput:
+def _never_runs_error(line: str) -> BadInput:
     return BadInput(
         f"the cron line {line!r} never runs",
         hint="choose a day that exists in the given month; see crontab(5)",
@@ -247,9 +251,9 @@ def _field_hint(field: str) -> str:
         return "a range must be ascending; split one that wraps around, for example 22-23,0-2"
     if re.search(r"[A-Za-z]{4}", field):
         return "names of days and months have three letters: mon, jan"
-    return _HINT
+    return _SCHEDULE_HINT
 
 
-def _zone_in(path: str) -> ZoneInfo:
+def _load_zone_file(path: str) -> ZoneInfo:
     with open(path, "rb") as file:
         return ZoneInfo.from_file(file)

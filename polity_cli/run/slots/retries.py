@@ -13,6 +13,9 @@ attempt may start:
 
 If no attempt succeeds, the node that made the last one reports the failure. If that node is dead, the node
 that recalled the role reports it. If in doubt, every node does.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A *register* is
+the voters' stored record of one role.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -62,16 +65,16 @@ from polity_cli.run.slots.runs import (
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import Deadline, backoff_s
 
-_OTHERS_START_S = 60.0
+_WAIT_FOR_OTHERS_S = 60.0
 """How long an ineligible node waits for another node to use the slot. A timer may start a minute late.
 
 A drained node waits for MAY_TAKE_S, because its drain may have caused a handover.
 """
-_ASK_S = 60.0
+_QUERY_INTERVAL_S = 60.0
 """How often to query a quorum while nothing seems to change, in case the local voter missed a change."""
 _POLL_S = 1.0
 """The minimum polling interval. A voter that runs as a hook can handle about one query per second."""
-_VOTE_S = 0.2
+_NOTIFICATION_DELAY_S = 0.2
 """The delay after a notification, which may arrive with the first vote.
 
 An immediate query could complete the decision itself, and the reason would then be missing from the log.
@@ -93,6 +96,7 @@ def has_failed(run: SlotRun) -> bool:
 
 
 def described(role: str, run: SlotRun) -> str:
+    """Describe an attempt and its result for a message."""
     where = f" on {run.node}" if run.node else ""
     return f"attempt {run.attempt} for the slot {run.slot} of {role}{where} {run.how_it_ended}"
 
@@ -111,13 +115,13 @@ def progress_of(slot: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> SlotP
     for run in slot_runs(log, tenure):
         if run.slot == slot and tenure.has_had(run.recorded):
             by_attempt.setdefault(run.attempt, run)  # in an earlier term, only a minority accepted the use
-    current, made = split_attempt(tenure.slot)
+    current, attempt_count = split_attempt(tenure.slot)
     if current == slot:
-        latest = by_attempt.get(made)
+        latest = by_attempt.get(attempt_count)
         if latest is None or _may_lack_end(latest, tenure, log):
-            by_attempt[made] = SlotRun(slot, SlotOutcome.UNKNOWN, attempt=made)
+            by_attempt[attempt_count] = SlotRun(slot, SlotOutcome.UNKNOWN, attempt=attempt_count)
         if tenure.exit_code == 0:  # only the log proves a failure
-            by_attempt[made] = by_attempt[made].settled_by(tenure)
+            by_attempt[attempt_count] = by_attempt[attempt_count].settled_by(tenure)
     return SlotProgress(tenure, [by_attempt[attempt] for attempt in sorted(by_attempt, reverse=True)])
 
 
@@ -133,7 +137,7 @@ def _wait_limit_s(job: Job, conflict: PolityError) -> float:
     """Return how long a run that has not started waits for another node to use the slot."""
     if job.wait or not isinstance(conflict, NotFit):
         return 0.0
-    return MAY_TAKE_S if isinstance(conflict, Drained) else _OTHERS_START_S
+    return MAY_TAKE_S if isinstance(conflict, Drained) else _WAIT_FOR_OTHERS_S
 
 
 class Attempts:
@@ -154,7 +158,7 @@ class Attempts:
         self._asked_s = -inf
         self._ended_s: dict[int, float] = {}
         """For each attempt: when this process first saw that it had ended."""
-        self._recalled = 0
+        self._recalled_attempt = 0
         """The attempt that this process recalled, or may have recalled, after its lease expired."""
 
     @property
@@ -168,7 +172,7 @@ class Attempts:
 
         Return the result of the final attempt. Raises PolityError if this process did not make it.
         """
-        job = self._for_rerun() if self._job.is_rerun else self._job
+        job = self._job_for_rerun() if self._job.is_rerun else self._job
         while True:
             try:
                 ended = execute(job)
@@ -183,7 +187,7 @@ class Attempts:
                 must_end = ended.stopped_by or self._frontend.was_signalled
                 if not ended.has_failed or job.attempt > job.retries or must_end:
                     return ended
-            job = self._await_next()
+            job = self._await_next_attempt()
 
     def _after_conflict(self, job: Job, error: PolityError) -> None:
         """Return if another node is running the slot and it should be monitored.
@@ -196,11 +200,11 @@ class Attempts:
         if job.is_rerun:
             raise SlotTaken(str(error), is_news=True, hint=error.hint)
         if not isinstance(error, SlotTaken):
-            error = self._await_use(job, error, min(_wait_limit_s(job, error), self._left_s()))
+            error = self._await_slot_use(job, error, min(_wait_limit_s(job, error), self._left_s()))
         if error.is_news or isinstance(error, SlotPaused) or not job.retries:
             raise error
 
-    def _await_use(self, job: Job, why: PolityError, wait_limit_s: float) -> SlotTaken:
+    def _await_slot_use(self, job: Job, why: PolityError, wait_limit_s: float) -> SlotTaken:
         """Wait for another node to use the slot. Return an error that says whether one did."""
         until_s = monotonic() + wait_limit_s
         if wait_limit_s > 0:
@@ -217,17 +221,17 @@ class Attempts:
                         is_news=True,
                         hint=why.hint if isinstance(why, NotFit) else self._hint(),
                     )
-                self._sleep(min(until_s - monotonic(), _OTHERS_START_S / 4))
+                self._sleep(min(until_s - monotonic(), _WAIT_FOR_OTHERS_S / 4))
 
-    def _for_rerun(self) -> Job:
+    def _job_for_rerun(self) -> Job:
         """Return the job for one more attempt. Raises SlotTaken if the latest has succeeded or still runs."""
         job = self._job
         with suppress(NotFounded), self._closing_follower(), self._session() as session:
-            self._look(session)
+            self._refresh_progress(session)
         tenure, runs = self.progress
         if not tenure.has_had(job.slot):
             return job
-        why = self._why_over()
+        why = self._why_superseded()
         if runs and (runs[0].exit_code == 0 or runs[0].fate is SlotOutcome.RUNNING):
             why = described(job.role, runs[0])
         elif runs and job.line and runs[0].is_of_another(job.line):
@@ -236,28 +240,28 @@ class Attempts:
             raise SlotTaken(f"nothing was started: {why}", is_news=True)
         return job._replace(slot=check_slot(attempt_slot(job.slot, runs[0].attempt + 1)))
 
-    def _await_next(self) -> Job:
+    def _await_next_attempt(self) -> Job:
         """Wait until this node should make an attempt. Raises PolityError if there will be none."""
         failures = 0
-        has_news = True
+        may_have_changed = True
         with self._closing_follower():
             while True:
                 try:
                     with self._session() as session:
-                        if has_news or not self._seems_running(session):
-                            self._look(session)
-                        pause_s = self._pause_s(session)
+                        if may_have_changed or not self._seems_running(session):
+                            self._refresh_progress(session)
+                        delay_s = self._next_delay_s(session)
                         failures = 0
                 except _TRANSIENT_ERRORS:
                     if self._left_s() <= 0:
                         raise
                     failures += 1
-                    pause_s = backoff_s(failures, _POLL_S, _ASK_S)
-                if pause_s <= 0:
+                    delay_s = backoff_s(failures, _POLL_S, _QUERY_INTERVAL_S)
+                if delay_s <= 0:
                     return self._next_job()
-                has_news = self._sleep(min(pause_s, _ASK_S, self._left_s()))
+                may_have_changed = self._sleep(min(delay_s, _QUERY_INTERVAL_S, self._left_s()))
                 if self._left_s() <= 0:
-                    has_news = True  # the final result must be based on a quorum's reply
+                    may_have_changed = True  # the final result must be based on a quorum's reply
 
     def _next_job(self) -> Job:
         """Return the job for the next attempt, which waits through outages and for a role that is held."""
@@ -266,7 +270,7 @@ class Attempts:
         slot = attempt_slot(job.slot, runs[0].attempt + 1 if runs else 1)
         return job._replace(slot=slot, wait=True, wait_for_s=min(job.wait_for_s, self._left_s()))
 
-    def _pause_s(self, session: Session) -> float:
+    def _next_delay_s(self, session: Session) -> float:
         """Return how long to sleep, or 0 if the next attempt is due. Raises SlotTaken if none will come."""
         job = self._job
         tenure, runs = self.progress
@@ -274,18 +278,18 @@ class Attempts:
         if not tenure.has_had(job.slot):
             return 0.0  # the winner could not start its command, and has freed the slot
         if not runs:
-            raise SlotTaken(f"nothing was started: {self._why_over()}", is_news=True, hint=self._hint())
+            raise SlotTaken(f"nothing was started: {self._why_superseded()}", is_news=True, hint=self._hint())
         latest = runs[0]
         if latest.exit_code == 0:
             raise SlotTaken(described(job.role, latest))
         if latest.fate is not SlotOutcome.RUNNING:
-            return self._pause_after(latest, left_s, has_agent=session.has_agent)
+            return self._delay_after_failure_s(latest, left_s, has_agent=session.has_agent)
         if left_s <= 0:
             raise SlotTaken(described(job.role, latest), is_news=latest.attempt in self.own)
         return max(_POLL_S, job.bounds.lease_s / 4)
 
-    def _pause_after(self, latest: SlotRun, left_s: float, *, has_agent: bool) -> float:
-        """Return the result of `_pause_s` for the case that the latest attempt ended without success."""
+    def _delay_after_failure_s(self, latest: SlotRun, left_s: float, *, has_agent: bool) -> float:
+        """Return the delay before retrying a failed attempt. Raises SlotTaken if there is no retry."""
         job = self._job
         is_new = latest.attempt not in self._ended_s
         if is_new:
@@ -298,7 +302,7 @@ class Attempts:
             raise self._final_error(latest, why, is_reported=False)
         if latest.attempt > job.retries:
             raise self._final_error(latest, "", is_reported=True)
-        if why := self._why_over():
+        if why := self._why_superseded():
             raise self._final_error(latest, why, is_reported=True)
         if left_s <= max(0.0, job.retry_delay_s - ended_ago_s):
             # If the failure is recent, the failed node reaches the same conclusion and reports it. Later,
@@ -314,18 +318,20 @@ class Attempts:
         text = described(self._job.role, latest)
         if why:
             text += f"; {why}"
-        is_own = latest.attempt in self.own or latest.attempt == self._recalled
-        has_witness = latest.fate is SlotOutcome.ENDED or ending_of(latest.reason).cause is Cause.LEASE_OVER
-        is_reported_elsewhere = is_reported and has_witness and not is_own
+        is_own = latest.attempt in self.own or latest.attempt == self._recalled_attempt
+        has_reporting_node = (
+            latest.fate is SlotOutcome.ENDED or ending_of(latest.reason).cause is Cause.LEASE_OVER
+        )
+        is_reported_elsewhere = is_reported and has_reporting_node and not is_own
         return SlotTaken(text, is_news=not is_reported_elsewhere, hint=self._hint())
 
-    def _look(self, session: Session) -> None:
+    def _refresh_progress(self, session: Session) -> None:
         """Refresh `progress`, and recall the role if the attempt's lease has expired. Raises PolityError."""
         deadline = Deadline(self._job.timeout_s)
         tenure = session.tenure_of(self._role, deadline=deadline)
         if not tenure.has_had(self._job.slot):
             self.progress = SlotProgress(tenure)
-        elif not self._knows_all_about(tenure):
+        elif not self._is_progress_current(tenure):
             self.progress = self._read_progress(session, tenure, deadline)
         self._asked_s = monotonic()
         if not self._job.takes_over:
@@ -334,9 +340,9 @@ class Attempts:
         is_lease_over = with_lease_expiry(session, self._role, tenure, runs, deadline=deadline) != runs
         if is_lease_over:
             self._recall(session, tenure, runs[0].attempt)
-            self._look(session)
+            self._refresh_progress(session)
 
-    def _knows_all_about(self, tenure: Tenure) -> bool:
+    def _is_progress_current(self, tenure: Tenure) -> bool:
         """Return whether another read of the log could add nothing to `progress`."""
         known, runs = self.progress
         if tenure != known or not runs:
@@ -349,14 +355,14 @@ class Attempts:
         def counts(run: SlotRun) -> bool:
             return not is_after(run.slot, slot)
 
-        _, made = split_attempt(tenure.slot)
-        log = read_log(session, self._role, tenure, made, deadline=deadline, counts=counts)
+        _, attempt_count = split_attempt(tenure.slot)
+        log = read_log(session, self._role, tenure, attempt_count, deadline=deadline, counts=counts)
         return progress_of(slot, tenure, log)
 
     def _recall(self, session: Session, tenure: Tenure, attempt: int) -> None:
         """Recall the role from an attempt whose lease has expired. Raises PolityError."""
-        before = self._recalled
-        self._recalled = attempt  # first, because a recall that raises may have taken effect
+        before = self._recalled_attempt
+        self._recalled_attempt = attempt  # first, because a recall that raises may have taken effect
         outcome = session.recall(
             self._role,
             holder=tenure.holder,
@@ -365,13 +371,17 @@ class Attempts:
             reason=lease_over(tenure.holder),
         )
         if outcome.verdict in (Verdict.VACANT, Verdict.GUARD, Verdict.NO_QUORUM):
-            self._recalled = before
+            self._recalled_attempt = before
         check_released(session, self._role, outcome)
 
     def _seems_running(self, session: Session) -> bool:
         """Return whether the local voter shows the latest attempt as running. This sends no query."""
         tenure, runs = self.progress
-        if not runs or runs[0].fate is not SlotOutcome.RUNNING or monotonic() >= self._asked_s + _ASK_S:
+        if (
+            not runs
+            or runs[0].fate is not SlotOutcome.RUNNING
+            or monotonic() >= self._asked_s + _QUERY_INTERVAL_S
+        ):
             return False
         lease = own_voter.running_lease(session, self._role)
         return lease is not None and lease.term == tenure.term
@@ -404,14 +414,14 @@ class Attempts:
         """Sleep, and return whether the role may have changed. Raises PolityError if the run is stopped."""
         stop = self._frontend.stop
         if self._follower is None:
-            has_news = not stop.wait(timeout_s)
+            may_have_changed = not stop.wait(timeout_s)
         else:
-            has_news = bool(self._follower.wait(timeout_s))
-            if has_news:
-                stop.wait(_VOTE_S)
+            may_have_changed = bool(self._follower.wait(timeout_s))
+            if may_have_changed:
+                stop.wait(_NOTIFICATION_DELAY_S)
         if stop.is_set():
             raise not_started()
-        return has_news
+        return may_have_changed
 
     def _left_s(self) -> float:
         """Return the time left to start an attempt, as limited by the next slot and by --start-within."""
@@ -421,7 +431,7 @@ class Attempts:
         following = next_slot(job.line, time_of(job.slot).astimezone(cron_zone()))
         return min(-age_s(following), job.start_within_s - age_s(job.slot))
 
-    def _why_over(self) -> str:
+    def _why_superseded(self) -> str:
         """Return why the register rules out another attempt for the slot, or "" if it does not."""
         current = split_attempt(self.progress.tenure.slot)[0]
         return (

@@ -2,6 +2,9 @@
 
 The reason that is recorded when a role is released contains the command's result. A crashed node records
 nothing, so for the current tenure the lease shows whether the command can still be running.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A `line` is a
+cron schedule.
 """
 
 from collections.abc import Callable, Sequence
@@ -37,10 +40,10 @@ SHARED_ROLE_HINT = Hint(
 )
 _TENURES_PER_SLOT = 4
 """How many log entries to read initially per slot. A slot adds two, and other holders add more."""
-_SHORT_LOG = 64
-_LONG_H = 2
+_MAX_PARTIAL_READ = 64
+_STALE_SLOT_HOURS = 2
 """If a job starts this many hours after its slot, --slot probably does not match the real schedule."""
-_STARTS_S = 60
+_CRON_START_WINDOW_S = 60
 """Cron starts a job within its scheduled minute, so a pause that begins later did not skip the slot."""
 MAY_TAKE_S = 300
 """How late a command may start: the election takes time, and an earlier command may still run."""
@@ -50,7 +53,7 @@ class SlotPaused(SlotTaken):
     """The role is paused, so the slot is skipped and is not retried."""
 
 
-def slot_paused(job: Job) -> SlotPaused:
+def slot_paused_error(job: Job) -> SlotPaused:
     return SlotPaused(
         f"nothing was started for the slot {job.plain_slot}: {job.role} is paused",
         is_news=job.is_rerun,
@@ -131,6 +134,7 @@ class SlotRun(NamedTuple):
 
     @property
     def is_good(self) -> bool:
+        """Whether the attempt succeeded, or is not known to have failed or been missed."""
         return (
             self.fate in (SlotOutcome.RUNNING, SlotOutcome.PAUSED, SlotOutcome.UNKNOWN) or self.exit_code == 0
         )
@@ -198,7 +202,7 @@ def read_log(
         if len(log) < limit or sum(map(counts, slot_runs(log))) >= count:
             return log
         # Each read starts over, so one long read is quicker than several.
-        limit = 8 * limit if 8 * limit <= _SHORT_LOG else MAX_TERM
+        limit = 8 * limit if 8 * limit <= _MAX_PARTIAL_READ else MAX_TERM
 
 
 def with_lease_expiry(
@@ -232,7 +236,7 @@ def slot_runs(entries: Sequence[HistoryEntry], current: Tenure | None = None) ->
         if entry.slot and (run := _run_of(entry, successor)):
             runs.append(run)
     if current is not None and is_after(current.slot, runs[0].recorded if runs else NO_SLOT):
-        runs.insert(0, _unlogged(current))
+        runs.insert(0, _unlogged_run(current))
     return runs
 
 
@@ -251,7 +255,7 @@ def _run_of(entry: HistoryEntry, successor: HistoryEntry | None) -> SlotRun | No
     return run.ended(successor.reason, successor.at)
 
 
-def _unlogged(current: Tenure) -> SlotRun:
+def _unlogged_run(current: Tenure) -> SlotRun:
     """Return the run of the latest slot when it is missing from the log.
 
     The scheduled time is used as its start time.
@@ -280,6 +284,7 @@ def is_too_old(job: Job) -> bool:
 
 
 def too_old(job: Job) -> SlotTaken:
+    """Return the error for a slot whose --start-within limit has passed."""
     return SlotTaken(
         f"nothing was started for the slot {job.plain_slot} of {job.role}: it was due "
         f"{age_s(job.plain_slot):.0f} s ago, and --start-within is {job.start_within_s:.10g} s",
@@ -304,7 +309,7 @@ def _latest_for(runs: Sequence[SlotRun], slot: str) -> SlotRun | None:
     return next((run for run in runs if run.slot == slot), None)
 
 
-def known_as_done(session: Session, job: Job) -> SlotTaken | None:
+def finished_slot_error(session: Session, job: Job) -> SlotTaken | None:
     """Return the error for a slot whose command has ended, if this node's own ledger proves that.
 
     Once a vacancy has been committed, its slot stays used in every later tenure, so no quorum is needed. A
@@ -318,14 +323,14 @@ def known_as_done(session: Session, job: Job) -> SlotTaken | None:
     runs = _known_runs(session, job, vacancy)
     if not runs:
         return None
-    return _error_of(runs, job, session.node) or slot_taken(job.role, vacancy)
+    return _used_slot_error(runs, job, session.node) or slot_taken(job.role, vacancy)
 
 
 def refusal(session: Session, job: Job) -> SlotTaken | None:
     """Ask a quorum whether the job's slot is used or paused, and return the error. Raises PolityError."""
     current = session.tenure_of(job.role, deadline=Deadline(job.query_timeout_s))
     if not current.has_had(job.slot):
-        return slot_paused(job) if job.is_skipped_in(current) else None
+        return slot_paused_error(job) if job.is_skipped_in(current) else None
     return not_run(session, job, current) or slot_taken(job.role, current)
 
 
@@ -352,7 +357,7 @@ def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTa
             runs = with_lease_expiry(session, job.role, current, runs, deadline=deadline)
     except (NoQuorum, SerfError):
         runs = [] if current is None else slot_runs([], current)
-    return _error_of(runs, job, session.node)
+    return _used_slot_error(runs, job, session.node)
 
 
 def _known_runs(session: Session, job: Job, current: Tenure) -> list[SlotRun]:
@@ -369,27 +374,27 @@ def _known_runs(session: Session, job: Job, current: Tenure) -> list[SlotRun]:
     return [run for run in slot_runs(log) if run.user and run.slot == job.slot and run.fate is fate]
 
 
-def _error_of(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
+def _used_slot_error(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
     """Return the error to report for a used slot, or None if the job simply ran on another node."""
     if not runs or is_after(job.slot, runs[0].slot):
         return None
     run = _latest_for(runs, job.slot)
     if run is None:
-        return _lost(runs, job) or _overtaken(runs, job) or _long_past(job)
+        return _incomplete_slot_error(runs, job) or _later_slot_error(runs, job) or _stale_slot_error(job)
     # With retries, an interrupted attempt is not the final result.
-    if not job.retries and (lost := _lost(runs, job)):
+    if not job.retries and (lost := _incomplete_slot_error(runs, job)):
         return lost
     if _is_another_job(run, job, node):
-        return _used_by_another(run, job)
+        return _other_job_error(run, job)
     may_be_retried = job.retries and run.exit_code != 0
     # Finding another node's old run is normal for a deliberately late start. Finding this node's own run from
     # hours ago means that cron starts the job at times that --slot does not include.
     if run.node == node and not may_be_retried:
-        return _long_past(job)
+        return _stale_slot_error(job)
     return None
 
 
-def _lost(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
+def _incomplete_slot_error(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
     why = why_lost(runs, job.slot)
     if not why:
         return None
@@ -407,7 +412,7 @@ def _lost(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
     return SlotTaken(f"the slot {job.slot} of {job.role} was not completed: {why}", is_news=True, hint=hint)
 
 
-def _overtaken(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
+def _later_slot_error(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
     if not job.is_cron_slot:
         return None
     return SlotTaken(
@@ -419,7 +424,7 @@ def _overtaken(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
     )
 
 
-def _used_by_another(run: SlotRun, job: Job) -> SlotTaken:
+def _other_job_error(run: SlotRun, job: Job) -> SlotTaken:
     text = (
         f"nothing was started: the slot {job.slot} of {job.role} was used on {run.node} for another command"
     )
@@ -428,10 +433,10 @@ def _used_by_another(run: SlotRun, job: Job) -> SlotTaken:
     return SlotTaken(text, is_news=True, hint=SHARED_ROLE_HINT)
 
 
-def _long_past(job: Job) -> SlotTaken | None:
+def _stale_slot_error(job: Job) -> SlotTaken | None:
     slot_at = slot_time(job.slot)
     hours = (time() - slot_at) / 3600 if slot_at else 0
-    if hours < _LONG_H:
+    if hours < _STALE_SLOT_HOURS:
         return None
     return SlotTaken(
         f"nothing was started for {job.role}: its most recent scheduled time was {hours:.0f} h ago",
@@ -486,7 +491,7 @@ def pause_of(slot: str, log: Sequence[HistoryEntry]) -> HistoryEntry | None:
     slot_at = time_of(slot).timestamp()
     ended_at = inf
     for entry in log:
-        if entry.holder == PAUSED and entry.at < slot_at + _STARTS_S and slot_at <= ended_at:
+        if entry.holder == PAUSED and entry.at < slot_at + _CRON_START_WINDOW_S and slot_at <= ended_at:
             return entry
         ended_at = entry.at
     return None

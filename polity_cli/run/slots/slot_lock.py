@@ -56,5 +56,5 @@ def slot_lock_of(settings: Settings, role: str, slot: str) -> SlotLock:
 
     The file is named after the Serf agent's address, because the node's name is unknown while Serf is down.
     """
-    place = settings.state_dir, settings.namespace, settings.rpc_addr
-    return SlotLock(file_of_role(*place, composed(role), "turn"), slot)
+    location = settings.state_dir, settings.namespace, settings.rpc_addr
+    return SlotLock(file_of_role(*location, composed(role), "turn"), slot)

@@ -2,6 +2,8 @@
 
 A run appends its schedule and a digest of its command to the reason of its tenure, which all voter versions
 store: `nightly [cron 0 3 * * *; command 5f1c]`. Older versions append nothing.
+
+A `line` is a cron schedule.
 """
 
 import hashlib
@@ -15,7 +17,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.slots.cron import times_of
 
 _NOTE = re.compile(r" ?\[(?:cron ([^;\[]+); )?command ([0-9a-f]{4})\]$")
-_LONGEST_LINE = 28
+_MAX_SCHEDULE_LENGTH = 28
 """A longer schedule is recorded as `#` and a digest, which leaves room for the reason."""
 
 
@@ -38,7 +40,7 @@ def user_of(job: Job) -> SlotUser:
     """Return the identity under which this job is recorded in the log."""
     line = " ".join(job.line.split())
     command = hashlib.sha256(b"\0".join(map(os.fsencode, job.argv))).hexdigest()[:4]
-    return SlotUser(line if len(line) <= _LONGEST_LINE else _digest_of(line), command)
+    return SlotUser(line if len(line) <= _MAX_SCHEDULE_LENGTH else _digest_of(line), command)
 
 
 def noted(job: Job, reason: str) -> str:
@@ -48,10 +50,10 @@ def noted(job: Job, reason: str) -> str:
     user = user_of(job)
     cron = f"cron {user.line}; " if user.line else ""
     note = f" [{cron}command {user.command}]"
-    room = MAX_REASON_BYTES - len(note.encode())
+    max_bytes = MAX_REASON_BYTES - len(note.encode())
     text = usable_reason(reason).encode()
-    if len(text) > room:
-        text = text[: room - 3] + b"..."
+    if len(text) > max_bytes:
+        text = text[: max_bytes - 3] + b"..."
     return (text.decode(errors="ignore") + note).lstrip()
 
 
