@@ -43,23 +43,25 @@ class Backend:
         self._is_callers_serf = is_callers_serf
 
     @staticmethod
-    def open(place: GivenSettings, serf: SerfClient | None) -> "Backend":
+    def open(given_settings: GivenSettings, serf: SerfClient | None) -> "Backend":
         """Load the settings, without connecting yet.
 
         If `serf` is given, it selects the cluster instead of the configuration file.
         """
         if serf is None:
-            return Backend(Client(settings.load(**place._asdict()), is_service=True))
-        namespace = environment.DEFAULT_NAMESPACE if place.namespace is None else place.namespace
-        given = settings.Settings(
+            return Backend(Client(settings.load(**given_settings._asdict()), is_service=True))
+        namespace = (
+            environment.DEFAULT_NAMESPACE if given_settings.namespace is None else given_settings.namespace
+        )
+        client_settings = settings.Settings(
             serf.addr,
             serf.auth_key,
-            place.state_dir or environment.load_for_voter()[0],
+            given_settings.state_dir or environment.load_for_voter()[0],
             environment.check_namespace(namespace),
             None,
             rpc_user=serf.serf_user,
         )
-        return Backend(Client(given, serf=serf, is_service=True), is_callers_serf=True)
+        return Backend(Client(client_settings, serf=serf, is_service=True), is_callers_serf=True)
 
     @property
     def has_callers_serf(self) -> bool:

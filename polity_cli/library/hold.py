@@ -96,7 +96,7 @@ class Hold:
         self._job = job
         self._key = client.settings.rpc_addr, client.settings.namespace, composed(job.role)
         self._closed = closed
-        self._kills = kill
+        self._kill_on_loss = kill
         self._pid = 0
         self._frontend = Frontend(Stop(closed), log)
         self._run = Run(job, RunWork(), client, self._frontend)
@@ -105,17 +105,17 @@ class Hold:
         self._held: HeldRole | None = None
         self._error: BaseException | None = None
         self._decided, self._ended = Stop(), Stop()
-        self._winning, self._ending = threading.Lock(), threading.Lock()
+        self._acquire_once, self._end_once = threading.Lock(), threading.Lock()
         """These make acquiring and ending happen only once: the first thread to take each lock keeps it."""
-        self._verdict: dict[str, bool] = {}
+        self._start_decision: dict[str, bool] = {}
         self._callers: Callers | None = None
-        self._has_exit = False
+        self._is_context_manager = False
         """Whether the hold was entered as a context manager, which releases the role on exit."""
         self._exit: object = None
         self._thread: threading.Thread | None = None
         self._task: asyncio.Task[object] | None = None
         self._is_in_block = False
-        self._is_leaving = False
+        self._is_releasing = False
         """Whether the hold has been asked to end. Its thread or task may then wait for the role again."""
         self._has_cancelled = False
         self._earlier_cancellations = 0
@@ -138,7 +138,7 @@ class Hold:
     @property
     def valid(self) -> bool:
         """Whether the role is held, not lost, and recently confirmed. Each access reads the clock."""
-        return self._validity.is_valid and not self._is_leaving
+        return self._validity.is_valid and not self._is_releasing
 
     @property
     def lost(self) -> threading.Event:
@@ -156,7 +156,7 @@ class Hold:
     def check(self) -> None:
         """Raise RoleLost unless the hold is `valid`."""
         if not self.valid:
-            raise self._loss()
+            raise self._role_lost_error()
 
     def on_loss(self, callback: Callable[[], object]) -> None:
         """Call `callback` once in a background thread when the role is lost, or now if it already is."""
@@ -184,7 +184,7 @@ class Hold:
             ElectionAborted: `release` was called, or the `Polity` was closed.
             PolityError: Any other error of an `Election`.
         """
-        self._check_new(None)
+        self._check_can_enter(None)
         return self._enter()
 
     def release(self) -> None:
@@ -196,16 +196,20 @@ class Hold:
         If another thread or task is inside the `with` block, it is notified of a loss, and releases the role
         when it exits. A signal handler counts as part of the code that it interrupts.
         """
-        if self._settle(starts=False) and self._has_exit and not (self._is_leaving or self._is_own_call()):
+        if (
+            self._decide_start(starts=False)
+            and self._is_context_manager
+            and not (self._is_releasing or self._is_own_call())
+        ):
             self._validity.lose("another thread or task has called `release`")
         else:
             self._release(0, RELEASE_S)
 
     def __enter__(self) -> Self:
-        self._check_new(None)
-        self._has_exit = True
+        self._check_can_enter(None)
+        self._is_context_manager = True
         if (leave := exit_of(self)) is not None:
-            self._exit = weakref.ref(leave, lambda _: self._leave(1))
+            self._exit = weakref.ref(leave, lambda _: self._begin_release(1))
             del leave  # a traceback would keep it alive
         return self._enter()
 
@@ -215,30 +219,30 @@ class Hold:
     ) -> None:
         self._release(0 if kind is None else 1)
         if kind is None and self.lost.is_set():
-            raise self._loss()
+            raise self._role_lost_error()
 
     async def __aenter__(self) -> Self:
         task = asyncio.current_task()
         assert task is not None
-        self._check_new(task)
-        self._has_exit = True
+        self._check_can_enter(task)
+        self._is_context_manager = True
         try:
             self._begin(task)
-            for wait_s in self._waits_s():
+            for wait_s in self._acquire_timeouts_s():
                 with suppress(TimeoutError):
                     async with asyncio.timeout(None if wait_s == inf else wait_s):
                         await wait_for_stop(self._decided)
-            if not (late := self._give_up_if_undecided()):
+            if not (timeout_error := self._give_up_if_undecided()):
                 self._outcome()
         except GeneratorExit:  # A coroutine that is being closed must not await anything.
-            self._leave(None)
+            self._begin_release(None)
             raise
         except BaseException:
-            self._leave(None)
+            self._begin_release(None)
             await wait_for_stop(self._ended)
             raise
-        if late:
-            raise late
+        if timeout_error:
+            raise timeout_error
         self._is_in_block, self._earlier_cancellations = True, task.cancelling()
         self.on_loss(lambda: self._cancel_soon(task))
         return self
@@ -248,20 +252,20 @@ class Hold:
     ) -> None:
         assert self._task is not None
         self._is_in_block = False
-        self._leave(0 if kind is None else 1)
+        self._begin_release(0 if kind is None else 1)
         self._validity.finish()
         is_own = self._has_cancelled and self._task.uncancel() <= self._earlier_cancellations
         await wait_for_stop(self._ended)
         if self.lost.is_set() and (kind is None or (is_own and kind is asyncio.CancelledError)):
-            raise self._loss() from error
+            raise self._role_lost_error() from error
 
-    def _check_new(self, task: "asyncio.Task[object] | None") -> None:
+    def _check_can_enter(self, task: "asyncio.Task[object] | None") -> None:
         """Raise BadInput if this hold was already used, or Busy if the caller would deadlock on itself."""
         if self._thread is not None:
             raise BadInput(
                 f"this hold of {self.role} has already been used", hint="call `hold` for each block"
             )
-        own = [hold for hold in list(_open_holds) if hold._key == self._key and hold._is_around(task)]
+        own = [hold for hold in list(_open_holds) if hold._key == self._key and hold._encloses_caller(task)]
         if len(own) >= self._job.seats:
             raise Busy(
                 f"this {'thread' if task is None else 'task'} already holds {self.role}",
@@ -270,20 +274,20 @@ class Hold:
         outer = [
             hold._validity
             for hold in list(_open_holds)
-            if hold._key[:2] == self._key[:2] and hold._is_around(task)
+            if hold._key[:2] == self._key[:2] and hold._encloses_caller(task)
         ]
         self._run.is_nested = lambda: any(validity.may_work for validity in outer)
 
-    def _is_around(self, task: "asyncio.Task[object] | None") -> bool:
+    def _encloses_caller(self, task: "asyncio.Task[object] | None") -> bool:
         """Return whether this hold encloses the calling thread or `task`, and cannot end while it waits."""
-        if self._thread is not threading.current_thread() or self._is_leaving:
+        if self._thread is not threading.current_thread() or self._is_releasing:
             return False
         if self._task is not None:
             return task in (None, self._task)
         if self._thread is threading.main_thread():
             return True
         # A pool thread may have entered this hold for an earlier work item, which any thread can finish.
-        return (callers := self._callers) is not None and callers.have_moved_on()
+        return (callers := self._callers) is not None and callers.is_caller_still_running()
 
     def _is_own_call(self) -> bool:
         """Return whether the caller is the thread or task that entered this hold."""
@@ -291,11 +295,11 @@ class Hold:
             return False
         return self._task is None or self._task is asyncio.current_task(self._task.get_loop())
 
-    def _settle(self, *, starts: bool) -> bool:
+    def _decide_start(self, *, starts: bool) -> bool:
         """Return whether the block starts. The first caller decides, atomically and without a lock."""
-        return self._verdict.setdefault("starts", starts)
+        return self._start_decision.setdefault("starts", starts)
 
-    def _waits_s(self) -> Iterator[float]:
+    def _acquire_timeouts_s(self) -> Iterator[float]:
         """Yield the successive timeouts for which the caller waits on the thread that acquires the role."""
         limit_s = self._job.wait_for_s + OVERTIME_S
         yield limit_s if limit_s < threading.TIMEOUT_MAX else inf
@@ -307,14 +311,14 @@ class Hold:
             if threading.current_thread() is not threading.main_thread():
                 self._callers = Callers(skipping=__name__)
             self._begin(None)
-            for wait_s in self._waits_s():
+            for wait_s in self._acquire_timeouts_s():
                 self._decided.wait(wait_s)
-            if not (late := self._give_up_if_undecided()):
+            if not (timeout_error := self._give_up_if_undecided()):
                 return self._outcome()
         except BaseException:
             self._release(None)
             raise
-        raise late
+        raise timeout_error
 
     def _give_up_if_undecided(self) -> PolityError | None:
         """Abandon the wait if it has no result yet, and return the error. Another thread cleans up."""
@@ -324,17 +328,17 @@ class Hold:
             f"the voters have not granted {self.role} within {self._job.wait_for_s:g} s",
             hint="wait longer, or see `polity doctor`",
         )
-        self._leave(None)
+        self._begin_release(None)
         with suppress(PolityError), library_errors():
             raise why
         return why
 
     def _begin(self, task: "asyncio.Task[object] | None") -> None:
         self._thread, self._task, self._pid = threading.current_thread(), task, os.getpid()
-        start_thread_atomically(f"polity hold {self.role}", self._decide)
+        start_thread_atomically(f"polity hold {self.role}", self._acquire_in_background)
 
-    def _decide(self) -> None:
-        if not self._winning.acquire(blocking=False):
+    def _acquire_in_background(self) -> None:
+        if not self._acquire_once.acquire(blocking=False):
             return
         _open_holds.add(self)
         try:
@@ -344,20 +348,21 @@ class Hold:
         self._decided.set()
 
     def _outcome(self) -> Self:
+        """Return this hold if the role was acquired, or else raise the error."""
         if self._error is not None:
             raise self._error
-        if self._held is None or not self._settle(starts=True):
-            raise self._aborted()
+        if self._held is None or not self._decide_start(starts=True):
+            raise self._aborted_error()
         return self
 
-    def _aborted(self) -> ElectionAborted:
+    def _aborted_error(self) -> ElectionAborted:
         return ElectionAborted(f"the wait for {self.role} was aborted", may_take_effect=False)
 
     @library_errors()
     def _acquire(self) -> Self:
         timer = None
         try:
-            timer = _kill_timer() if self._kills else None
+            timer = _kill_timer() if self._kill_on_loss else None
             held = self._win()
             self._validity.start(held, timer)
             timer = None
@@ -376,10 +381,10 @@ class Hold:
             finally:
                 self._close()
             if isinstance(error, PolityError) and self._frontend.stop.is_set():
-                raise self._aborted() from None
+                raise self._aborted_error() from None
             raise
         if self._closed.is_set():
-            self._validity.lose(_CLOSED)
+            self._validity.lose(_CLOSED_REASON)
         return self
 
     def _win(self) -> HeldRole:
@@ -390,14 +395,14 @@ class Hold:
         # The lease may already have expired, and another holder may be running.
         while held.new_holder().step(boottime_s()) is not HolderOrder.GO_ON:
             took_s = boottime_s() - held.confirmed_s
-            late = NoQuorum(
+            timeout_error = NoQuorum(
                 f"the voters took {took_s:.1f} s to confirm {self.role}, but the grace period is only "
                 f"{grace_s:g} s",
                 hint="if this happens repeatedly, increase lease_s",
             )
             if boottime_s() >= limit_s:
-                raise late
-            self._frontend.report(str(late), hint=late.hint, is_urgent=True)
+                raise timeout_error
+            self._frontend.report(str(timeout_error), hint=timeout_error.hint, is_urgent=True)
             held = self._run.acquire()
         return held
 
@@ -405,29 +410,29 @@ class Hold:
         if sys.is_finalizing():  # No other thread can run now, so this node's voter releases the role.
             return
         try:
-            self._leave(code)
+            self._begin_release(code)
         except BaseException:  # from a signal handler, perhaps before the thread has started
-            self._leave(code)
+            self._begin_release(code)
             raise
         self._ended.wait(limit_s)
 
-    def _leave(self, code: int | None) -> None:
+    def _begin_release(self, code: int | None) -> None:
         """Start ending the hold. `code` is the block's exit code, or None if the block has not started."""
-        if not self._settle(starts=False):
+        if not self._decide_start(starts=False):
             code = None
-        self._is_leaving = True
+        self._is_releasing = True
         self._frontend.stop.set()
-        if not (self._ending.locked() or self._ended.is_set() or sys.is_finalizing()):
+        if not (self._end_once.locked() or self._ended.is_set() or sys.is_finalizing()):
             try:
                 start_thread_atomically(f"polity release {self.role}", self._end, code)
             except RuntimeError:  # No more threads can be started, or the interpreter is exiting.
                 self._end(code)
 
     def _end(self, code: int | None) -> None:
-        if not self._ending.acquire(blocking=False):
+        if not self._end_once.acquire(blocking=False):
             return
         try:
-            if self._winning.acquire(blocking=False):
+            if self._acquire_once.acquire(blocking=False):
                 self._decided.set()
             self._decided.wait()
             if self._held is not None:
@@ -466,14 +471,14 @@ class Hold:
         with suppress(RuntimeError):  # the loop is closed
             task.get_loop().call_soon_threadsafe(cancel)
 
-    def _loss(self) -> RoleLost:
+    def _role_lost_error(self) -> RoleLost:
         why = self._validity.why or "the block is not running"
         return RoleLost(f"{self.role} (term {self.term}) was lost: {why}", why=why)
 
-    def _disown(self) -> None:
+    def _drop_after_fork(self) -> None:
         """Drop the hold in a forked child, which would otherwise keep the lock after its parent dies."""
-        self._settle(starts=False)
-        self._is_leaving, self._decided, self._ended = True, Stop(), Stop()
+        self._decide_start(starts=False)
+        self._is_releasing, self._decided, self._ended = True, Stop(), Stop()
         self._decided.set()
         self._ended.set()
         self._validity.lose_in_child()
@@ -485,14 +490,14 @@ class Hold:
             self._run.close_inherited()
 
 
-_CLOSED = "its Polity was closed"
+_CLOSED_REASON = "its Polity was closed"
 
 
-def lose_all(closed: Stop) -> None:
+def notify_holds_of_close(closed: Stop) -> None:
     """Report a loss to all holds of the `Polity` that set `closed`, without releasing their roles."""
     for hold in list(_open_holds):
         if hold._closed is closed:
-            hold._validity.lose(_CLOSED)
+            hold._validity.lose(_CLOSED_REASON)
 
 
 def _kill_timer() -> KillTimer:
@@ -505,10 +510,10 @@ def _kill_timer() -> KillTimer:
         ) from error
 
 
-def _disown_all() -> None:
+def _drop_all_after_fork() -> None:
     while _open_holds:
-        _open_holds.pop()._disown()
+        _open_holds.pop()._drop_after_fork()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_disown_all)
+    os.register_at_fork(after_in_child=_drop_all_after_fork)

@@ -28,18 +28,18 @@ from polity_cli.system.threads import shared_future, start_thread, start_thread_
 
 T = TypeVar("T")
 
-_FIRST_PAUSE_S, _LONGEST_PAUSE_S = 1.0, 30.0
+_FIRST_DELAY_S, _MAX_DELAY_S = 1.0, 30.0
 """The initial and the maximum delay after a failure.
 
 The initial delay lets another waiter win, and the maximum limits how long a repaired service stays down.
 """
 _STEADY_S = 60.0
 """Work that has lasted this long has recovered from its earlier failures, as in `polity status`."""
-_WAIT_LIMIT_S = 10.0
+_SLOW_STOP_WARNING_S = 10.0
 """How long the work may take to stop before a warning is logged. This is the default of `kill_grace_s`."""
 
 _open_standbys: "set[Standby]" = set()
-_working_for: "contextvars.ContextVar[Held | None]" = contextvars.ContextVar("polity standby", default=None)
+_current_held: "contextvars.ContextVar[Held | None]" = contextvars.ContextVar("polity standby", default=None)
 """Set in the task of a standby's work, and so in the threads that the task awaits."""
 
 
@@ -60,7 +60,7 @@ class Held:
         """Set when the service must stop."""
         self._hold, self._log = hold, log
         self._since_s = monotonic()
-        self._told: futures.Future[None] = shared_future()
+        self._loss_notified: futures.Future[None] = shared_future()
         hold.on_loss(self._lose)
 
     @property
@@ -90,19 +90,19 @@ class Held:
             except Exception:  # noqa: BLE001 - the other callbacks must still run
                 self._log().exception("a callback for the loss of %s has failed", self.role)
 
-        self._told.add_done_callback(call)
+        self._loss_notified.add_done_callback(call)
 
     async def to_thread(self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
         """Like `asyncio.to_thread`, but cancellation waits for the thread before the role is released."""
         return await self._hold.to_thread(function, *args, **kwargs)
 
     def _lose(self) -> None:
-        def tell() -> None:
+        def notify() -> None:
             with suppress(futures.InvalidStateError):  # a loss and `close` may coincide
-                self._told.set_result(None)
+                self._loss_notified.set_result(None)
 
         self.lost.set()
-        _in_background(tell)
+        _in_background(notify)
 
 
 class _NotStopped(Exception):
@@ -195,14 +195,14 @@ class Standby:
         self._ask_to_stop()
         if not self._can_wait():
             return self.wait(0)
-        if timeout_s is None and not self.wait(_WAIT_LIMIT_S):
+        if timeout_s is None and not self.wait(_SLOW_STOP_WARNING_S):
             self._report_delay()
         return self.wait(timeout_s)
 
     async def aclose(self) -> None:
         """Like `close`, for coroutines."""
         self._ask_to_stop()
-        timer = asyncio.get_running_loop().call_later(_WAIT_LIMIT_S, self._report_delay)
+        timer = asyncio.get_running_loop().call_later(_SLOW_STOP_WARNING_S, self._report_delay)
         try:
             await self
         finally:
@@ -239,7 +239,7 @@ class Standby:
                     self._hold_once()
                 except (Exception, SystemExit) as error:  # noqa: BLE001 - it is logged or raised below
                     failure = error
-                self._closing.wait(self._pause_after(failure))
+                self._closing.wait(self._handle_attempt_result(failure))
         except BaseException as error:  # noqa: BLE001 - `wait` raises it
             fatal = error
         self._end(fatal)
@@ -275,15 +275,15 @@ class Standby:
 
     def _work_in_thread(self, held: Held) -> None:
         if self._work is not None:
-            _call_plain(self._work, held)
-            self._note_return(held)
+            _call_sync(self._work, held)
+            self._raise_if_returned_early(held)
             return
         assert self._start is not None
         assert self._stop is not None
-        _call_plain(self._start, *_arguments(self._start, held))
+        _call_sync(self._start, *_start_arguments(self._start, held))
         held.wait()
         try:
-            _call_plain(self._stop)
+            _call_sync(self._stop)
         except BaseException as error:
             raise _NotStopped from error
 
@@ -297,9 +297,9 @@ class Standby:
                 failure = error
             if self._task.cancelling():  # the loop has begun to shut down after a loss
                 self._closing.set()
-            pause_s = self._pause_after(failure)
+            delay_s = self._handle_attempt_result(failure)
             if not self._closing.is_set():
-                await asyncio.sleep(pause_s)
+                await asyncio.sleep(delay_s)
 
     async def _hold_once_async(self) -> None:
         async with AsyncExitStack() as block:
@@ -328,19 +328,19 @@ class Standby:
                         stopping.set()
                     self._ask_to_stop()
         if task.cancelled() or task.exception() is None:
-            self._note_return(held)
+            self._raise_if_returned_early(held)
         elif isinstance(task.exception(), Exception):  # SystemExit has left the loop already
             task.result()
 
     async def _work_in_task(self, held: Held, stopping: asyncio.Event) -> None:
-        _working_for.set(held)
+        _current_held.set(held)
         if self._work is not None:
             await _call_async(self._work, held)
             return
         assert self._start is not None
         assert self._stop is not None
         # A task that `start` returns is the work itself, so only a coroutine is awaited.
-        if inspect.iscoroutine(starting := self._start(*_arguments(self._start, held))):
+        if inspect.iscoroutine(starting := self._start(*_start_arguments(self._start, held))):
             try:
                 await starting
             except asyncio.CancelledError:  # the loop shuts down, and the work may have begun
@@ -353,7 +353,7 @@ class Standby:
             except BaseException as error:
                 raise _NotStopped from error
 
-    def _note_return(self, held: Held) -> None:
+    def _raise_if_returned_early(self, held: Held) -> None:
         if held.valid:
             raise PolityError(
                 "the function returned while it still held the role",
@@ -361,7 +361,7 @@ class Standby:
                 "instead",
             )
 
-    def _pause_after(self, failure: BaseException | None) -> float:
+    def _handle_attempt_result(self, failure: BaseException | None) -> float:
         """Log the result of an attempt, and return the delay before the next one. Raise permanent errors."""
         held, self._held = self._held, None
         if isinstance(failure, _NotStopped | _NotAwaited):
@@ -375,17 +375,17 @@ class Standby:
         if failure is None or (isinstance(failure, RoleLost) and held and held._hold.lost.is_set()):
             return 0.0  # the hold has logged the loss
         self._failures += 1
-        pause_s = backoff_s(self._failures, _FIRST_PAUSE_S, _LONGEST_PAUSE_S)
+        delay_s = backoff_s(self._failures, _FIRST_DELAY_S, _MAX_DELAY_S)
         self._log().error(
             "%s%s: %s",
             f"the work for {held.role} (term {held.term}) has failed"
             if held
             else f"cannot stand by for {self.role}",
-            "" if self._closing.is_set() else f", and the next attempt is in {pause_s:g} s",
+            "" if self._closing.is_set() else f", and the next attempt is in {delay_s:g} s",
             _describe(failure),
             exc_info=None if isinstance(failure, PolityError) else failure,
         )
-        return pause_s
+        return delay_s
 
     def _end_with_task(self, task: "asyncio.Task[None]") -> None:
         self._end(None if task.cancelled() else task.exception())
@@ -427,7 +427,7 @@ class Standby:
             return False
         if self._task is None:
             return threading.current_thread() is not self._thread
-        if self._held is not None and _working_for.get() is self._held:
+        if self._held is not None and _current_held.get() is self._held:
             return False
         with suppress(RuntimeError):
             if asyncio.get_running_loop() is self._task.get_loop():
@@ -448,7 +448,7 @@ def close_all(standbys: Iterable[Standby]) -> None:
     for standby in standbys:
         standby._ask_to_stop()
     awaited = {standby._ended: standby for standby in standbys if standby._can_wait()}
-    for late in futures.wait(awaited, _WAIT_LIMIT_S).not_done:
+    for late in futures.wait(awaited, _SLOW_STOP_WARNING_S).not_done:
         awaited[late]._report_delay()
 
 
@@ -490,7 +490,7 @@ def _accepts(function: Callable[..., object], count: int) -> bool:
     return True
 
 
-def _arguments(start: Callable[..., object], held: Held) -> tuple[Held, ...]:
+def _start_arguments(start: Callable[..., object], held: Held) -> tuple[Held, ...]:
     """Return the arguments for `start`, which include `held` only if it requires an argument.
 
     An optional parameter usually means something else, as in `scheduler.start(paused)`.
@@ -514,7 +514,7 @@ def _running_loop() -> asyncio.AbstractEventLoop:
         ) from None
 
 
-def _call_plain(function: Callable[..., object], *args: object) -> None:
+def _call_sync(function: Callable[..., object], *args: object) -> None:
     if inspect.iscoroutine(result := function(*args)):
         result.close()
         raise _NotAwaited(

@@ -44,7 +44,7 @@ class Validity:
     def check_clock(self) -> None:
         # Avoid the lock while the hold is valid, because a signal handler may call this.
         if not self.over.is_set() and self._holder is not None and not self.renews(boottime_s()):
-            self._drive(lambda holder: None)
+            self._apply_event(lambda holder: None)
 
     def renews(self, now_s: float) -> bool:
         return (holder := self._holder) is not None and holder.renews(now_s)
@@ -65,7 +65,7 @@ class Validity:
         holder.on_start(boottime_s())
         with self._lock:
             self._timer, self._holder, self._held = timer, holder, held
-        self._drive(lambda holder: None)
+        self._apply_event(lambda holder: None)
         _deadlines.add(self, holder.wake_s)
 
     def start_without_deadline(self, held: HeldRole) -> None:
@@ -73,12 +73,12 @@ class Validity:
         self._holder, self._held = Holder(held.job, held.node, held.tenure.term, inf), held
 
     def on_answer(self, asked_s: float, answer: Tenure | PolityError) -> None:
-        self._drive(lambda holder: holder.on_answer(asked_s, answer, boottime_s()))
+        self._apply_event(lambda holder: holder.on_answer(asked_s, answer, boottime_s()))
 
     def lose(self, why: str) -> None:
-        self._drive(lambda holder: holder.lose(why, boottime_s()))
+        self._apply_event(lambda holder: holder.lose(why, boottime_s()))
 
-    def _drive(self, event: Callable[[Holder], None]) -> None:
+    def _apply_event(self, event: Callable[[Holder], None]) -> None:
         """Pass an event to the holder, and obey its order."""
         with self._lock:
             held, holder = self._held, self._holder
@@ -177,44 +177,44 @@ class _Deadlines:
         self._watched: set[Validity] = set()
         self._alarm: Alarm | None = None
         """The timer that wakes the thread, or None while the thread is not running."""
-        self._ring_at_s = inf
+        self._alarm_at_s = inf
 
     def add(self, validity: Validity, due_s: float) -> None:
         """Check `validity` at `due_s`, starting the thread if necessary. Raises OSError, RuntimeError."""
-        new = None
+        new_alarm = None
         with self._lock:
             if self._alarm is None:
-                self._alarm = new = Alarm()
-                self._ring_at_s = inf
+                self._alarm = new_alarm = Alarm()
+                self._alarm_at_s = inf
             self._watched.add(validity)
-            self._ring_by(due_s)
+            self._wake_no_later_than(due_s)
         # Start the thread outside the lock: gevent switches greenlets here, and may not have patched the
         # lock.
-        if new is not None:
+        if new_alarm is not None:
             try:
-                start_thread("polity deadlines", self._run, new)
+                start_thread("polity deadlines", self._run, new_alarm)
             except RuntimeError:
                 with self._lock:
                     self._alarm = None
-                new.close()
+                new_alarm.close()
                 raise
 
     def discard(self, validity: Validity) -> None:
         with self._lock:
             self._watched.discard(validity)
             if not self._watched:
-                self._ring_by(boottime_s() + _LINGER_S)
+                self._wake_no_later_than(boottime_s() + _LINGER_S)
 
-    def _ring_by(self, at_s: float) -> None:
-        if self._alarm is not None and at_s < self._ring_at_s:
+    def _wake_no_later_than(self, at_s: float) -> None:
+        if self._alarm is not None and at_s < self._alarm_at_s:
             self._alarm.set(at_s)
-            self._ring_at_s = at_s
+            self._alarm_at_s = at_s
 
     def _run(self, alarm: Alarm) -> None:
         while True:
             alarm.wait()  # The alarm stays triggered until it is set again, which each path below does.
             with self._lock:
-                watched, self._ring_at_s = list(self._watched), inf
+                watched, self._alarm_at_s = list(self._watched), inf
                 if not watched:
                     self._alarm = None
                     alarm.close()
@@ -224,7 +224,7 @@ class _Deadlines:
                     self.discard(validity)
                 else:
                     with self._lock:
-                        self._ring_by(due_s)
+                        self._wake_no_later_than(due_s)
 
 
 _deadlines = _Deadlines()

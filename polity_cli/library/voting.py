@@ -29,7 +29,7 @@ from polity_cli.voter.ledger import Ledger, ledger_path
 
 _TICK_S = 0.25
 """How often the voter checks for `close` while the caller's stream is idle. Only the caller may stop it."""
-_TIDY_S = 10.0
+_CLEANUP_INTERVAL_S = 10.0
 """How often the voter removes the run files of unused roles, which only waste space."""
 
 
@@ -51,7 +51,7 @@ class _Voting:
         self._client = client
         self._closed = closed
         self._log = log
-        self._tidy_at_s = 0.0
+        self._cleanup_at_s = 0.0
 
     def run(self, path: str, node: str, events: Iterable[Event] | None) -> None:
         ledger, namespace = Ledger.open(path, node), self._client.settings.namespace
@@ -64,7 +64,7 @@ class _Voting:
         def answer(serf: SerfClient, event: Event | None) -> None:
             if event is not None:
                 voter_for(self._log()).take(event, serf.respond, partial(tag.is_set, serf))
-            self._tidy(node)
+            self._remove_unused_run_files(node)
 
         with closing(ledger):
             try:
@@ -81,10 +81,10 @@ class _Voting:
                 if not self._closed.is_set():
                     self._log().error("%s has stopped voting: %s. %s", node, error, reworded(error.hint))
 
-    def _tidy(self, node: str) -> None:
+    def _remove_unused_run_files(self, node: str) -> None:
         """Remove unused run files periodically, since this node has no agent or hook that would do so."""
-        if monotonic() >= self._tidy_at_s:
-            self._tidy_at_s = monotonic() + _TIDY_S
+        if monotonic() >= self._cleanup_at_s:
+            self._cleanup_at_s = monotonic() + _CLEANUP_INTERVAL_S
             with suppress(OSError), no_fork():
                 remove_unused(self._client.settings.state_dir, self._client.settings.namespace, node)
 
