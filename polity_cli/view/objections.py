@@ -1,4 +1,7 @@
-"""Finds the reasons not to move or stop a service now. `policy.py` says what each command does about them."""
+"""Finds the reasons not to move or stop a service now. `policy.py` says what each command does about them.
+
+A `WorkReport` (`work`) is one node's status report on one service or job.
+"""
 
 from collections.abc import Iterator
 from enum import Enum, auto
@@ -49,9 +52,9 @@ def objections(view: View, seat: str, target: str | None = None) -> list[Objecti
     """Return the reasons not to stop the service on a seat, and not to start it on `target` if given."""
     result = [
         *pin_objections(view, seat, target),
-        *_blocks(view, seat),
-        *_running_jobs(view, seat),
-        *_mirror(view, seat, target),
+        *_blocked_objections(view, seat),
+        *_running_job_objections(view, seat),
+        *_mirror_objections(view, seat, target),
     ]
     if target is not None:
         result += target_objections(view, seat, target)
@@ -60,7 +63,7 @@ def objections(view: View, seat: str, target: str | None = None) -> list[Objecti
 
 def target_objections(view: View, seat: str, target: str) -> list[Objection]:
     """Return only those objections that another choice of target could avoid."""
-    return [*_target_state(view, seat, target), *_missing_jobs(view, seat, target)]
+    return [*_eligibility_objections(view, seat, target), *_missing_job_objections(view, seat, target)]
 
 
 def pin_objections(view: View, seat: str, target: str | None = None) -> Iterator[Objection]:
@@ -70,7 +73,7 @@ def pin_objections(view: View, seat: str, target: str | None = None) -> Iterator
         yield Objection(Concern.PINNED, str(lock.holder), f"{seat} is pinned to {lock.holder}")
 
 
-def _blocks(view: View, seat: str) -> Iterator[Objection]:
+def _blocked_objections(view: View, seat: str) -> Iterator[Objection]:
     nodes = [node for node, candidate in standbys(view, seat).items() if candidate.state is Eligibility.STRAY]
     previous = view.left_on(seat)
     if previous is not None and previous not in view.alive:
@@ -79,7 +82,7 @@ def _blocks(view: View, seat: str) -> Iterator[Objection]:
         yield Objection(Concern.BLOCKED, node, f"{seat} may still be running on {node}")
 
 
-def _running_jobs(view: View, seat: str) -> Iterator[Objection]:
+def _running_job_objections(view: View, seat: str) -> Iterator[Objection]:
     holder = view.tenure(seat).holder
     for job in view.jobs_with(seat):
         if holder in view.alive and view.tenure(job).holder == holder:
@@ -87,7 +90,7 @@ def _running_jobs(view: View, seat: str) -> Iterator[Objection]:
             yield Objection(Concern.JOB_RUNNING, str(holder), text, job)
 
 
-def _mirror(view: View, seat: str, target: str | None) -> Iterator[Objection]:
+def _mirror_objections(view: View, seat: str, target: str | None) -> Iterator[Objection]:
     reported = view.work(seat)
     for node, runs in reported.items():
         if node != target and any(has_only_copy(node, work) for work in runs):
@@ -97,7 +100,7 @@ def _mirror(view: View, seat: str, target: str | None) -> Iterator[Objection]:
         yield Objection(Concern.OUT_OF_SYNC, view.tenure(seat).holder or "", text)
 
 
-def _target_state(view: View, seat: str, target: str) -> Iterator[Objection]:
+def _eligibility_objections(view: View, seat: str, target: str) -> Iterator[Objection]:
     eligibility = standby(view, seat, target)
     disk_fault = view.reports[target].disk_fault if target in view.reports else ""
     has_withdrawn = any(work.has_withdrawn for work in view.work(seat).get(target, ()))
@@ -121,7 +124,7 @@ def _target_state(view: View, seat: str, target: str) -> Iterator[Objection]:
         )
 
 
-def _missing_jobs(view: View, seat: str, target: str) -> Iterator[Objection]:
+def _missing_job_objections(view: View, seat: str, target: str) -> Iterator[Objection]:
     holder = view.tenure(seat).holder
     for job, nodes in view.jobs_with(seat).items():
         if holder in nodes and target not in nodes:

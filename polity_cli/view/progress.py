@@ -1,4 +1,8 @@
-"""Decides whether a service is up, or how far its start or stop has come."""
+"""Decides whether a service is up, or how far its start or stop has come.
+
+A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A `WorkReport`
+(`work`) is one node's status report on one service or job.
+"""
 
 from collections.abc import Mapping, Sequence
 from enum import Enum
@@ -50,7 +54,7 @@ def progress(view: View, seat: str) -> ServiceProgress:
     """
     tenure = view.tenure(seat)
     reported = view.work(seat)
-    if pinned := _under_pin(view, seat, reported):
+    if pinned := _pinned_progress(view, seat, reported):
         return pinned
     if previous := view.left_on(seat):
         stop = _reported_stop(seat, {previous: reported.get(previous, [])})
@@ -58,9 +62,9 @@ def progress(view: View, seat: str) -> ServiceProgress:
     if tenure.is_paused:
         current = ServiceProgress(ProgressState.STOPPED)
     elif tenure.holder is None:
-        current = _while_vacant(reported)
+        current = _vacant_progress(reported)
     else:
-        current = _on_holder(seat, tenure.holder, tenure.term, reported.get(tenure.holder, ()))
+        current = _holder_progress(seat, tenure.holder, tenure.term, reported.get(tenure.holder, ()))
     if current.is_up or view.lock(seat).holder is not None:
         return current
     # `polity run` has no work lock, so only a report shows that the previous holder is still stopping.
@@ -88,7 +92,9 @@ def progress_of_report(node: str, work: WorkReport) -> ServiceProgress:
     return ServiceProgress(state, node, why, work)
 
 
-def _under_pin(view: View, seat: str, reported: Mapping[str, Sequence[WorkReport]]) -> ServiceProgress | None:
+def _pinned_progress(
+    view: View, seat: str, reported: Mapping[str, Sequence[WorkReport]]
+) -> ServiceProgress | None:
     lock = view.lock(seat)
     if lock.holder is None or not lock.is_pinned:
         return None
@@ -98,7 +104,7 @@ def _under_pin(view: View, seat: str, reported: Mapping[str, Sequence[WorkReport
     return None
 
 
-def _on_holder(seat: str, node: str, term: int, reported: Sequence[WorkReport]) -> ServiceProgress:
+def _holder_progress(seat: str, node: str, term: int, reported: Sequence[WorkReport]) -> ServiceProgress:
     runs = [work for work in reported if work.is_running]
     for work in runs:
         if work.seat == seat and work.term == term:
@@ -107,7 +113,7 @@ def _on_holder(seat: str, node: str, term: int, reported: Sequence[WorkReport]) 
     return ServiceProgress(ProgressState.STARTING if runs else ProgressState.UNKNOWN, node)
 
 
-def _while_vacant(reported: Mapping[str, Sequence[WorkReport]]) -> ServiceProgress:
+def _vacant_progress(reported: Mapping[str, Sequence[WorkReport]]) -> ServiceProgress:
     """Return FAILED if the start failed on the node that held the role most recently."""
     latest_term = max((work.term for runs in reported.values() for work in runs), default=0)
     for node, runs in reported.items():

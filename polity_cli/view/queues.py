@@ -1,4 +1,7 @@
-"""Reads the standby queues of the roles, for `reader.py` to add to a view."""
+"""Reads the standby queues of the roles, for `reader.py` to add to a view.
+
+A *place* is a waiting process's entry in the role's queue.
+"""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -26,7 +29,7 @@ from polity_cli.wire.report import Phase
 
 _FEW_ROLES = 10
 """With up to this many held roles, use one query per role, which is fast enough and more widely supported."""
-_LIST_S = 1.0
+_LIST_TIMEOUT_S = 1.0
 """The time limit for listing all leases. Agents need milliseconds, but early releases never answer."""
 
 
@@ -63,11 +66,11 @@ def with_all_queues(session: Session, view: View, deadline: Deadline) -> View:
     """Add the queues and notes of all roles from one voter, which takes few queries. Raises SerfError."""
     tenures = roles_in(view.registers)
     services = {seat for seat in tenures if view.is_service(seat)}
-    lists = _list_leases(session, tenures, deadline.within(min(_LIST_S, deadline.left_s() / 2)))
-    terms = {(lease.role, lease.term) for leases in lists for lease in leases}
+    lease_lists = _list_leases(session, tenures, deadline.within(min(_LIST_TIMEOUT_S, deadline.left_s() / 2)))
+    terms = {(lease.role, lease.term) for leases in lease_lists for lease in leases}
     renewed = {seat for seat, tenure in tenures.items() if (seat, tenure.term) in terms}
-    if lists and not may_be_truncated(lists[0], RESPONSE_BYTES):
-        places = _places_by_key(lists[0])
+    if lease_lists and not may_be_truncated(lease_lists[0], RESPONSE_BYTES):
+        places = _places_by_key(lease_lists[0])
         queues = {seat: places.get(key_of(seat), ()) for seat in tenures}
         notes = {
             seat: unfit_nodes(places.get(key_of(unfit_queue(seat)), ()), session.last_members)
@@ -87,15 +90,17 @@ def with_missed_places(
 
     A healthy cluster of agents needs no query for this. Raises SerfError.
     """
-    doubtful = [seat for seat in seats if not _is_confirmed(view, seat, is_for_display=is_for_display)]
-    names = {name for seat in doubtful for name in view.names_of(seat) if name in view.queues}
+    unconfirmed = [
+        seat for seat in seats if not _reports_confirm_queue(view, seat, is_for_display=is_for_display)
+    ]
+    names = {name for seat in unconfirmed for name in view.names_of(seat) if name in view.queues}
     queues = dict(view.queues)
     for name in sorted(names):
         queues.update(read_queues(session, [name], deadline.within(ANSWER_S)))
     return view._replace(queues=queues) if names else view
 
 
-def _is_confirmed(view: View, seat: str, *, is_for_display: bool) -> bool:
+def _reports_confirm_queue(view: View, seat: str, *, is_for_display: bool) -> bool:
     queued = view.places(seat)
     for node, runs in view.work(seat).items():
         is_missing = node not in queued and node not in view.drained

@@ -1,4 +1,8 @@
-"""Reads a view from the voters, from Serf and from the nodes' agents."""
+"""Reads a view from the voters, from Serf and from the nodes' agents.
+
+A *register* is the voters' stored record of one role. A *tenure* is the state of a role during one term: its
+holder, or the fact that it is vacant.
+"""
 
 from collections.abc import Collection, Mapping
 from enum import IntEnum
@@ -20,7 +24,7 @@ from polity_cli.view.queues import read_members, with_all_queues, with_missed_pl
 from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
 
-_LOCK_S = 1.5
+_LOCK_READ_TIMEOUT_S = 1.5
 """The time limit for reading a work lock's lease. It is short because a metrics scrape may be waiting."""
 
 
@@ -151,6 +155,6 @@ def _with_jobs(session: Session, view: View, seats: Collection[str]) -> View:
 
 def _has_lock_expired(session: Session, view: View, seat: str) -> bool:
     try:
-        return node_with_work(session, lock_of(seat), view.lock(seat), Deadline(_LOCK_S)) is None
+        return node_with_work(session, lock_of(seat), view.lock(seat), Deadline(_LOCK_READ_TIMEOUT_S)) is None
     except NoQuorum:
         return False

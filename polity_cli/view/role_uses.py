@@ -1,4 +1,7 @@
-"""Decides whether a role is a service, a job or a lock."""
+"""Decides whether a role is a service, a job or a lock.
+
+A `WorkReport` (`work`) is one node's status report on one service or job.
+"""
 
 from collections.abc import Iterable
 

@@ -1,4 +1,8 @@
-"""Decides which nodes can take a seat over, and why the others cannot."""
+"""Decides which nodes can take a seat over, and why the others cannot.
+
+A *place* is a waiting process's entry in the role's queue. A `WorkReport` (`work`) is one node's status
+report on one service or job.
+"""
 
 from collections.abc import Sequence
 from enum import Enum
@@ -95,24 +99,24 @@ def _eligibility(
         )
     role = view.role_of(seat)
     note = view.notes.get(role, {}).get(node)
-    stands_by = any(work.phase == Phase.STANDBY for work in runs)
-    if stands_by and is_queued:
+    reports_standby = any(work.phase == Phase.STANDBY for work in runs)
+    if reports_standby and is_queued:
         note = None  # A process that was killed cannot withdraw its note.
-    is_busy = bool(runs) and not stands_by and node in view.holders_of(role)
+    is_holder = bool(runs) and not reports_standby and node in view.holders_of(role)
 
     why = ""
-    if node in view.reports and not is_busy and (runs or is_queued or note):
+    if node in view.reports and not is_holder and (runs or is_queued or note):
         why = _reported_problem(view.reports[node], runs)
     if note is not None and not note.is_drained:
         why = why or note.why
     if why:
         return Eligibility.STRAY if _is_stray(note, runs) else Eligibility.UNFIT, why
 
-    if is_busy:
+    if is_holder:
         return Eligibility.WITHDRAWN, "it already holds the role"
     if why := _why_withdrawn(seat, runs):
         return Eligibility.WITHDRAWN, why
-    if node in view.drained and (is_queued or stands_by or note):
+    if node in view.drained and (is_queued or reports_standby or note):
         return Eligibility.DRAINED, "it is drained"
     if role not in view.queues:
         return Eligibility.UNKNOWN, "no voter has listed the standbys"
