@@ -24,21 +24,21 @@ class AgentCluster(Cluster):
             node.kill_voter()
 
     def restore_quorum(self) -> None:
-        down = {node: self._starts(node.name) for node in self.agents.nodes if node.voter_pid is None}
+        down = {node: self._start_count(node.name) for node in self.agents.nodes if node.voter_pid is None}
         for node in down:
             node.start_voter()
-        self.wait_for(lambda: all(self._starts(node.name) > before for node, before in down.items()), 60)
+        self.wait_for(lambda: all(self._start_count(node.name) > before for node, before in down.items()), 60)
 
     def _start(self) -> None:
         self.agents = self._cleanup.enter_context(DevCluster(len(self.nodes), voters="agent"))
-        self.wait_for(lambda: all(map(self._starts, self.nodes)), 60)
-        if (founding := self.agents["n1"].polity("found", "--min-votes", "2")).returncode:
-            raise FoundingRefused(founding.stderr.strip())
+        self.wait_for(lambda: all(map(self._start_count, self.nodes)), 60)
+        if (bootstrap := self.agents["n1"].polity("found", "--min-votes", "2")).returncode:
+            raise FoundingRefused(bootstrap.stderr.strip())
         self._cleanup.enter_context(patch.dict(os.environ, self.agents["n1"].env, clear=True))
 
     def _connect(self, node: str) -> Polity:
         return Polity(rpc_addr=self.agents[node].rpc_addr, state_dir=self.agents[node].state_dir)
 
-    def _starts(self, node: str) -> int:
+    def _start_count(self, node: str) -> int:
         log = self.agents[node].voter_log
         return log.read_text(errors="replace").count("voting as") if log.exists() else 0

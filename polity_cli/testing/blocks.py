@@ -1,4 +1,7 @@
-"""Implements holds for the fake cluster. `Hold` is the real class; only acquiring and releasing are faked."""
+"""Implements holds for the fake cluster. `Hold` is the real class; only acquiring and releasing are faked.
+
+A *block* is the Python code inside `with polity.hold(...)`.
+"""
 
 from collections.abc import Callable
 from math import inf
@@ -15,12 +18,12 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import RoleUse
 from polity_cli.errors import Busy, ElectionAborted, NoQuorum, PolityError, RoleTaken, SlotTaken
 from polity_cli.library.hold import Hold
-from polity_cli.run.candidacy import run_under_way
+from polity_cli.run.candidacy import already_running_error
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import UNCONFIRMED
 from polity_cli.run.job import Job
 from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS
-from polity_cli.run.slots.runs import slot_paused
+from polity_cli.run.slots.runs import slot_paused_error
 from polity_cli.run.use import is_service, use_of
 from polity_cli.run.work import Ended
 from polity_cli.system.stop import Stop
@@ -74,7 +77,7 @@ class FakeRun:
         job, voters = self._job, self._voters
         check_unreserved(job.role)
         limit_s = monotonic() + (job.wait_for_s if job.wait else 0)
-        handed_over_s = inf
+        handover_deadline_s = inf
         changed = Stop(self._stop)
 
         def wake() -> None:
@@ -90,8 +93,8 @@ class FakeRun:
                     try:
                         if self.held is None:
                             self._win()
-                            handed_over_s = monotonic() + job.bounds.lease_s
-                        if held := self._start(is_lease_over=monotonic() >= handed_over_s):
+                            handover_deadline_s = monotonic() + job.bounds.lease_s
+                        if held := self._start(is_lease_over=monotonic() >= handover_deadline_s):
                             return held
                         if self.held is not None:
                             raise Busy(
@@ -101,7 +104,7 @@ class FakeRun:
                     except (RoleTaken, NoQuorum) as error:
                         if isinstance(error, SlotTaken) or monotonic() >= limit_s:
                             raise
-                until_s = min(handed_over_s, limit_s) if self.held and voters.has_quorum else limit_s
+                until_s = min(handover_deadline_s, limit_s) if self.held and voters.has_quorum else limit_s
                 changed.wait(until_s - monotonic())
             raise ElectionAborted(f"the wait for {job.role} was aborted", may_take_effect=False)
         finally:
@@ -115,9 +118,9 @@ class FakeRun:
         assert self.held is not None
         if not self._voters.has_quorum:
             return f"{UNCONFIRMED}{self._job.bounds.grace_s:g} s"
-        now = self._voters.tenures[self.held.job.role]
-        holder = f"{now.holder} holds it" if now.holder else "it is vacant"
-        return "" if self.held.is_held_in(now) else f"{holder} (term {now.term})"
+        current = self._voters.tenures[self.held.job.role]
+        holder = f"{current.holder} holds it" if current.holder else "it is vacant"
+        return "" if self.held.is_held_in(current) else f"{holder} (term {current.term})"
 
     def release(self, held: HeldRole, ended: Ended) -> None:
         """Release the role. Without a quorum, defer that until the quorum is restored, as an agent would."""
@@ -158,7 +161,7 @@ class FakeRun:
         if self.is_drained:
             raise drained(self.node)
         if job.is_skipped_in(seats[0].tenure):
-            raise slot_paused(job)
+            raise slot_paused_error(job)
         if seats[0].tenure.is_paused:
             raise paused(self.role, seats[0].tenure)
         for seat in seats:
@@ -168,7 +171,9 @@ class FakeRun:
                 blocks.waiting.remove(self)
                 won = job._replace(role=seat.role, seat=seat.number)
                 unused = cast(Any, None)
-                self.held = HeldRole(won, unused, self.node, self._stand(seat), session.electorate(), unused)
+                self.held = HeldRole(
+                    won, unused, self.node, self._start_term(seat), session.electorate(), unused
+                )
                 blocks.working.append(self)
                 if use := use_of(job):
                     blocks.uses[self.role] = use
@@ -176,7 +181,7 @@ class FakeRun:
         if job.seats > 1:
             raise all_held(session, Seating(self.role, seats))
         if seats[0].tenure.holder in (None, self.node):
-            raise run_under_way(self.role, self.node)
+            raise already_running_error(self.role, self.node)
         lost = session.who(self.role)._replace(verdict=Verdict.LOST)
         raise cast(PolityError, error_of((Purpose.ELECT, self.role), lost, session.electorate()))
 
@@ -185,7 +190,7 @@ class FakeRun:
         is_locked = self.is_drained or self.node in self._blocks.working_nodes(seat.role)
         return is_own and seat.tenure.holder in (None, self.node) and not is_locked
 
-    def _stand(self, seat: Seat) -> Tenure:
+    def _start_term(self, seat: Seat) -> Tenure:
         session, reason = self._session, self._job.reason
         if seat.tenure.is_vacant:
             outcome = session.elect(seat.role, leased=True, reason=reason)
@@ -234,13 +239,13 @@ class FakeHold(Hold):
         with self._voters.lock:
             self._validity.start_without_deadline(held)
             self._held = held
-            self._voters.listeners.append(self._check)
-            self._check()
+            self._voters.listeners.append(self._check_for_loss)
+            self._check_for_loss()
         return self
 
-    def _check(self) -> None:
+    def _check_for_loss(self) -> None:
         if self._fake.held is None:
-            if self._check in self._voters.listeners:
-                self._voters.listeners.remove(self._check)
+            if self._check_for_loss in self._voters.listeners:
+                self._voters.listeners.remove(self._check_for_loss)
         elif why := "its Polity was closed" if self._closed.is_set() else self._fake.why_lost():
             self._validity.lose(why)

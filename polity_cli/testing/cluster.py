@@ -53,7 +53,9 @@ class Cluster(ABC):
             while True:
                 try:
                     try:
-                        return polity._start(Purpose.TRANSFER, _give, role, DEFAULT_TIMEOUT_S).result()
+                        return polity._start(
+                            Purpose.TRANSFER, _transfer_permanently, role, DEFAULT_TIMEOUT_S
+                        ).result()
                     except RoleUnfilled:
                         return polity.run_election(role).result()
                 except LostElection:  # a waiter was quicker
@@ -83,7 +85,7 @@ class Cluster(ABC):
     def _connect(self, node: str) -> Polity: ...
 
 
-def _give(session: Session, role: str, *, deadline: Deadline) -> Outcome:
+def _transfer_permanently(session: Session, role: str, *, deadline: Deadline) -> Outcome:
     """Transfer a role to the session's node permanently. With `run_transfer`, a service would come back."""
     check_undrained(session, check_unreserved(role), session.node, deadline)
     return session.transfer(role, session.node, deadline=deadline)

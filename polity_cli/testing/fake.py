@@ -50,16 +50,16 @@ class FakeCluster(Cluster):
             self._voters.notify()
 
     def _start(self) -> None:
-        self._cleanup.enter_context(patch.object(Polity, "_open_backend", self._opener("n1")))
+        self._cleanup.enter_context(patch.object(Polity, "_open_backend", self._backend_factory("n1")))
 
     def _connect(self, node: str) -> Polity:
         class FakePolity(Polity):
-            _open_backend = self._opener(node)
+            _open_backend = self._backend_factory(node)
 
         return FakePolity()
 
-    def _opener(self, node: str) -> Any:
-        return staticmethod(lambda place, serf: FakeBackend(self._blocks, node))
+    def _backend_factory(self, node: str) -> Any:
+        return staticmethod(lambda given_settings, serf: FakeBackend(self._blocks, node))
 
 
 class FakeBackend(Backend):

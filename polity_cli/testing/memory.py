@@ -206,11 +206,11 @@ class _FakeFollower:
         self._seen: dict[str, int] = {}
 
     def wait(self, timeout_s: float, *, is_urgent: bool) -> dict[str, int]:
-        self._voters.wait(self._stop, timeout_s, self._news)
-        self._seen |= (news := self._news())
-        return dict.fromkeys(news, MAX_TERM)
+        self._voters.wait(self._stop, timeout_s, self._changed_terms)
+        self._seen |= (changes := self._changed_terms())
+        return dict.fromkeys(changes, MAX_TERM)
 
-    def _news(self) -> dict[str, int]:
+    def _changed_terms(self) -> dict[str, int]:
         with self._voters.lock:
             return {
                 role: tenure.term
