@@ -1,4 +1,7 @@
-"""The agent's part in a shutdown: it announces the shutdown, and delays its exit while its vote is needed."""
+"""The agent's part in a shutdown: it announces the shutdown, and delays its exit while its vote is needed.
+
+The *electorate* is the voter list.
+"""
 
 from collections.abc import Callable, Collection
 from time import monotonic
@@ -24,7 +27,7 @@ _POLL_PER_NODE_S = 0.03
 """The polling interval per live node. Every waiting voter queries every node, so large clusters poll less."""
 _SYSTEMD_LIMIT_S = 5.0
 _EXTEND_TIMEOUT_S = 90
-"""systemd still kills an agent that hangs for this long during the wait."""
+"""How far each poll extends systemd's stop timeout. An agent that hangs for this long is still killed."""
 
 
 class ShutdownCoordinator:
@@ -54,13 +57,13 @@ class ShutdownCoordinator:
                 self._changed.wait()
             self._changed = Stop(terminated)
             if not terminated.is_set():
-                self._ask_systemd(ShutdownStage.STOPPING_UNITS)
+                self._update_shutdown_state(ShutdownStage.STOPPING_UNITS)
         if abort.is_set():
             return
-        self._ask_systemd(ShutdownStage.STOPPING_AGENT)
-        self._hold_quorum(abort)
+        self._update_shutdown_state(ShutdownStage.STOPPING_AGENT)
+        self._wait_while_vote_needed(abort)
 
-    def _ask_systemd(self, stage: ShutdownStage) -> None:
+    def _update_shutdown_state(self, stage: ShutdownStage) -> None:
         """Find out whether the machine is shutting down, and announce the result."""
         # The SIGTERM for the agent goes to its whole control group, and may kill one call of `systemctl`.
         for _ in range(2):
@@ -70,10 +73,10 @@ class ShutdownCoordinator:
                 break
         self._reports.announce_shutdown(stage if self.is_shutting_down else ShutdownStage.NONE)
 
-    def _hold_quorum(self, abort: Stop) -> None:
+    def _wait_while_vote_needed(self, abort: Stop) -> None:
         is_reboot = self.is_shutting_down and is_powering_off(_SYSTEMD_LIMIT_S) is False
         hold = QuorumHold(monotonic(), is_reboot=is_reboot)
-        shown = ""
+        logged_status = ""
         while self.is_shutting_down and (awaited := self._poll(hold, abort)):
             if hold.is_over_limit(monotonic()):
                 logger.error(
@@ -83,13 +86,13 @@ class ShutdownCoordinator:
                 )
                 return
             status = f"the quorum needs this node, so its shutdown waits for services on {awaited} to stop"
-            if status != shown:
+            if status != logged_status:
                 logger.info("%s", status)
-                shown = status
+                logged_status = status
             self._notify(f"EXTEND_TIMEOUT_USEC={_EXTEND_TIMEOUT_S * 10**6}\nSTATUS={status}")
             if abort.wait(self._poll_s):
                 return
-            self._ask_systemd(ShutdownStage.STOPPING_AGENT)
+            self._update_shutdown_state(ShutdownStage.STOPPING_AGENT)
 
     def _poll(self, hold: QuorumHold, abort: Stop) -> str:
         """Return the names of the nodes to wait for, or "" if this voter may leave."""

@@ -1,4 +1,7 @@
-"""Decides how long a voter keeps voting while its machine shuts down. There is no clock or I/O here."""
+"""Decides how long a voter keeps voting while its machine shuts down. There is no clock or I/O here.
+
+The *electorate* is the voter list. A `WorkReport` (`work`) is one node's status report on one service or job.
+"""
 
 from collections.abc import Collection, Mapping
 from math import inf
@@ -41,7 +44,7 @@ class QuorumHold:
         self._quorum_seen_s = -inf
         self._is_first_poll = True
         self._reports: dict[str, NodeReport] = {}
-        self._heard_s: dict[str, float] = {}
+        self._last_report_s: dict[str, float] = {}
 
     def is_over_limit(self, now_s: float) -> bool:
         return now_s >= self._began_s + LIMIT_S
@@ -82,11 +85,11 @@ class QuorumHold:
     ) -> list[str]:
         """Record the latest reports, and return the nodes that may still need the quorum."""
         self._reports.update(reports)
-        self._heard_s.update(dict.fromkeys(reports, now_s))
+        self._last_report_s.update(dict.fromkeys(reports, now_s))
         return [node for node in sorted(alive) if self._is_awaited(node, now_s)]
 
     def _is_awaited(self, node: str, now_s: float) -> bool:
-        if now_s >= self._heard_s.get(node, self._began_s) + STRAGGLER_S:
+        if now_s >= self._last_report_s.get(node, self._began_s) + STRAGGLER_S:
             return False
         report = self._reports.get(node)
         if report is None or report.shutdown == ShutdownStage.STOPPING_UNITS:
