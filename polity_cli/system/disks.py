@@ -6,10 +6,11 @@ import subprocess
 from polity_cli.errors import Unfit
 
 HUNG_S = 3.0
-"""An election needs up to three writes, so on a slower disk it exceeds the default timeout."""
+"""The write time at which a disk counts as hung. An election, with up to three writes, would time out."""
 
 
 def hung_disk(folder: str) -> Unfit:
+    """Return the error for a directory whose disk does not respond."""
     return Unfit(
         f"the disk of {folder} hangs",
         hint="check `dmesg` for disk errors. `polity status` and `polity drain` still work without that disk",

@@ -30,7 +30,7 @@ _SOLICITED_NODES = IPv6Address("ff02::1:ff00:0")
 
 _PROBES = 3
 _PROBE_S = 0.15
-"""Neighbours answer within milliseconds. The probe is repeated because a packet may be lost."""
+"""The wait after each probe. Neighbours answer within milliseconds, but a packet may be lost."""
 
 
 class Announcer:
@@ -43,13 +43,13 @@ class Announcer:
         """Send an ARP announcement (RFC 5227, 2.3), or an advertisement (RFC 4861, 7.2.6). Raises OSError."""
         if self._link is None:
             self._link = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM)
-        hardware = _bind(self._link, interface, protocol=0)
-        if not hardware:
+        mac = _bind(self._link, interface, protocol=0)
+        if not mac:
             return
         if ip.version == 4:
             _send_arp(self._link, sender=ip, target=ip)
             return
-        message = _DISCOVERY.pack(_ADVERTISEMENT, _OVERRIDE, ip.packed, _TARGET_HARDWARE, 1, hardware)
+        message = _DISCOVERY.pack(_ADVERTISEMENT, _OVERRIDE, ip.packed, _TARGET_HARDWARE, 1, mac)
         with _icmp_socket() as icmp:
             icmp.sendto(message, socket.MSG_DONTWAIT, (str(_ALL_NODES), 0, 0, interface))
 
@@ -59,32 +59,32 @@ def who_has(ips: Collection[IP], interface: int) -> defaultdict[IP, set[str]]:
     owners: defaultdict[IP, set[str]] = defaultdict(set)
     with ExitStack() as stack:
         link = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM))
-        hardware = _bind(link, interface, protocol=_ARP)
-        if not hardware:
+        mac = _bind(link, interface, protocol=_ARP)
+        if not mac:
             return owners
         sockets = {4: link}
         if any(ip.version == 6 for ip in ips):
             sockets[6] = stack.enter_context(_icmp_socket())
         for _ in range(_PROBES):
             for ip in ips:
-                _probe(sockets[ip.version], ip, interface, hardware)
-            _collect(list(sockets.values()), owners)
-        own = _own_hardware()
+                _probe(sockets[ip.version], ip, interface, mac)
+            _collect_replies(list(sockets.values()), owners)
+        own = _own_mac_addresses()
     for answers in owners.values():
         answers -= own  # another interface of this machine may be on the same segment
     return owners
 
 
-def _probe(sock: socket.socket, ip: IP, interface: int, hardware: bytes) -> None:
+def _probe(sock: socket.socket, ip: IP, interface: int, mac: bytes) -> None:
     if ip.version == 4:
         _send_arp(sock, sender=IPv4Address(0), target=ip)  # updates no ARP cache (RFC 5227, 2.1.1)
         return
     group = _SOLICITED_NODES + (int(ip) & 0xFFFFFF)
-    message = _DISCOVERY.pack(_SOLICITATION, 0, ip.packed, _SOURCE_HARDWARE, 1, hardware)
+    message = _DISCOVERY.pack(_SOLICITATION, 0, ip.packed, _SOURCE_HARDWARE, 1, mac)
     sock.sendto(message, (str(group), 0, 0, interface))
 
 
-def _collect(sockets: list[socket.socket], owners: defaultdict[IP, set[str]]) -> None:
+def _collect_replies(sockets: list[socket.socket], owners: defaultdict[IP, set[str]]) -> None:
     deadline = Deadline(_PROBE_S)
     while deadline.left_s():
         readable, _, _ = select.select(sockets, [], [], deadline.left_s())
@@ -96,15 +96,15 @@ def _collect(sockets: list[socket.socket], owners: defaultdict[IP, set[str]]) ->
 def _read_answer(sock: socket.socket, owners: defaultdict[IP, set[str]]) -> None:
     packet = sock.recv(2048)
     if sock.family == socket.AF_PACKET:
-        hardware, sender = _ARP_SENDER.unpack_from(packet)
-        owners[IPv4Address(sender)].add(hardware.hex(":"))
+        mac, sender = _ARP_SENDER.unpack_from(packet)
+        owners[IPv4Address(sender)].add(mac.hex(":"))
         return
-    kind, _, target, option, _, hardware = _DISCOVERY.unpack_from(packet)
+    kind, _, target, option, _, mac = _DISCOVERY.unpack_from(packet)
     if kind == _ADVERTISEMENT and option == _TARGET_HARDWARE:
-        owners[IPv6Address(target)].add(hardware.hex(":"))
+        owners[IPv6Address(target)].add(mac.hex(":"))
 
 
-def _own_hardware() -> set[str]:
+def _own_mac_addresses() -> set[str]:
     own = set()
     with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM) as link:
         for interface, _ in socket.if_nameindex():
@@ -116,13 +116,13 @@ def _own_hardware() -> set[str]:
 def _bind(link: socket.socket, interface: int, *, protocol: int) -> bytes:
     """Bind a packet socket. Return the interface's hardware address, or b"" if it is not Ethernet."""
     link.bind((socket.if_indextoname(interface), protocol))
-    *_, kind, hardware = link.getsockname()
-    return bytes(hardware) if kind == _ETHERNET else b""
+    *_, kind, mac = link.getsockname()
+    return bytes(mac) if kind == _ETHERNET else b""
 
 
 def _send_arp(link: socket.socket, *, sender: IP, target: IP) -> None:
-    name, *_, hardware = link.getsockname()
-    request = _ARP_REQUEST + hardware + sender.packed + bytes(6) + target.packed
+    name, *_, mac = link.getsockname()
+    request = _ARP_REQUEST + mac + sender.packed + bytes(6) + target.packed
     link.sendto(request, socket.MSG_DONTWAIT, (name, _ARP, 0, 0, _BROADCAST))
 
 

@@ -18,30 +18,30 @@ class _Sections:
 
     def reset(self) -> None:
         self._changed = threading.Condition()
-        self._open = self._forks = 0
+        self._open_sections = self._pending_forks = 0
 
     @contextmanager
     def section(self) -> Iterator[None]:
         """Delay forks until the block exits. Several threads may be in such sections at once."""
         changed = self._changed
         with changed:
-            changed.wait_for(lambda: not self._forks)
-            self._open += 1
+            changed.wait_for(lambda: not self._pending_forks)
+            self._open_sections += 1
         try:
             yield
         finally:
             if changed is self._changed:  # otherwise this is a forked child, whose counters were reset
                 with changed:
-                    self._open -= 1
+                    self._open_sections -= 1
                     changed.notify_all()
 
     def before_fork(self) -> None:
         self._changed.acquire()
-        self._forks += 1
-        self._changed.wait_for(lambda: not self._open, _LONGEST_DELAY_S)
+        self._pending_forks += 1
+        self._changed.wait_for(lambda: not self._open_sections, _LONGEST_DELAY_S)
 
     def after_fork(self) -> None:
-        self._forks -= 1
+        self._pending_forks -= 1
         self._changed.notify_all()
         self._changed.release()
 

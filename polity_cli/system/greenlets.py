@@ -42,7 +42,7 @@ def run_until_fork(pid: int, function: Callable[..., object], *args: object) -> 
         _running.discard(greenlet)
 
 
-def _end_inherited() -> None:
+def _kill_inherited() -> None:
     while _running:
         gevent = sys.modules["gevent"]
         if (greenlet := _running.pop()) is not gevent.getcurrent():
@@ -51,4 +51,4 @@ def _end_inherited() -> None:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_end_inherited)
+    os.register_at_fork(after_in_child=_kill_inherited)

@@ -58,7 +58,7 @@ _PERMANENT = 0x80
 _NO_PREFIX_ROUTE = 0x200
 
 _MAIN_TABLE = 254
-_BY_KERNEL = 2
+_RTPROT_KERNEL = 2
 """Network managers leave routes of this origin alone."""
 _UNICAST = 1
 _SCOPE_LINK = 253
@@ -140,7 +140,11 @@ class LinkEvents:
 def assigned() -> list[Assigned]:
     """Return all addresses in the kernel's order, including those of interfaces that are down. Raises
     OSError."""
-    return [_assigned_in(message) for message in _dump() if message[0] in (socket.AF_INET, socket.AF_INET6)]
+    return [
+        _assigned_in(message)
+        for message in _dump_addresses()
+        if message[0] in (socket.AF_INET, socket.AF_INET6)
+    ]
 
 
 def _assigned_in(message: bytes) -> Assigned:
@@ -176,7 +180,7 @@ def assign_with_route(address: IPv4Interface | IPv6Interface, interface: int, li
         return
     assign(address, interface, lifetime_s)
     subnet = address.network
-    head = _ROUTE.pack(socket.AF_INET, subnet.prefixlen, _MAIN_TABLE, _BY_KERNEL, _SCOPE_LINK, _UNICAST)
+    head = _ROUTE.pack(socket.AF_INET, subnet.prefixlen, _MAIN_TABLE, _RTPROT_KERNEL, _SCOPE_LINK, _UNICAST)
     attributes = {
         _RTA_DST: subnet.network_address.packed,
         _RTA_OIF: struct.pack("=I", interface),
@@ -212,15 +216,15 @@ def _assign(address: IPv4Interface | IPv6Interface, interface: int, lifetime_s: 
         _IFA_FLAGS: struct.pack("=I", flags),
         _IFA_RT_PRIORITY: _VIRTUAL_IP_METRIC,
     }
-    _change(_RTM_NEWADDR, _CREATE_OR_REPLACE, Assigned(address, interface), attributes)
+    _change_address(_RTM_NEWADDR, _CREATE_OR_REPLACE, Assigned(address, interface), attributes)
 
 
 def unassign(entry: Assigned) -> None:
     """Remove an address. If the IP is assigned more than once, the prefix selects which. Raises OSError."""
     try:
-        _change(_RTM_DELADDR, 0, entry, {_IFA_ADDRESS: entry.address.packed})
+        _change_address(_RTM_DELADDR, 0, entry, {_IFA_ADDRESS: entry.address.packed})
     except OSError:  # on a point-to-point link, IFA_ADDRESS is the other end
-        _change(_RTM_DELADDR, 0, entry, {})
+        _change_address(_RTM_DELADDR, 0, entry, {})
 
 
 def has_link(interface: int) -> bool:
@@ -236,7 +240,7 @@ def is_unplugged(name: str) -> bool:
     return bool(_name_if_up(interface)) and not has_link(interface)
 
 
-def _change(kind: int, flags: int, entry: Assigned, attributes: dict[int, bytes]) -> None:
+def _change_address(kind: int, flags: int, entry: Assigned, attributes: dict[int, bytes]) -> None:
     family = socket.AF_INET6 if entry.address.version == 6 else socket.AF_INET
     head = _ADDRESS.pack(family, entry.address.network.prefixlen, 0, 0, entry.interface)
     _request(kind, flags, head, {_IFA_LOCAL: entry.address.packed, **attributes})
@@ -248,14 +252,14 @@ def _request(kind: int, flags: int, head: bytes, attributes: dict[int, bytes]) -
         body += _attribute(key, value)
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, flags | _ACKNOWLEDGED_REQUEST, 1, 0) + body)
-        _check(kernel.recv(65536)[_HEADER.size :])
+        _raise_on_error(kernel.recv(65536)[_HEADER.size :])
 
 
 def _attribute(key: int, value: bytes) -> bytes:
     return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), key) + value
 
 
-def _check(answer: bytes) -> None:
+def _raise_on_error(answer: bytes) -> None:
     if number := -struct.unpack_from("=i", answer)[0]:
         raise OSError(number, os.strerror(number))
 
@@ -266,7 +270,7 @@ def own_addresses() -> list[OwnAddress]:
     The list is empty where netlink is forbidden.
     """
     with suppress(OSError):
-        return [address for message in _dump() if (address := _parse(message))]
+        return [address for message in _dump_addresses() if (address := _parse_own_address(message))]
     return []
 
 
@@ -322,7 +326,7 @@ def _look_up(kind: int, head: bytes, attributes: bytes = b"") -> dict[int, bytes
         kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, _REQUEST, 1, 0) + body)
         answer_kind, message = next(_records(kernel.recv(65536), _HEADER))
     if answer_kind == _ERROR:
-        _check(message)
+        _raise_on_error(message)
     return dict(_records(message[len(head) :], _ATTRIBUTE))
 
 
@@ -338,14 +342,14 @@ def is_local(host: str) -> bool:
     return False
 
 
-def _dump() -> Iterator[bytes]:
+def _dump_addresses() -> Iterator[bytes]:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         size = _HEADER.size + _ADDRESS.size
         kernel.send(_HEADER.pack(size, _RTM_GETADDR, _DUMP_REQUEST, 1, 0) + bytes(_ADDRESS.size))
         while True:
             for kind, message in _records(kernel.recv(65536), _HEADER):
                 if kind == _ERROR:
-                    _check(message)
+                    _raise_on_error(message)
                 if kind != _RTM_NEWADDR:
                     return
                 yield message
@@ -359,7 +363,7 @@ def _records(data: bytes, header: struct.Struct) -> Iterator[tuple[int, bytes]]:
         data = data[length + -length % 4 :]
 
 
-def _parse(message: bytes) -> OwnAddress | None:
+def _parse_own_address(message: bytes) -> OwnAddress | None:
     family, prefix, flags, scope, index = _ADDRESS.unpack_from(message)
     if family not in (socket.AF_INET, socket.AF_INET6) or scope >= _SCOPE_LINK or flags & _DAD_FAILED:
         return None

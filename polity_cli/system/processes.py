@@ -34,12 +34,12 @@ def can_be_found() -> bool:
 
     A container may have no /proc, or the /proc of its host.
     """
-    me = str(os.getpid())
+    own_pid = str(os.getpid())
     try:
         with open("/proc/self/status", encoding="utf-8", errors="replace") as status:
             # The PIDs of this process: one for each PID namespace from /proc's down to its own.
-            pids = next((line.split()[1:] for line in status if line.startswith("NSpid:")), [me])
-        return pids == [me] and os.path.exists("/proc/thread-self/children")
+            pids = next((line.split()[1:] for line in status if line.startswith("NSpid:")), [own_pid])
+        return pids == [own_pid] and os.path.exists("/proc/thread-self/children")
     except OSError:
         return False
 
@@ -180,8 +180,8 @@ def _missing_interpreter(name: str) -> str:
     with suppress(OSError), open(path, "rb") as file:
         line = file.readline(256)
         if line.startswith(b"#!"):
-            words = line[2:].strip(b" \t\n").replace(b"\t", b" ").split(b" ")
-            interpreter = os.fsdecode(words[0])
+            args = line[2:].strip(b" \t\n").replace(b"\t", b" ").split(b" ")
+            interpreter = os.fsdecode(args[0])
             return "" if os.path.exists(interpreter) else interpreter
     return ""
 

@@ -13,7 +13,7 @@ from polity_cli.system.threads import start_thread
 
 _OK = "ok"
 _TIMEOUT_S = 60.0
-"""Shorter than systemd's timeout for a reload."""
+"""How long to wait for the result. It is shorter than systemd's timeout for a reload."""
 
 
 def listen(reload: Callable[[], str]) -> None:
@@ -22,7 +22,7 @@ def listen(reload: Callable[[], str]) -> None:
     `reload` returns an error message, or "" on success.
     """
     try:
-        listener = socket.create_server(_name(os.getpid()), family=socket.AF_UNIX)
+        listener = socket.create_server(_socket_name(os.getpid()), family=socket.AF_UNIX)
     except OSError as error:
         logger.debug("cannot listen for reload requests: %s", error)
         return
@@ -43,19 +43,19 @@ def _serve(listener: socket.socket, reload: Callable[[], str]) -> None:
 def request(pid: int) -> None:
     """Ask a process to reload, and wait for it. An older version is only sent SIGHUP. Raises Unfit."""
     try:
-        with socket.socket(socket.AF_UNIX) as line:
-            line.settimeout(_TIMEOUT_S)
-            if line.connect_ex(_name(pid)) or _peer_of(line)[0] != pid:
+        with socket.socket(socket.AF_UNIX) as channel:
+            channel.settimeout(_TIMEOUT_S)
+            if channel.connect_ex(_socket_name(pid)) or _peer_of(channel)[0] != pid:
                 os.kill(pid, signal.SIGHUP)
                 return
-            answer = line.recv(4096).decode(errors="replace") or "it has exited"
+            answer = channel.recv(4096).decode(errors="replace") or "it has exited"
     except OSError as error:
         answer = str(error)
     if answer != _OK:
         raise Unfit(f"cannot reload process {pid}: {answer}", hint="see `journalctl -u polity` for details")
 
 
-def _name(pid: int) -> str:
+def _socket_name(pid: int) -> str:
     return f"\0polity-reload {pid}"
 
 

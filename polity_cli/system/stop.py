@@ -36,7 +36,10 @@ class Stop:
     def __init__(self, *parents: "Stop") -> None:
         self._is_set = False
         self._wakers: set[Callable[[], object]] = set()
-        self._family: list[Stop] = [self, *(stop for parent in parents for stop in parent._family)]
+        self._self_and_ancestors: list[Stop] = [
+            self,
+            *(stop for parent in parents for stop in parent._self_and_ancestors),
+        ]
 
     def set(self) -> None:
         self._is_set = True
@@ -44,17 +47,17 @@ class Stop:
             wake()
 
     def is_set(self) -> bool:
-        return any(stop._is_set for stop in self._family)
+        return any(stop._is_set for stop in self._self_and_ancestors)
 
     @contextmanager
     def waking(self, wake: Callable[[], object]) -> Iterator[None]:
         """Make `set` call `wake`, which must not take a lock. Check `is_set` inside the block."""
-        for stop in self._family:
+        for stop in self._self_and_ancestors:
             stop._wakers.add(wake)
         try:
             yield
         finally:
-            for stop in self._family:
+            for stop in self._self_and_ancestors:
                 stop._wakers.discard(wake)
 
     def wait(self, timeout_s: float = inf, *, until: Future[Any] | None = None) -> bool:

@@ -15,7 +15,7 @@ from polity_cli.errors import Unfit
 
 _PROPERTIES = ("LoadState", "SubState", "MainPID", "UnitFileState", "ExecStart", "User")
 _TIMEOUT_S = 120
-"""Longer than systemd itself waits for a unit to stop."""
+"""The timeout for a command. It is longer than systemd itself waits for a unit to stop."""
 FOLDER = "/etc/systemd/system"
 _COMMAND = re.compile(r"argv\[\]=(.*?) ; ignore_errors=(\w+) ; .*? ; code=(\S+) ; status=(\d+)", re.DOTALL)
 _TIME_UNITS = {
@@ -143,15 +143,15 @@ def find_unit(name: str) -> Unit | None:
     if not is_running():
         return None
     with suppress(Unfit):
-        (found,) = show([name], _PROPERTIES)
-        if found["LoadState"] != LoadState.NOT_FOUND:
+        (unit_state,) = show([name], _PROPERTIES)
+        if unit_state["LoadState"] != LoadState.NOT_FOUND:
             return Unit(
-                state=found["SubState"],
-                pid=int(found["MainPID"]),
-                is_enabled=found["UnitFileState"] == UnitFileState.ENABLED,
-                is_masked=found["LoadState"] == LoadState.MASKED,
-                command=found["ExecStart"],
-                user=found["User"],
+                state=unit_state["SubState"],
+                pid=int(unit_state["MainPID"]),
+                is_enabled=unit_state["UnitFileState"] == UnitFileState.ENABLED,
+                is_masked=unit_state["LoadState"] == LoadState.MASKED,
+                command=unit_state["ExecStart"],
+                user=unit_state["User"],
             )
     return None
 

@@ -56,9 +56,9 @@ class Alarm:
         return self._fd
 
     def wait(self) -> None:
-        ringing = select.poll()
-        ringing.register(self._fd, select.POLLIN)
-        ringing.poll()
+        poller = select.poll()
+        poller.register(self._fd, select.POLLIN)
+        poller.poll()
 
     def close(self) -> None:
         os.close(self._fd)
