@@ -39,7 +39,7 @@ DEFAULT_ADDR = "127.0.0.1:7373"
 DEFAULT_BUFFER_RECORDS = 4096
 
 _MAX_DEFAULT_QUERY_S = 30.0
-"""Serf's default time-out for a query is 3.2 s for each decimal digit of the number of nodes."""
+"""An upper bound on Serf's default query timeout, which is 3.2 s per decimal digit of the node count."""
 
 
 class SerfClient:

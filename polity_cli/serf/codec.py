@@ -16,10 +16,10 @@ import msgpack
 from polity_cli.errors import BadInput, SerfProtocolError
 
 MAX_ANSWER_BYTES = 32 * 1024 * 1024
-"""Enough for 50,000 members with full tags."""
+"""The size limit of a reply, which is enough for 50,000 members with full tags."""
 MAX_TEXT_BYTES = 16 * 1024 * 1024
 MAX_ITEMS = 1 << 16
-"""msgpack allocates a list as soon as it has read the length, at up to 1,024 levels of nesting."""
+"""The length limit of a list or map. msgpack allocates a list up front, at up to 1,024 nesting levels."""
 
 UINT64_MAX = (1 << 64) - 1
 

@@ -15,7 +15,7 @@ from polity_cli.serf.process import process_at, user_of
 DEFAULT_DIRECTORY = "/etc/serf"
 GOSSIP_PORT = 7946
 COMMAND_LINE = "Serf's command line"
-_TEXTS = {
+_STRING_OPTIONS = {
     "node": "node_name",
     "role": "role",
     "bind": "bind",
@@ -30,10 +30,10 @@ _TEXTS = {
     "log-level": "log_level",
     "retry-interval": "retry_interval",
 }
-_LISTS = {"join": "start_join", "retry-join": "retry_join", "event-handler": "event_handlers"}
+_LIST_OPTIONS = {"join": "start_join", "retry-join": "retry_join", "event-handler": "event_handlers"}
 _SWITCHES = ("rejoin", "replay", "syslog", "disable-compression", "mdns-disable-ipv4", "mdns-disable-ipv6")
 """The options that take no value. Every other option consumes the next argument, whatever it looks like."""
-_PATHS = ("keyring_file", "snapshot_path", "tags_file")
+_PATH_SETTINGS = ("keyring_file", "snapshot_path", "tags_file")
 _OWN_DESCRIPTORS = ("/dev/stdin", "/dev/fd/", "/proc/self/")
 """Paths that resolve to a different file in each process."""
 
@@ -60,7 +60,7 @@ class SerfConfig(NamedTuple):
         value = str(self.sources[source][key])
         if key == "rpc_addr" and value.startswith(":"):  # Serf listens at all addresses
             return f"127.0.0.1{value}"
-        return os.path.join(self.cwd, value) if key in _PATHS else value
+        return os.path.join(self.cwd, value) if key in _PATH_SETTINGS else value
 
     def source_of(self, key: str) -> str:
         """Return the source whose value takes effect. An empty string or `false` does not override."""
@@ -109,10 +109,10 @@ def _config_of(process: Path) -> SerfConfig:
             options.setdefault("tags", {}).update([value.partition("=")[::2]])
         elif option == "rejoin":
             options["rejoin_after_leave"] = value.lower() not in ("0", "f", "false")
-        elif option in _LISTS:
-            options.setdefault(_LISTS[option], []).append(value)
-        elif option in _TEXTS:
-            options[_TEXTS[option]] = value
+        elif option in _LIST_OPTIONS:
+            options.setdefault(_LIST_OPTIONS[option], []).append(value)
+        elif option in _STRING_OPTIONS:
+            options[_STRING_OPTIONS[option]] = value
     directory = next(filter(os.path.isdir, reversed(paths)), "")
     return _read(directory, paths, options)._replace(cwd=cwd, uid=user_of(process), command=tuple(args))
 
@@ -163,10 +163,10 @@ def _settings_in(file: str) -> dict[str, Any]:
     for key, value in settings.items():
         if key == "tags":
             form, texts = '{"name": "text"}', [*value.values()] if isinstance(value, dict) else None
-        elif key in _LISTS.values():
+        elif key in _LIST_OPTIONS.values():
             form, texts = '["text"]', value if isinstance(value, list) else None
         else:
-            form, texts = '"text"', [value] if key in (*_TEXTS.values(), "rpc_auth") else []
+            form, texts = '"text"', [value] if key in (*_STRING_OPTIONS.values(), "rpc_auth") else []
         if texts is None or not all(isinstance(entry, str | None) for entry in texts):
             raise ValueError(f"{key} must have the form {form}")
     return settings

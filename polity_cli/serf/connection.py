@@ -57,7 +57,7 @@ R = TypeVar("R")
 
 _KEY_COMMANDS = ("install-key", "use-key", "remove-key", "list-keys")
 _BODY_WITH_ERROR = ("join", *_KEY_COMMANDS)
-_BODY = ("members", "members-filtered", "stats", "get-coordinate", *_BODY_WITH_ERROR)
+_COMMANDS_WITH_BODY = ("members", "members-filtered", "stats", "get-coordinate", *_BODY_WITH_ERROR)
 _AUTH_ERRORS = ("Authentication required", "Invalid authentication token")
 _BARE_ERRORS = ("Authentication required", "Handshake required", "Unsupported command")
 _AUTH_HINT = (
@@ -140,7 +140,7 @@ class Call(Receiver):
         if error:
             has_body = self.command in _BODY_WITH_ERROR and error not in _BARE_ERRORS
         else:
-            has_body = self.command in _BODY
+            has_body = self.command in _COMMANDS_WITH_BODY
         self.answered = not has_body
         return has_body
 
@@ -187,7 +187,7 @@ class Connection:
 
     def close(self) -> None:
         """Close the connection and all its calls and streams. Never blocks; safe in a signal handler."""
-        self._lose(SerfUnreachable, f"the connection to the Serf agent at {self.addr} was closed here")
+        self._mark_lost(SerfUnreachable, f"the connection to the Serf agent at {self.addr} was closed here")
 
     def check_peer(self, serf_user: str | None) -> None:
         """Raise SerfUnreachable unless the peer is trusted with the token. Call this after the handshake."""
@@ -325,14 +325,14 @@ class Connection:
             while unsent:
                 if not writable.poll(_milliseconds(max(0.0, deadline - monotonic()))):
                     if len(unsent) < len(data):  # a partial request corrupts all later requests
-                        self._lose(SerfTimeout, f"the Serf agent at {self.addr} stopped reading")
+                        self._mark_lost(SerfTimeout, f"the Serf agent at {self.addr} stopped reading")
                     raise self.timed_out(command, timeout_s)
                 try:
                     unsent = unsent[self._sock.send(unsent) :]
                 except BlockingIOError:
                     continue
                 except OSError as error:
-                    self._lose(SerfUnreachable, self._closed_by_agent(error))
+                    self._mark_lost(SerfUnreachable, self._closed_by_agent(error))
                     raise self.lost_error(command) from None
         finally:
             with self.lock:
@@ -348,10 +348,10 @@ class Connection:
         except BlockingIOError:
             return None
         except OSError as error:
-            self._lose(SerfUnreachable, self._closed_by_agent(error))
+            self._mark_lost(SerfUnreachable, self._closed_by_agent(error))
             return None
         if not data:
-            self._lose(SerfUnreachable, self._closed_by_agent(None))
+            self._mark_lost(SerfUnreachable, self._closed_by_agent(None))
         return data
 
     def _handle(self, data: bytes) -> None:
@@ -359,7 +359,7 @@ class Connection:
             for value in self._decoder.feed(data):
                 self._handle_value(value)
         except SerfProtocolError as error:
-            self._lose(SerfProtocolError, f"the response from {self.addr} is {error}")
+            self._mark_lost(SerfProtocolError, f"the response from {self.addr} is {error}")
 
     def _handle_value(self, value: object) -> None:
         header = parse_header(value)
@@ -387,7 +387,7 @@ class Connection:
         detail = f": {error.strerror}" if error is not None and error.strerror else ""
         return f"the Serf agent at {self.addr} closed the connection{detail}"
 
-    def _lose(self, kind: type[SerfError], text: str) -> None:
+    def _mark_lost(self, kind: type[SerfError], text: str) -> None:
         with self.lock:
             if self._lost is None:
                 self._lost = (kind, text)

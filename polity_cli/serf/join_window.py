@@ -13,7 +13,7 @@ from polity_cli.serf.member_log import MemberChange, MemberLog
 from polity_cli.serf.member_status import MemberStatus
 
 _GOSSIP_S = 1.0
-"""The window closes later on other nodes. Gossip reaches a hundred of them within this time."""
+"""How much later the window closes on other nodes. Gossip reaches a hundred of them within this time."""
 _QUIET_S = 1.0 + _GOSSIP_S
 LONGEST_WINDOW_S = 3.0 + _GOSSIP_S
 
@@ -44,9 +44,9 @@ def wait_for_join_window(serf: SerfClient, node: str, *, is_urgent: bool) -> Non
     """
     log = MemberLog(serf)
     changes = log.history()
-    yields_until_s = -inf if is_urgent else monotonic() + LONGEST_WINDOW_S
+    defer_until_s = -inf if is_urgent else monotonic() + LONGEST_WINDOW_S
     while (left_s := window_end_s(changes) - monotonic()) > 0:
-        if monotonic() >= yields_until_s:
+        if monotonic() >= defer_until_s:
             alive = [member.name for member in serf.members() if member.status == MemberStatus.ALIVE]
             changes += log.wait(0)
             if not is_newcomer(node, alive, changes, monotonic()):

@@ -69,7 +69,7 @@ def check_user(uid: int | None, addr: str, serf_user: str | None) -> None:
 
 
 def _may_be_serf(uid: int, addr: str) -> bool:
-    if uid == _last_users.get(addr) or _is_service(uid) or _is_outside(uid) or _is_user(uid, "serf"):
+    if uid == _last_users.get(addr) or _is_system_uid(uid) or _is_unmapped_uid(uid) or _is_user(uid, "serf"):
         return True
     # Few processes get here, and importing subprocess would slow down every command.
     from polity_cli.system import systemd  # noqa: PLC0415
@@ -86,7 +86,7 @@ def _is_user(uid: int, user: str) -> bool:
     return bool(user) and (user == str(uid) or user == account_name(uid))
 
 
-def _is_service(uid: int) -> bool:
+def _is_system_uid(uid: int) -> bool:
     """Return whether only root can start a process with this UID, as for system users and containers."""
     if uid in _SYSTEM_USERS or uid in _DYNAMIC_USERS:
         return True
@@ -97,7 +97,7 @@ def _is_service(uid: int) -> bool:
     )
 
 
-def _is_outside(uid: int) -> bool:
+def _is_unmapped_uid(uid: int) -> bool:
     """Return whether this UID represents the users outside the current user namespace.
 
     A user namespace that shares the host's network sees all of them, including root, as a single UID.
