@@ -95,18 +95,18 @@ _EXCHANGE_BUSY_TIMEOUT_S = 1.0
 """The exchange waits this long at most for a locked ledger, because it answers no reads meanwhile."""
 _JOIN_TIMEOUT_S = 1.0
 """How long to wait for a thread. It exits within milliseconds, unless it is blocked on a hung Serf agent."""
-_PART_ENDS_S = 10.0
+_COMPONENT_STOP_TIMEOUT_S = 10.0
 """How long a component may take to stop its command, and free its files and port for its replacement."""
 _SIGNAL_DELAY_S = 0.01
 """The time allowed for the signal thread to handle a signal that has just arrived."""
-_ORPHAN_DELAY_S = 15.0
+_ABANDONED_ROLE_DELAY_S = 15.0
 """The delay before releasing a killed run's role.
 
 It is long enough for a service manager to restart the run, which then releases the role itself.
 """
 
 
-class _Part:
+class _ComponentThread:
     """A thread of the agent that a reload can replace."""
 
     def __init__(self, name: str, stopping: Stop) -> None:
@@ -148,8 +148,8 @@ class Agent:
         """Set by SIGTERM. During a shutdown, the agent may go on voting until `_stopping` is set too."""
         self._lock = AgentLock(self._leaving)
         self._client = Client(settings, is_service=True)
-        self._maintainer = MembershipMaintainer(settings, self._client, self._leaving, self._set_votes)
-        self._record_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
+        self._maintainer = MembershipMaintainer(settings, self._client, self._leaving, self._set_is_voter)
+        self._voter_list_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
         self._tag: OwnTag | None = None
         self._sets_voter_tag = sets_voter_tag
         self._tag_keeper: TagKeeper | None = None
@@ -157,14 +157,14 @@ class Agent:
         """The cluster ID and the epoch in the ledger, when the agent last looked."""
         self._announced_list = NO_POLITY, 0
         """The cluster ID and epoch of the latest announcement, until they are compared with the ledger."""
-        self._votes = True
+        self._is_voter = True
         """Whether this node was a voter when the agent last looked."""
         self._watcher: AgentWatcher | None = None
         self._http: HttpService | None = None
-        self._failover_part = _Part("failover", self._leaving)
-        self._watch_part = _Part("watcher", self._stopping)
-        self._http_part = _Part("http", self._stopping)
-        self._notify_part = _Part("notify", self._stopping)
+        self._failover_component = _ComponentThread("failover", self._leaving)
+        self._watch_component = _ComponentThread("watcher", self._stopping)
+        self._http_component = _ComponentThread("http", self._stopping)
+        self._notify_component = _ComponentThread("notify", self._stopping)
         self._reloading = threading.RLock()
         self._ledger: Ledger | None = None
         self._voter: Voter | None = None
@@ -173,7 +173,7 @@ class Agent:
         self._report_store = ReportStore()
         self._notify_topics: dict[str, Topic] = {}
         self._inspector_thread: threading.Thread | None = None
-        self._voters_serf: SerfClient | None = None
+        self._voting_connection: SerfClient | None = None
         self._exchange: Exchange | None = None
         self._exchange_thread: threading.Thread | None = None
 
@@ -187,20 +187,20 @@ class Agent:
             signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # blocked by `serve` before a restart
             start_thread("shutdown", self._follow_shutdown)
             reload_socket.listen(self._reload)
-            self._renew_log_level()
+            self._apply_log_level()
             # A second agent should start nothing. If Serf is down, `_connect_as_voter` takes the lock later.
             with suppress(SerfError), connect_to_serf(self._settings, _TICK_S) as serf:
                 self._lock.acquire(serf, self._settings, node_name(serf))
             start_thread("reconcile", self._maintainer.reconcile_electorate)
-            self._renew_failover()
-            self._renew_watcher()
-            self._renew_http()
+            self._restart_failover()
+            self._restart_watcher()
+            self._restart_http()
         self._vote()
         self._lock.release()
         if http := self._http:
             http.stop()
-        self._notify_part.end(_JOIN_TIMEOUT_S)
-        self._failover_part.end(_JOIN_TIMEOUT_S)  # gives the thread time to kill its `only_if` commands
+        self._notify_component.end(_JOIN_TIMEOUT_S)
+        self._failover_component.end(_JOIN_TIMEOUT_S)  # gives the thread time to kill its `only_if` commands
         if watcher := self._watcher:
             watcher.join()
         self._client.close()
@@ -224,9 +224,9 @@ class Agent:
         finally:
             self._leaving.wait()
             self._stopping.set()
-        if self._voters_serf is not None:
+        if self._voting_connection is not None:
             with suppress(SerfError):
-                self._voters_serf.wake_streams()  # so that `subscribe` does not wait for its next tick
+                self._voting_connection.wake_streams()  # so that `subscribe` does not wait for its next tick
 
     def _reload(self) -> str:
         """Apply the current configuration. Returns the reason if it was rejected, or ""."""
@@ -235,7 +235,7 @@ class Agent:
             try:
                 new = self._load_settings()
                 check_reload(self._settings, new, "`polity agent`")
-                self._apply(self._settings, new)
+                self._apply_settings(self._settings, new)
             except PolityError as error:
                 why = f"{error}. {error.hint}" if error.hint else str(error)
                 logger.error("keeping the old configuration: %s", why)
@@ -244,64 +244,64 @@ class Agent:
         logger.info("the configuration was reloaded")
         return ""
 
-    def _apply(self, old: Settings, new: Settings) -> None:
+    def _apply_settings(self, old: Settings, new: Settings) -> None:
         self._settings = new
         self._client.settings = new
         self._maintainer.on_reload(new)
-        self._renew_log_level()
+        self._apply_log_level()
         has_other_serf = destination(old) != destination(new)
         if has_other_serf or old.roles != new.roles:
-            self._renew_failover()
+            self._restart_failover()
         if has_other_serf or old.http != new.http:
-            self._renew_http()
+            self._restart_http()
         # These two also read other files, which may have changed.
-        self._renew_watcher()
+        self._restart_watcher()
         if self._node is not None and self._exchange_thread is not None:
-            self._notify_part.end(_PART_ENDS_S)
+            self._notify_component.end(_COMPONENT_STOP_TIMEOUT_S)
             self._start_notifying(self._node)
-            self._follow_direct(self._node, self._exchange_thread)
+            self._apply_direct_settings(self._node, self._exchange_thread)
 
-    def _renew_log_level(self) -> None:
+    def _apply_log_level(self) -> None:
         set_level(self._settings.log_level)
         self._report_store.announce_log_level(self._settings.log_level)
 
-    def _renew_failover(self) -> None:
-        self._failover_part.end(_PART_ENDS_S)
-        self._failover_part.start(FailoverService(self._settings, self._failover_part.stop).run)
+    def _restart_failover(self) -> None:
+        self._failover_component.end(_COMPONENT_STOP_TIMEOUT_S)
+        self._failover_component.start(FailoverService(self._settings, self._failover_component.stop).run)
 
-    def _renew_watcher(self) -> None:
-        self._watch_part.end(0)
+    def _restart_watcher(self) -> None:
+        self._watch_component.end(0)
         if self._watcher is not None:
             self._watcher.join()
         self._watcher = None
         if self._settings.watch is not None:
-            watcher = AgentWatcher(self._settings, self._watch_part.stop)
+            watcher = AgentWatcher(self._settings, self._watch_component.stop)
             watcher.start()
             self._watcher = watcher
 
-    def _renew_http(self) -> None:
+    def _restart_http(self) -> None:
         if self._http is not None:
             self._http.stop()
         self._http = None
-        self._http_part.end(_PART_ENDS_S)
+        self._http_component.end(_COMPONENT_STOP_TIMEOUT_S)
         if self._settings.http is not None:
             from polity_cli.http.service import HttpService  # noqa: PLC0415 - server and status take memory
 
             http = HttpService(self._settings, self._report_store)
             self._http = http
-            self._http_part.start(http.run)
-            if self._node is not None and self._voters_serf is not None and self._ledger is not None:
+            self._http_component.start(http.run)
+            if self._node is not None and self._voting_connection is not None and self._ledger is not None:
                 http.start_answering(self._node, self._ledger.path)
-                http.is_answering.wait(_PART_ENDS_S)
+                http.is_answering.wait(_COMPONENT_STOP_TIMEOUT_S)
 
-    def _follow_direct(self, node: str, thread: threading.Thread) -> None:
+    def _apply_direct_settings(self, node: str, thread: threading.Thread) -> None:
         """Move the direct port, or turn direct connections on or off."""
         direct = self._settings.direct or DirectSettings()
         if self._exchange is not None and direct.enabled:
             self._exchange.move_port((direct.host, direct.port))
         elif self._exchange is not None:
             self._exchange.stop()
-            thread.join(_PART_ENDS_S)
+            thread.join(_COMPONENT_STOP_TIMEOUT_S)
         if not thread.is_alive():
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
 
@@ -346,7 +346,7 @@ class Agent:
                 self._ledger.close()
 
     def _handle_event(self, client: SerfClient, event: Event | None) -> None:
-        if client is not self._voters_serf and not self._is_renamed:
+        if client is not self._voting_connection and not self._is_renamed:
             self._start_voting(client)
         if self._is_renamed:
             return
@@ -361,7 +361,7 @@ class Agent:
 
     def _may_vote(self, serf: SerfClient) -> bool:
         """Return whether this node has the voter tag, and is not a spare."""
-        is_spare = self._sets_voter_tag and not self._votes
+        is_spare = self._sets_voter_tag and not self._is_voter
         return not is_spare and self._tag is not None and self._tag.is_set(serf)
 
     def _check_voter_list(self) -> None:
@@ -371,22 +371,22 @@ class Agent:
             (polity, epoch), self._announced_list = self._announced_list, (NO_POLITY, 0)
             me = self._ledger.me()
             if me.polity in (NO_POLITY, polity) and epoch > me.epoch:
-                self._record_follower.fetch_soon()
+                self._voter_list_follower.fetch_soon()
             if self._voter_list != (me.polity, me.epoch):
                 self._voter_list = me.polity, me.epoch
                 self._note_new_members()
 
     def _members_changed(self, members: Sequence[Member], joined: Collection[str]) -> None:
-        if any(map(self._is_of_interest, members)):
+        if any(map(self._needs_poll, members)):
             self._note_new_members()
-        elif self._votes and self._exchange is not None:
+        elif self._is_voter and self._exchange is not None:
             self._exchange.poll_soon()  # voters pass announcements on to the non-voters
-        if joined and not self._votes and self._ledger is not None and self._node is not None:
+        if joined and not self._is_voter and self._ledger is not None and self._node is not None:
             voters = voter_nodes(self._ledger.path, self._node) or set()
             if not voters.isdisjoint(joined):
-                self._record_follower.fetch_soon()
+                self._voter_list_follower.fetch_soon()
 
-    def _is_of_interest(self, member: Member) -> bool:
+    def _needs_poll(self, member: Member) -> bool:
         """Return whether a change of this member needs a poll. Polling for all would slow large clusters."""
         namespace = self._settings.namespace
         is_tagged = member.tags.get(namespace) == VOTER_TAG or events_tag(namespace) in member.tags
@@ -395,8 +395,8 @@ class Agent:
     def _handle_announcement(self, message: bytes) -> None:
         """React to an announcement that has arrived directly. This must not block."""
         self._wake_readers(UserEvent(self._settings.namespace, 0, message, False))
-        if (not self._votes or is_epoch_notice(message)) and (news := decode_news(message)):
-            self._announced_list = news.polity, news.epoch
+        if (not self._is_voter or is_epoch_notice(message)) and (announcement := decode_news(message)):
+            self._announced_list = announcement.polity, announcement.epoch
 
     def _note_new_members(self) -> None:
         self._maintainer.on_new_members()
@@ -423,13 +423,13 @@ class Agent:
         if self._tag_keeper is None:
             self._start_tag_keeper(client, node)
         self._tag = OwnTag(self._settings.namespace, node)
-        self._set_votes(self._sets_voter_tag or self._voter.votes(partial(self._tag.is_set, client)))
+        self._set_is_voter(self._sets_voter_tag or self._voter.votes(partial(self._tag.is_set, client)))
         if self._exchange_thread is None:
             self._start_threads(node)
         if warning := describe_unfiltered(client.stats().get("event_handlers", {})):
             logger.warning("%s. To prevent that, %s", warning, FILTER_ADVICE)
         start_thread("ready", self._report_ready, node, self._ledger.path)
-        self._voters_serf = client
+        self._voting_connection = client
         self._note_new_members()  # a Serf agent that has restarted may be alone, and lacks the tag
         if watcher := self._watcher:
             watcher.wake_up.wake_for_all()  # events may have been missed
@@ -444,10 +444,12 @@ class Agent:
             return
         own_agent_unavailable.clear()
         status = (
-            f"voting as {node}" if self._votes or self._sets_voter_tag else f"serving as the non-voter {node}"
+            f"voting as {node}"
+            if self._is_voter or self._sets_voter_tag
+            else f"serving as the non-voter {node}"
         )
-        if not self._votes:
-            self._record_follower.fetch_soon()
+        if not self._is_voter:
+            self._voter_list_follower.fetch_soon()
         logger.info("%s with %s", status, path)
         _notify_systemd(f"READY=1\nSTATUS={status}")
 
@@ -476,7 +478,7 @@ class Agent:
             namespace,
             Departures(state_dir, namespace, node),
             on_change=self._wake_waiters,
-            on_behind=self._record_follower.fetch_soon,
+            on_behind=self._voter_list_follower.fetch_soon,
         )
         self._heartbeat_thread = start_thread("beats", self._heartbeat_voter.run, path, node, self._stopping)
         added = partial(added_jobs, self._settings)
@@ -491,7 +493,7 @@ class Agent:
         start_thread("members", watch_members, self._connect, self._members_changed, self._stopping)
         start_thread("orphans", self._release_abandoned_roles, node)
         start_thread("rejoin", self._maintainer.call_absent_voters)
-        start_thread("record", self._record_follower.run)
+        start_thread("record", self._voter_list_follower.run)
 
     def _start_notifying(self, node: str) -> None:
         self._notify_topics.clear()
@@ -499,20 +501,20 @@ class Agent:
         if self._settings.notify is not None:
             from polity_cli.notify.service import NotifyService  # noqa: PLC0415 - an HTTP client takes memory
 
-            service = NotifyService(self._settings, node, lambda: self._votes, self._notify_part.stop)
+            service = NotifyService(self._settings, node, lambda: self._is_voter, self._notify_component.stop)
             self._notify_topics.update(service.topics)
             self._report_store.notify_error = service.error
-            self._notify_part.start(service.run)
+            self._notify_component.start(service.run)
 
-    def _set_votes(self, votes: bool) -> None:
-        if votes != self._votes:
+    def _set_is_voter(self, votes: bool) -> None:
+        if votes != self._is_voter:
             why = (
                 "it is on the voter list, or has the voter tag"
                 if votes
                 else "it is not on the voter list, and has no voter tag"
             )
             logger.debug("voter list: this node %s, because %s", "votes" if votes else "does not vote", why)
-        self._votes = votes
+        self._is_voter = votes
         sys.setswitchinterval(_SWITCH_INTERVAL_S if votes else _DEFAULT_SWITCH_INTERVAL_S)
 
     def _exchange_messages(self, node: str) -> None:
@@ -553,7 +555,7 @@ class Agent:
         )
         start_thread(
             "keys",
-            KeyWatch(self._connect, self._exchange.replace_token, lambda: self._votes).run,
+            KeyWatch(self._connect, self._exchange.replace_token, lambda: self._is_voter).run,
             self._stopping,
         )
         self._exchange.run()
@@ -567,19 +569,23 @@ class Agent:
         if not change.connected:
             logger.warning("%s; trying again in %.1f s", change.error, change.retry_s)
             status = f"STATUS=the Serf agent is unreachable: {change.error}"
-            is_late = self._voters_serf is None and time.monotonic() >= self._started_s + _READY_TIMEOUT_S
+            is_late = (
+                self._voting_connection is None and time.monotonic() >= self._started_s + _READY_TIMEOUT_S
+            )
             _notify_systemd(f"READY=1\n{status}" if is_late else status)
         elif change.error is not None:
             logger.warning("%s", change.error)
 
     def _release_abandoned_roles(self, node: str) -> None:
         """Release the roles of runs that were killed."""
-        delay_s = min(self._settings.reconcile.tend_every_s or _ORPHAN_DELAY_S, _ORPHAN_DELAY_S)
-        orphans = AbandonedRoles(self._settings, node, delay_s)
+        delay_s = min(
+            self._settings.reconcile.tend_every_s or _ABANDONED_ROLE_DELAY_S, _ABANDONED_ROLE_DELAY_S
+        )
+        abandoned = AbandonedRoles(self._settings, node, delay_s)
         failures = 0
         while not self._stopping.wait(_TICK_S):
             try:
-                if roles := orphans.due():
+                if roles := abandoned.due():
                     logger.debug(
                         "%s: releasing, because the process that held it has exited", ", ".join(sorted(roles))
                     )

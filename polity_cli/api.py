@@ -39,7 +39,7 @@ from polity_cli.errors import (
 from polity_cli.library.backend import Backend, GivenSettings
 from polity_cli.library.election import Election as Election
 from polity_cli.library.election import elect_node
-from polity_cli.library.hold import Hold, lose_all
+from polity_cli.library.hold import Hold, notify_holds_of_close
 from polity_cli.library.standby import Held, Standby, close_all
 from polity_cli.maintenance.drain import Drain, undrain
 from polity_cli.maintenance.pause import Pause, resume
@@ -117,8 +117,10 @@ class Polity:
             raise BadInput(
                 "a SerfClient has its own address and token", hint="omit rpc_addr and rpc_auth_file"
             )
-        place = GivenSettings(rpc_addr, _text(rpc_auth_file), namespace, _text(state_dir))
-        self._backend = type(self)._open_backend(place, serf)
+        given_settings = GivenSettings(
+            rpc_addr, _path_string(rpc_auth_file), namespace, _path_string(state_dir)
+        )
+        self._backend = type(self)._open_backend(given_settings, serf)
         self.log = logger
         self.quorum_func = quorum_func
         self._closed = Stop()
@@ -126,7 +128,7 @@ class Polity:
         self._feeds: set[Feed] = set()
         self._standbys: WeakSet[Standby] = WeakSet()
         self._voter: threading.Thread | None = None
-        _polities[id(self)] = self
+        _instances[id(self)] = self
         if events is not None:
             self._start_voting(events)
 
@@ -149,8 +151,10 @@ class Polity:
         Args:
             vote: Pass False to connect without voting.
         """
-        place = GivenSettings(rpc_addr, _text(rpc_auth_file), namespace, _text(state_dir))
-        backend = cls._open_backend(place, None)
+        given_settings = GivenSettings(
+            rpc_addr, _path_string(rpc_auth_file), namespace, _path_string(state_dir)
+        )
+        backend = cls._open_backend(given_settings, None)
         try:
             # Subclasses may have the parameters of earlier versions, which need a connection.
             given = backend.client.settings
@@ -187,7 +191,7 @@ class Polity:
         """
         close_all(self._standbys)
         self._closed.set()
-        lose_all(self._closed)
+        notify_holds_of_close(self._closed)
         aborted = list(self._running)
         for election in aborted:
             election.abort()
@@ -709,7 +713,7 @@ class Polity:
         start_thread(f"polity {purpose.value} {role}", complete, election, run)
         return election
 
-    def _forget_threads(self) -> None:
+    def _reset_after_fork(self) -> None:
         """Reset the state in a forked child, which has none of its parent's voter, watches or operations."""
         for feed in self._feeds:
             feed.abandon()
@@ -719,15 +723,15 @@ class Polity:
         self._voter = self._backend.vote(events, self._closed, lambda: self.log)
 
 
-def _text(path: str | os.PathLike[str] | None) -> str | None:
+def _path_string(path: str | os.PathLike[str] | None) -> str | None:
     return None if path is None else os.fspath(path)
 
 
 def _after_fork() -> None:
-    for polity in list(_polities.values()):
-        polity._forget_threads()
+    for polity in list(_instances.values()):
+        polity._reset_after_fork()
 
 
-_polities: WeakValueDictionary[int, Polity] = WeakValueDictionary()
+_instances: WeakValueDictionary[int, Polity] = WeakValueDictionary()
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_after_fork)

@@ -25,7 +25,7 @@ def main() -> NoReturn:
         # become the answer.
         from polity_cli.voter import hook_event  # noqa: PLC0415
 
-        hook_event.handle(answer_fd, _has_orphaned_roles)
+        hook_event.handle(answer_fd, _has_abandoned_roles)
     except BaseException as error:  # noqa: BLE001 - the log is the only place to report it
         # The hook runs for every query, and only an error needs `logging`.
         from polity_cli.voter.hook_log import log_error  # noqa: PLC0415
@@ -36,7 +36,7 @@ def main() -> NoReturn:
     os._exit(code)
 
 
-def _has_orphaned_roles(state_dir: str, namespace: str, node: str) -> bool:
+def _has_abandoned_roles(state_dir: str, namespace: str, node: str) -> bool:
     """Return whether a killed `polity run` has abandoned a role that should now be released."""
     from polity_cli.run import run_locks  # noqa: PLC0415 - needed only while a run holds a role
 
