@@ -5,6 +5,8 @@ voters. They are queried only if the local voter missed a role's latest tenure o
 catches up after booting or joining logs the tenure without a reason, and with the time of the catch-up. For a
 job, they are also queried if the local voter missed anything since the last success. Each update queries a
 few roles and leaves the rest to later updates.
+
+A *tenure* is one term of a role, with its holder or its vacancy.
 """
 
 import re
@@ -33,22 +35,28 @@ CHANGES_OF_ROLE = 5
 """This limit keeps a role whose holder changes every minute from displacing the other roles' changes."""
 MAX_SLOTS = 100
 SLOTS_OF_ROLE = 7
-_TENURES = 2 * SLOTS_OF_ROLE + 2
-"""Each slot takes two entries of the log: a tenure, and the vacancy after it."""
-_ROWS = 2 * _TENURES
-"""A ledger also has rows for tenures that were accepted but never chosen."""
+_LOG_ENTRY_LIMIT = 2 * SLOTS_OF_ROLE + 2
+"""How many log entries are read per role.
+
+Each slot takes two entries of the log: a tenure, and the vacancy after it.
+"""
+_LEDGER_ROW_LIMIT = 2 * _LOG_ENTRY_LIMIT
+"""How many ledger rows are read per role at first.
+
+A ledger also has rows for tenures that were accepted but never chosen.
+"""
 _ALL_ROWS = 2_000
-"""This is more rows than a ledger keeps for one role."""
+"""The row limit for reading a whole log. This is more rows than a ledger keeps for one role."""
 _ASK_FOR_S = 0.02
 """An update starts no new query after this time, because a browser or a metrics scrape is waiting."""
-_ASK_ONCE_FOR_S = 10.0
+_ONE_SHOT_QUERY_S = 10.0
 """The time limit for a one-shot command, which has no later update that could fill the gaps."""
-_CHECK_ONCE_FOR_S = 0.3
+_ONE_SHOT_CONFIRM_S = 0.3
 """How long a one-shot command spends confirming tenure times that are probably correct.
 
 This covers about a hundred roles if the voters run `polity agent`, and about two if they run as hooks.
 """
-_BRIEF_S = 60
+_BRIEF_VACANCY_S = 60
 """A shorter vacancy counts as part of the next change: a node took the role over from a dead holder."""
 
 
@@ -79,7 +87,7 @@ class RecentChanges:
         self._now = now
         self._is_once = is_once
         self._tenures: dict[str, Tenure] = {}
-        self._to_ask: dict[str, Tenure] = {}
+        self._log_gaps: dict[str, Tenure] = {}
         self._asked_terms: dict[str, int] = {}
         """For each role, the term up to which its log has been read from a quorum."""
         self._unexplained: dict[str, int] = {}
@@ -150,18 +158,18 @@ class RecentChanges:
     def _read_ledger(self, session: Session, role: str, tenure: Tenure) -> None:
         """Read a new tenure from this node's ledger, and note whether the other voters must fill a gap."""
         self._tenures[role] = tenure
-        for outdated in (self._latest, self._logs, self._to_ask, self._unexplained):
+        for outdated in (self._latest, self._logs, self._log_gaps, self._unexplained):
             outdated.pop(role, None)
-        known = _up_to(tenure, _own_log(session, role, tenure))
+        known = _entries_up_to(tenure, _read_local_log(session, role, tenure))
         had_slot = any(run.recorded == tenure.slot for run in self._slots.get(role, ()))
         if not self._store(role, tenure, known):
             self._store_slots(role, slot_runs([], tenure))
-            if not self._is_once or self._verdict_needs_log(role, tenure):
-                self._to_ask[role] = tenure
+            if not self._is_once or self._state_depends_on_log(role, tenure):
+                self._log_gaps[role] = tenure
         elif tenure.slot and self._needs_other_logs(role, known, had_slot=had_slot):
-            self._to_ask[role] = tenure
+            self._log_gaps[role] = tenure
         elif not known[0].reason:
-            self._doubt(role, tenure, known[0].at)
+            self._queue_for_confirmation(role, tenure, known[0].at)
 
     def _needs_other_logs(self, role: str, own_log: Sequence[HistoryEntry], *, had_slot: bool) -> bool:
         """Return whether the other voters may have log entries that change the state of a job."""
@@ -169,16 +177,16 @@ class RecentChanges:
             return True
         return _may_lack_runs(own_log, self._asked_terms.get(role, 1))
 
-    def _verdict_needs_log(self, role: str, tenure: Tenure) -> bool:
+    def _state_depends_on_log(self, role: str, tenure: Tenure) -> bool:
         is_unfinished_job = bool(tenure.slot) and tenure.exit_code != 0
         return role in self._services or is_unfinished_job or _is_maintenance(role, tenure)
 
-    def _doubt(self, role: str, tenure: Tenure, at: int) -> None:
+    def _queue_for_confirmation(self, role: str, tenure: Tenure, at: int) -> None:
         """Queue a tenure that has no reason, by urgency, for the voters to confirm its time and reason."""
         is_service = role in self._services
         is_end = tenure.is_vacant and (tenure.slot or is_service)  # its reason says how the command exited
         if is_end or _is_maintenance(role, tenure) or (is_service and not self._is_once):
-            self._to_ask[role] = tenure
+            self._log_gaps[role] = tenure
         elif not tenure.is_vacant or (not self._is_once and at > self._now() - DAY_S):
             self._unexplained[role] = at
 
@@ -186,21 +194,21 @@ class RecentChanges:
         """Ask a quorum about the roles with gaps in their logs, for a limited time."""
         with suppress(NoQuorum):  # the next update asks again
             if self._is_once:
-                self._fill_gaps(session, Deadline(_ASK_ONCE_FOR_S))
-                deadline = Deadline(_CHECK_ONCE_FOR_S)
+                self._fill_gaps(session, Deadline(_ONE_SHOT_QUERY_S))
+                deadline = Deadline(_ONE_SHOT_CONFIRM_S)
                 while self._unexplained and deadline.left_s():
                     self._check_newest_change(session)
-            elif self._to_ask:
+            elif self._log_gaps:
                 self._fill_gaps(session, Deadline(_ASK_FOR_S))
             elif self._unexplained:
                 # Check only one change. Most changes have no reason, so other voters seldom know more.
                 self._check_newest_change(session)
 
     def _fill_gaps(self, session: Session, deadline: Deadline) -> None:
-        while self._to_ask and deadline.left_s():
-            role = next(iter(self._to_ask))
-            self._ask_about(session, role)
-            del self._to_ask[role]
+        while self._log_gaps and deadline.left_s():
+            role = next(iter(self._log_gaps))
+            self._fetch_log(session, role)
+            del self._log_gaps[role]
 
     def _check_newest_change(self, session: Session) -> None:
         """Query the voters about the newest change that has no reason.
@@ -208,50 +216,54 @@ class RecentChanges:
         The newest comes first because a voter logs a tenure that it missed with the time of its catch-up.
         """
         role = max(self._unexplained, key=self._unexplained.__getitem__)
-        self._ask_about(session, role)
+        self._fetch_log(session, role)
         del self._unexplained[role]
 
-    def _ask_about(self, session: Session, role: str) -> None:
+    def _fetch_log(self, session: Session, role: str) -> None:
         """Read a role's log from a quorum, and store it. Raises NoQuorum."""
         tenure = self._tenures[role]
         log = session.tenures(
-            role, current=tenure, limit=_TENURES, earliest=self._clocks_agree, deadline=Deadline(ANSWER_S)
+            role,
+            current=tenure,
+            limit=_LOG_ENTRY_LIMIT,
+            earliest=self._clocks_agree,
+            deadline=Deadline(ANSWER_S),
         )
         self._asked_terms[role] = tenure.term
         if not self._store(role, tenure, log):
             self._store_slots(role, slot_runs([], tenure))  # the voters were added after this tenure
             return
-        if len(log) < _TENURES:
+        if len(log) < _LOG_ENTRY_LIMIT:
             return
         with suppress(NoQuorum):  # hooks may be too slow for a long log, and a retry would not help
             if tenure.slot and self._slots[role][0].fate is SlotOutcome.UNKNOWN:
-                self._store(role, tenure, read_log(session, role, tenure, 1, deadline=self._answer_by()))
-            elif session.has_agent and _only_fails(self.runs(role)):
-                log = read_log(session, role, tenure, 1, deadline=self._answer_by(), counts=_is_success)
+                self._store(role, tenure, read_log(session, role, tenure, 1, deadline=self._query_deadline()))
+            elif session.has_agent and _has_no_success(self.runs(role)):
+                log = read_log(session, role, tenure, 1, deadline=self._query_deadline(), counts=_is_success)
                 self._store(role, tenure, log)
 
     def _check_leases(self, session: Session, running: Collection[str]) -> None:
         """Detect runs whose node has died. Only the lease shows this, because the tenure does not change."""
-        deadline = self._answer_by()
+        deadline = self._query_deadline()
         with suppress(NoQuorum):  # the next update asks again
             for role, runs in self._slots.items():
                 if role not in running:
                     tenure = self._tenures[role]
                     self._slots[role] = with_lease_expiry(session, role, tenure, runs, deadline=deadline)
 
-    def _answer_by(self) -> Deadline:
-        return Deadline(_ASK_ONCE_FOR_S if self._is_once else ANSWER_S)
+    def _query_deadline(self) -> Deadline:
+        return Deadline(_ONE_SHOT_QUERY_S if self._is_once else ANSWER_S)
 
     def _store(self, role: str, tenure: Tenure, log: Sequence[HistoryEntry]) -> bool:
         """Store the changes and slots of a log, newest first. Return False if the log lacks `tenure`."""
-        log = _up_to(tenure, log)
+        log = _entries_up_to(tenure, log)
         if not log or (log[0].term, log[0].claim) != (tenure.term, tenure.claim):
             return False
         self._store_slots(role, slot_runs(log, tenure))
-        log = log[:_TENURES]
-        is_long = role in self._services or any(entry.holder == PAUSED for entry in log)
-        self._logs[role] = log if is_long else log[:1]
-        self._latest[role] = _change(role, log, 0)._replace(reason=_reason(log[0]))
+        log = log[:_LOG_ENTRY_LIMIT]
+        keeps_history = role in self._services or any(entry.holder == PAUSED for entry in log)
+        self._logs[role] = log if keeps_history else log[:1]
+        self._latest[role] = _change_at(role, log, 0)._replace(reason=_reason(log[0]))
         # An entry that was stored as a change may since have turned out to be a brief vacancy or a job's run.
         for entry in log:
             self._changes.pop((role, entry.term), None)
@@ -274,13 +286,20 @@ class RecentChanges:
         self._slots[role] = [run.settled_by(self._tenures[role]) for run in known]
 
     def _forget(self, role: str) -> None:
-        for known in (self._tenures, self._to_ask, self._unexplained, self._latest, self._logs, self._slots):
+        for known in (
+            self._tenures,
+            self._log_gaps,
+            self._unexplained,
+            self._latest,
+            self._logs,
+            self._slots,
+        ):
             known.pop(role, None)
         self._asked_terms.pop(role, None)
         self._changes = {key: change for key, change in self._changes.items() if key[0] != role}
 
 
-def _up_to(tenure: Tenure, log: Sequence[HistoryEntry]) -> list[HistoryEntry]:
+def _entries_up_to(tenure: Tenure, log: Sequence[HistoryEntry]) -> list[HistoryEntry]:
     """Return the log without the entries after `tenure`.
 
     A crashing service can start new terms while its log is being read.
@@ -292,14 +311,14 @@ def _is_maintenance(role: str, tenure: Tenure) -> bool:
     return tenure.is_paused or is_mark(role)
 
 
-def _own_log(session: Session, role: str, tenure: Tenure) -> list[HistoryEntry]:
+def _read_local_log(session: Session, role: str, tenure: Tenure) -> list[HistoryEntry]:
     """Return the log of a role from this node's ledger, back to the latest slots if the role has any."""
-    rows = own_voter.history(session, role, _ROWS)
+    rows = own_voter.history(session, role, _LEDGER_ROW_LIMIT)
     log = merged([rows], tenure)
-    if not tenure.slot or len(rows) < _ROWS:
+    if not tenure.slot or len(rows) < _LEDGER_ROW_LIMIT:
         return log
     has_few_slots = sum(bool(row.slot) for row in rows) < SLOTS_OF_ROLE
-    if has_few_slots or _only_fails(slot_runs(log)):
+    if has_few_slots or _has_no_success(slot_runs(log)):
         return merged([own_voter.history(session, role, _ALL_ROWS)], tenure)
     return log
 
@@ -331,7 +350,7 @@ def _is_success(run: SlotRun) -> bool:
     return run.exit_code == 0
 
 
-def _only_fails(runs: Sequence[SlotRun]) -> bool:
+def _has_no_success(runs: Sequence[SlotRun]) -> bool:
     return bool(runs) and not any(map(_is_success, runs))
 
 
@@ -346,9 +365,9 @@ def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[HolderChange]:
         held = log[index + 1] if entry.holder is None and index + 1 < len(log) else entry
         if held.slot or _is_start(log, index):
             continue
-        if index > 0 and _is_brief(log, index):
+        if index > 0 and _is_brief_vacancy(log, index):
             continue
-        yield _change(role, log, index)
+        yield _change_at(role, log, index)
 
 
 def _is_start(log: Sequence[HistoryEntry], index: int) -> bool:
@@ -361,7 +380,7 @@ def _is_start(log: Sequence[HistoryEntry], index: int) -> bool:
     return _reason(entry) == RUN_STARTS
 
 
-def _change(role: str, log: Sequence[HistoryEntry], index: int) -> HolderChange:
+def _change_at(role: str, log: Sequence[HistoryEntry], index: int) -> HolderChange:
     """Return the change for the entry at this index.
 
     A brief vacancy before it is skipped, but the reason for that vacancy is included.
@@ -369,7 +388,7 @@ def _change(role: str, log: Sequence[HistoryEntry], index: int) -> HolderChange:
     entry = log[index]
     before = list(log[index + 1 : index + 3])
     reasons = [_reason(entry)]
-    if before and entry.holder is not None and _is_brief(log, index + 1):
+    if before and entry.holder is not None and _is_brief_vacancy(log, index + 1):
         reasons.insert(0, re.sub(r"^the (?=command )", "the previous ", before.pop(0).reason))
     previous = before[0].holder if before else None
     reason = "; ".join(reason for reason in reasons if reason)
@@ -380,6 +399,6 @@ def _reason(entry: HistoryEntry) -> str:
     return split_note(entry.reason)[0]
 
 
-def _is_brief(log: Sequence[HistoryEntry], index: int) -> bool:
+def _is_brief_vacancy(log: Sequence[HistoryEntry], index: int) -> bool:
     """Return whether the entry at this index is a vacancy that was soon filled."""
-    return log[index].holder is None and log[index - 1].at - log[index].at < _BRIEF_S
+    return log[index].holder is None and log[index - 1].at - log[index].at < _BRIEF_VACANCY_S

@@ -1,4 +1,7 @@
-"""Detects a crash loop from the log of a service's role."""
+"""Detects a crash loop from the log of a service's role.
+
+A *tenure* is one term of a role, with its holder or its vacancy.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -8,7 +11,7 @@ from polity_cli.status.work import SeatFacts
 
 _CRASHES = 3
 """This many consecutive crashes count as a crash loop."""
-_BRIEF_S = 600
+_CRASH_WINDOW_S = 600
 """A command that fails after running longer than this does not count as crashing."""
 _STEADY_S = 60
 """A service has recovered once it has run this long, and twice as long as in its recent failures."""
@@ -25,12 +28,12 @@ class PastRun(NamedTuple):
     vacant_s: float
 
 
-def recent_crashes(seat: SeatFacts, waiting: Sequence[str], now_s: float) -> list[PastRun]:
+def recent_crashes(seat: SeatFacts, standbys: Sequence[str], now_s: float) -> list[PastRun]:
     """Return the crashes since the service last recovered, newest first.
 
     The list is empty if there are fewer than `_CRASHES`.
     """
-    returns_to_a_node = _returns_to_a_node(seat, waiting, now_s)
+    returns_to_a_node = _returns_to_a_node(seat, standbys, now_s)
     crashes: list[PastRun] = []
     for run in _past_runs(seat, now_s):
         if not (_has_failed_soon(run) or (returns_to_a_node and _was_restarted(run))):
@@ -61,18 +64,18 @@ def _past_runs(seat: SeatFacts, now_s: float) -> Iterator[PastRun]:
             yield PastRun(start.holder, seat.reason_at(index), end.at - start.at, next_start_at - end.at)
 
 
-def _returns_to_a_node(seat: SeatFacts, waiting: Sequence[str], now_s: float) -> bool:
+def _returns_to_a_node(seat: SeatFacts, standbys: Sequence[str], now_s: float) -> bool:
     """Return whether a node recently held the role twice, or held it and is waiting for it again.
 
     This distinguishes a service that keeps exiting with status 0 from a command that each node runs once.
     """
-    holders = [entry.holder for entry in seat.log if entry.holder and now_s - entry.at <= _BRIEF_S]
-    turns = [*holders, *waiting]
+    holders = [entry.holder for entry in seat.log if entry.holder and now_s - entry.at <= _CRASH_WINDOW_S]
+    turns = [*holders, *standbys]
     return len(set(turns)) < len(turns)
 
 
 def _has_failed_soon(run: PastRun) -> bool:
-    return ending_of(run.reason).is_failure and run.lasted_s <= _BRIEF_S
+    return ending_of(run.reason).is_failure and run.lasted_s <= _CRASH_WINDOW_S
 
 
 def _was_restarted(run: PastRun) -> bool:

@@ -2,6 +2,8 @@
 
 Only the settings that a node reports are compared, so an older version causes no false warning. The commands
 of `polity run` are not compared, because they may differ on purpose, for example in a host name.
+
+`Origin.TIE` is a managed service. `Origin.TIMER` is a job from `polity job add`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -39,13 +41,15 @@ def _differences(facts: RoleFacts) -> list[str]:
     running = [report for report in services if report.work.is_running]
     jobs = [report for report in facts.reported if report.work.origin == Origin.TIMER]
     values = _basic_settings(running, jobs)
-    for name, by_node in _options([*running, *jobs]).items():
-        if not _differ(values.get(name, {})):
+    for name, by_node in _option_labels([*running, *jobs]).items():
+        if not _values_differ(values.get(name, {})):
             values[name] = by_node
-    return [f"{name} {grouped(by_node.items())}" for name, by_node in values.items() if _differ(by_node)]
+    return [
+        f"{name} {grouped(by_node.items())}" for name, by_node in values.items() if _values_differ(by_node)
+    ]
 
 
-def _differ(by_node: Mapping[str, str]) -> bool:
+def _values_differ(by_node: Mapping[str, str]) -> bool:
     return len(set(by_node.values())) > 1
 
 
@@ -56,7 +60,7 @@ def _basic_settings(services: Sequence[Reported], jobs: Sequence[Reported]) -> d
     """
     managed_services = [report for report in services if report.work.origin == Origin.TIE]
     return {
-        "members": {report.node: _members(report.work) for report in managed_services},
+        "members": {report.node: _describe_resources(report.work) for report in managed_services},
         "--fence": {report.node: report.work.fence or "none" for report in services},
         "lease": {report.node: f"{report.work.lease_s} s" for report in services},
         "--max": {report.node: str(report.work.seats) for report in services},
@@ -67,17 +71,17 @@ def _basic_settings(services: Sequence[Reported], jobs: Sequence[Reported]) -> d
     }
 
 
-def _members(work: WorkReport) -> str:
+def _describe_resources(work: WorkReport) -> str:
     """Return the service's resources as text.
 
     Addresses are sorted, because only the order of the units matters.
     """
-    addresses = sorted(member for member in work.members if "/" in member)
-    units = [member for member in work.members if "/" not in member]
+    addresses = sorted(resource for resource in work.members if "/" in resource)
+    units = [resource for resource in work.members if "/" not in resource]
     return " ".join([*addresses, *units])
 
 
-def _options(reported: Sequence[Reported]) -> dict[str, dict[str, str]]:
+def _option_labels(reported: Sequence[Reported]) -> dict[str, dict[str, str]]:
     """Return a label for the value of each option, by option name and node."""
     options = {report.node: options_of(report.work) for report in reported if report.work.options}
     names = dict.fromkeys(name for own in options.values() for name in own)

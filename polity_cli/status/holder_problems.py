@@ -1,4 +1,7 @@
-"""Lists the holders of a role, and reports those that are down or are not running anything."""
+"""Lists the holders of a role, and reports those that are down or are not running anything.
+
+`Origin.TIE` is a managed service. `Origin.BLOCK` is a program that uses the Python library.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -15,12 +18,12 @@ def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Ite
     """Yield a problem for each holder that is running nothing, or that Serf does not list as alive."""
     for seat in facts.seats:
         if seat.idle:
-            yield _idle(facts, seat, level_if_idle)
+            yield _idle_problem(facts, seat, level_if_idle)
         elif seat.gone:
-            yield _gone(facts.role, seat)
+            yield _holder_gone_problem(facts.role, seat)
 
 
-def _idle(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
+def _idle_problem(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
     why = "its lease has expired" if seat.idle == IdleCause.LEASE_OVER else "it was never started there"
     hint = f"release the role with `{recall_command(seat.name, seat.tenure)}`"
     if not seat.gone:
@@ -30,18 +33,22 @@ def _idle(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
             start = how_to_start(facts, node)
         hint = f"{start}, or {hint}"
     return Problem(
-        level, ProblemKind.IDLE, facts.role, f"{_who_holds(seat)}; nothing is running, because {why}", hint
+        level,
+        ProblemKind.IDLE,
+        facts.role,
+        f"{_describe_holder(seat)}; nothing is running, because {why}",
+        hint,
     )
 
 
-def _gone(role: str, seat: SeatFacts) -> Problem:
+def _holder_gone_problem(role: str, seat: SeatFacts) -> Problem:
     hint = (
         f"if that node will not come back, release the role with `{recall_command(seat.name, seat.tenure)}`"
     )
-    return Problem(Level.WARNING, ProblemKind.HOLDER_GONE, role, _who_holds(seat), hint)
+    return Problem(Level.WARNING, ProblemKind.HOLDER_GONE, role, _describe_holder(seat), hint)
 
 
-def _who_holds(seat: SeatFacts) -> str:
+def _describe_holder(seat: SeatFacts) -> str:
     return f"{seat.tenure.holder} holds {seat.name} (term {seat.tenure.term}){seat.gone}"
 
 
@@ -59,7 +66,7 @@ def row_of(facts: RoleFacts, state: ServiceState) -> Service:
         unfit=facts.unfit,
         drained_standbys=list(facts.drained),
     )
-    row.members = _members(facts, holders)
+    row.members = _resources_of(facts, holders)
     row.restarts = sum(report.work.restarts for report in facts.reported if report.work.is_running)
     for seat in facts.seats:
         if seat.pin is not None:
@@ -68,7 +75,7 @@ def row_of(facts: RoleFacts, state: ServiceState) -> Service:
     return row
 
 
-def _members(facts: RoleFacts, holders: Sequence[str]) -> Sequence[str]:
+def _resources_of(facts: RoleFacts, holders: Sequence[str]) -> Sequence[str]:
     """Return the service's resources as reported by a holder, or else by any other node."""
     holders_first = sorted(facts.reported, key=lambda report: report.node not in holders)
     for report in holders_first:

@@ -2,6 +2,9 @@
 
 A role from `polity elect` or `--keep` needs no process, so it counts as idle only if it is a service. A role
 is not idle while its new holder is waiting for the previous holder's command to stop.
+
+A *tenure* is one term of a role, with its holder or its vacancy. A *run* is the process that renews a role's
+lease and runs its command or service.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -44,7 +47,7 @@ class _TenureOrigin(NamedTuple):
     is_from_run: bool
 
 
-class _IdleCandidate(NamedTuple):
+class _RoleTenure(NamedTuple):
     role: str
     tenure: Tenure
 
@@ -54,11 +57,11 @@ class IdleRoles:
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        self._idle: dict[_IdleCandidate, IdleCause] = {}
+        self._idle: dict[_RoleTenure, IdleCause] = {}
         self._services: Collection[str] = ()
         self._running: Collection[str] = ()
-        self._origins: dict[_IdleCandidate, _TenureOrigin] = {}
-        self._to_check: dict[_IdleCandidate, None] = {}
+        self._origins: dict[_RoleTenure, _TenureOrigin] = {}
+        self._to_check: dict[_RoleTenure, None] = {}
         """The tenures to check, the one that has waited longest first."""
 
     def find(
@@ -80,60 +83,71 @@ class IdleRoles:
         """
         self._services = services
         self._running = running
-        self._follow(tenures)
-        suspects = self._first_pass(session, Deadline(timeout_s))
-        if any(_may_be_starting(holding, cause, unattended) for holding, cause in suspects.items()):
+        self._track_tenures(tenures)
+        possibly_idle = self._find_possibly_idle(session, Deadline(timeout_s))
+        if any(
+            _may_be_starting(role_tenure, cause, unattended) for role_tenure, cause in possibly_idle.items()
+        ):
             sleep(_SETTLE_S)
-        self._second_pass(session, suspects, Deadline(timeout_s))
-        return {holding.role: cause for holding, cause in self._idle.items()}
+        self._confirm_idle(session, possibly_idle, Deadline(timeout_s))
+        return {role_tenure.role: cause for role_tenure, cause in self._idle.items()}
 
-    def _follow(self, tenures: Mapping[str, Tenure]) -> None:
+    def _track_tenures(self, tenures: Mapping[str, Tenure]) -> None:
         """Forget the tenures that are over, and put the new ones at the end of the queue."""
-        candidates = (_IdleCandidate(role, tenure) for role, tenure in tenures.items())
-        current = dict.fromkeys(holding for holding in candidates if self._may_be_idle(holding))
-        self._to_check = {holding: None for holding in self._to_check if holding in current} | current
-        self._origins = {holding: origin for holding, origin in self._origins.items() if holding in current}
-        self._idle = {holding: cause for holding, cause in self._idle.items() if holding in current}
+        role_tenures = (_RoleTenure(role, tenure) for role, tenure in tenures.items())
+        current = dict.fromkeys(role_tenure for role_tenure in role_tenures if self._may_be_idle(role_tenure))
+        self._to_check = {
+            role_tenure: None for role_tenure in self._to_check if role_tenure in current
+        } | current
+        self._origins = {
+            role_tenure: origin for role_tenure, origin in self._origins.items() if role_tenure in current
+        }
+        self._idle = {
+            role_tenure: cause for role_tenure, cause in self._idle.items() if role_tenure in current
+        }
 
-    def _may_be_idle(self, holding: _IdleCandidate) -> bool:
-        role, tenure = holding
+    def _may_be_idle(self, role_tenure: _RoleTenure) -> bool:
+        role, tenure = role_tenure
         if tenure.is_vacant or tenure.is_paused:
             return False
-        return role in self._services or tenure.is_of_a_run or _entry(tenure).is_transfer
+        return role in self._services or tenure.is_of_a_run or _as_log_entry(tenure).is_transfer
 
-    def _first_pass(self, session: Session, deadline: Deadline) -> dict[_IdleCandidate, IdleCause]:
+    def _find_possibly_idle(self, session: Session, deadline: Deadline) -> dict[_RoleTenure, IdleCause]:
         """Forget the roles that are no longer idle, and return those that seem newly idle."""
-        suspects = {}
+        possibly_idle = {}
         with suppress(NoQuorum):
-            for holding in list(self._to_check):
+            for role_tenure in list(self._to_check):
                 if not deadline.left_s():
                     break
-                self._to_check[holding] = self._to_check.pop(holding)  # moves it to the end
-                cause = self._why_idle(session, holding, deadline)
+                self._to_check[role_tenure] = self._to_check.pop(role_tenure)  # moves it to the end
+                cause = self._why_idle(session, role_tenure, deadline)
                 if cause is None:
-                    self._idle.pop(holding, None)
-                elif holding not in self._idle:
-                    suspects[holding] = cause
-        return suspects
+                    self._idle.pop(role_tenure, None)
+                elif role_tenure not in self._idle:
+                    possibly_idle[role_tenure] = cause
+        return possibly_idle
 
-    def _second_pass(
-        self, session: Session, suspects: Collection[_IdleCandidate], deadline: Deadline
+    def _confirm_idle(
+        self, session: Session, possibly_idle: Collection[_RoleTenure], deadline: Deadline
     ) -> None:
-        """Record the suspects that are still idle, and still in the same term."""
+        """Record the tenures that are still idle, and still in the same term."""
         with suppress(NoQuorum):
-            for holding in suspects:
-                cause = self._why_idle(session, holding, deadline)
-                if cause and session.tenure_of(holding.role, deadline=deadline).term == holding.tenure.term:
-                    self._idle[holding] = cause
+            for role_tenure in possibly_idle:
+                cause = self._why_idle(session, role_tenure, deadline)
+                if (
+                    cause
+                    and session.tenure_of(role_tenure.role, deadline=deadline).term == role_tenure.tenure.term
+                ):
+                    self._idle[role_tenure] = cause
 
-    def _why_idle(self, session: Session, holding: _IdleCandidate, deadline: Deadline) -> IdleCause | None:
-        role, tenure = holding
+    def _why_idle(self, session: Session, role_tenure: _RoleTenure, deadline: Deadline) -> IdleCause | None:
+        role, tenure = role_tenure
         if role in self._running:
             return None
         own_lease = own_voter.running_lease(session, role)
         if own_lease and own_lease.term == tenure.term:
             return None
-        if not tenure.is_of_a_run and not self._origin(session, holding, deadline).is_from_run:
+        if not tenure.is_of_a_run and not self._origin(session, role_tenure, deadline).is_from_run:
             return None
         leases = session.leases(role, deadline=deadline)
         may_run = any(lease.left_s or lease.older_s for lease in leases)
@@ -143,67 +157,70 @@ class IdleRoles:
             # always needs a run, so it is idle once its lease has expired.
             is_over = lease_is_over(tenure, leases) or (role in self._services and not may_run)
             return IdleCause.LEASE_OVER if is_over else None
-        if self._is_run_overdue(session, holding, deadline, may_run=may_run):
+        if self._is_run_overdue(session, role_tenure, deadline, may_run=may_run):
             return IdleCause.NO_RUN
         return None
 
     def _is_run_overdue(
-        self, session: Session, holding: _IdleCandidate, deadline: Deadline, *, may_run: bool
+        self, session: Session, role_tenure: _RoleTenure, deadline: Deadline, *, may_run: bool
     ) -> bool:
         """Return whether a run should have acquired a lease by now.
 
         `may_run` means that an earlier lease has not expired yet.
         """
-        origin = self._origin(session, holding, deadline)
+        origin = self._origin(session, role_tenure, deadline)
         if abs(self._now() - origin.at) < _START_S:
             return False
-        if holding.tenure.is_leased:
+        if role_tenure.tenure.is_leased:
             return not may_run
         if not origin.is_from_run:  # the library's `elect(slot=)` takes no lease
             return False
-        earlier_runs = wait_for_runs(session, holding.role, holding.tenure, ended_up_to=0, deadline=deadline)
+        earlier_runs = wait_for_runs(
+            session, role_tenure.role, role_tenure.tenure, ended_up_to=0, deadline=deadline
+        )
         return not earlier_runs.left_s
 
-    def _origin(self, session: Session, holding: _IdleCandidate, deadline: Deadline) -> _TenureOrigin:
-        if holding not in self._origins:
-            log = _read_log(session, holding, deadline)
-            is_from_run = holding.role in self._services or bool(_leads_to_run(log))
-            self._origins[holding] = _TenureOrigin(log[0].at, is_from_run)
-        return self._origins[holding]
+    def _origin(self, session: Session, role_tenure: _RoleTenure, deadline: Deadline) -> _TenureOrigin:
+        if role_tenure not in self._origins:
+            log = _read_log(session, role_tenure, deadline)
+            is_from_run = role_tenure.role in self._services or bool(_was_transferred_from_run(log))
+            self._origins[role_tenure] = _TenureOrigin(log[0].at, is_from_run)
+        return self._origins[role_tenure]
 
 
-def _may_be_starting(holding: _IdleCandidate, cause: IdleCause, unattended: Collection[str]) -> bool:
+def _may_be_starting(role_tenure: _RoleTenure, cause: IdleCause, unattended: Collection[str]) -> bool:
     """Return whether a run may be in the process of acquiring a role that seems idle."""
-    if holding.role not in unattended:
+    if role_tenure.role not in unattended:
         return True
     # A run that has marked its tenure as leased is no longer in the queue, even if it has no lease yet.
-    return holding.tenure.is_leased and cause is IdleCause.NO_RUN
+    return role_tenure.tenure.is_leased and cause is IdleCause.NO_RUN
 
 
-def _read_log(session: Session, holding: _IdleCandidate, deadline: Deadline) -> list[HistoryEntry]:
+def _read_log(session: Session, role_tenure: _RoleTenure, deadline: Deadline) -> list[HistoryEntry]:
     """Return the log up to this tenure, newest first.
 
     It comes from the local ledger, or from a quorum if that ledger has a gap.
     """
-    role, tenure = holding
+    role, tenure = role_tenure
     log = merged([own_voter.history(session, role, TENURES)], tenure)
-    if not log or log[0].term != tenure.term or _leads_to_run(log) is None:
+    if not log or log[0].term != tenure.term or _was_transferred_from_run(log) is None:
         log = session.tenures(role, current=tenure, deadline=deadline)
     # New voters have no log of the tenures that were decided before they were added.
-    return [entry for entry in log if entry.term <= tenure.term] or [_entry(tenure)]
+    return [entry for entry in log if entry.term <= tenure.term] or [_as_log_entry(tenure)]
 
 
-def _entry(tenure: Tenure) -> HistoryEntry:
+def _as_log_entry(tenure: Tenure) -> HistoryEntry:
     return entry_of(tenure, 0, is_chosen=True)
 
 
-def _leads_to_run(log: Sequence[HistoryEntry]) -> bool | None:
+def _was_transferred_from_run(log: Sequence[HistoryEntry]) -> bool | None:
     """Return whether the newest tenures are a chain of transfers between nodes that began at a run.
 
     Return None if a gap in the log makes this impossible to determine.
     """
     for entry, earlier in zip_longest(log, log[1:]):
         assert entry is not None
+        # Holders have odd terms and vacancies even ones, so a transfer raises the term by 2.
         before = earlier if earlier and earlier.term == entry.term - 2 else None
         # A node transfers a role to itself when a run starts there. In this case the run uses --keep.
         if not entry.is_transfer or (before and before.holder == entry.holder):

@@ -1,6 +1,8 @@
 """Determines the state and the problems of scheduled jobs, which are the roles that use slots.
 
 A failed job counts as healthy again only when a run succeeds, not when the next run starts.
+
+`Origin.TIMER` is a job from `polity job add`. A run's `fate` is its outcome.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,7 +23,7 @@ from polity_cli.status.work import JobState, Level, Problem, Reported, RoleFacts
 from polity_cli.system.clock import utc
 from polity_cli.wire.report import NodeReport, Origin
 
-_FAILURES = JobState.FAILED, JobState.CUT_OFF
+_FAILED_STATES = JobState.FAILED, JobState.CUT_OFF
 
 
 def evaluate_job(
@@ -29,24 +31,24 @@ def evaluate_job(
 ) -> tuple[ScheduledJob, list[Problem]]:
     """Return a job's row of the status, and its problems. Unless `is_time_known`, no job counts as late."""
     schedules = schedules_of(facts, now_s)
-    late = _lateness(facts, schedules, now_s, reports) if is_time_known else None
-    state, problems = _verdict(facts, schedules, late)
+    late = _late_run_problem(facts, schedules, now_s, reports) if is_time_known else None
+    state, problems = _state_and_problems(facts, schedules, late)
     job = _row(facts, state, schedules, now_s)
-    problems += _ended_children(facts)
+    problems += _stopped_children_warning(facts)
     problems += evaluate_placement(facts, reports)
     problems += evaluate_schedules(facts, schedules, now_s)
     with_job = [report for report in facts.reported if report.node in job.nodes]
-    problems += _unfit_nodes(facts.role, with_job)
+    problems += _ineligible_node_warnings(facts.role, with_job)
     problems += _too_few_nodes(facts, with_job)
     return job, problems
 
 
-def _verdict(
+def _state_and_problems(
     facts: RoleFacts, schedules: Sequence[ReportedSchedule], late: Problem | None
 ) -> tuple[JobState, list[Problem]]:
     """Return the job's state, and the problems that explain it."""
     seat = facts.seats[0]
-    failed = list(_failed(facts))
+    failed = list(_failure_problems(facts))
     if seat.tenure.is_paused:  # the pause itself may have interrupted the command
         return JobState.PAUSED, [problem for problem in failed if problem.kind == ProblemKind.FAILED]
     if late is not None:
@@ -95,7 +97,7 @@ def _ended_runs(facts: RoleFacts) -> list[SlotRun]:
 
 
 def _failures_in_a_row(facts: RoleFacts) -> list[SlotRun]:
-    return list(takewhile(lambda run: _state_of(facts, run) in _FAILURES, _ended_runs(facts)))
+    return list(takewhile(lambda run: _state_of(facts, run) in _FAILED_STATES, _ended_runs(facts)))
 
 
 def _last_success(facts: RoleFacts, now_s: float) -> str | None:
@@ -111,7 +113,7 @@ def _last_success(facts: RoleFacts, now_s: float) -> str | None:
     return utc(max(plausible)) if plausible else None
 
 
-def _failed(facts: RoleFacts) -> Iterator[Problem]:
+def _failure_problems(facts: RoleFacts) -> Iterator[Problem]:
     """Yield an error if the latest run that has ended did not succeed."""
     failures = _failures_in_a_row(facts)
     if not failures:
@@ -127,20 +129,20 @@ def _failed(facts: RoleFacts) -> Iterator[Problem]:
 
 def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
     quoted = shell_word(facts.role)
-    is_added = facts.origin == Origin.TIMER
+    has_timer = facts.origin == Origin.TIMER
     see_output = (
-        f"`polity job logs {quoted}` shows its output" if is_added else f"see `polity slots {quoted}`"
+        f"`polity job logs {quoted}` shows its output" if has_timer else f"see `polity slots {quoted}`"
     )
     if not facts.use:
         return see_output
     if failure != facts.seats[0].runs[0]:
         return f"{see_output}. A new attempt is running; this error clears if it succeeds"
-    if is_added:
+    if has_timer:
         return f"{see_output}. To repeat it, use `polity job run`"
     return f"{see_output}. Repeat it with `polity run --rerun`"
 
 
-def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
+def _stopped_children_warning(facts: RoleFacts) -> Iterator[Problem]:
     """Warn if the last finished run succeeded, but polity had to stop its background processes."""
     ended = _ended_runs(facts)
     if not ended or ended[0].exit_code != 0:
@@ -164,19 +166,21 @@ def _ended_children(facts: RoleFacts) -> Iterator[Problem]:
 # Whether the job is on time
 
 
-def _lateness(
+def _late_run_problem(
     facts: RoleFacts, schedules: Sequence[ReportedSchedule], now_s: float, reports: Mapping[str, NodeReport]
 ) -> Problem | None:
     """Return the first reason why a slot that is due has no run."""
-    if schedules and (problem := _future_slot(facts, now_s)):
+    if schedules and (problem := _future_slot_problem(facts, now_s)):
         return problem
     for schedule in schedules:
-        if problem := _overrun(facts, schedule) or _missed(facts, schedule, now_s, reports):
+        if problem := _overrun_problem(facts, schedule) or _missed_run_problem(
+            facts, schedule, now_s, reports
+        ):
             return problem
     return None
 
 
-def _future_slot(facts: RoleFacts, now_s: float) -> Problem | None:
+def _future_slot_problem(facts: RoleFacts, now_s: float) -> Problem | None:
     role = facts.role
     used, _ = split_attempt(facts.seats[0].tenure.slot)
     used_at = slot_time(used)
@@ -193,7 +197,7 @@ def _future_slot(facts: RoleFacts, now_s: float) -> Problem | None:
     return Problem(Level.ERROR, ProblemKind.FUTURE_SLOT, role, text, hint)
 
 
-def _overrun(facts: RoleFacts, schedule: ReportedSchedule) -> Problem | None:
+def _overrun_problem(facts: RoleFacts, schedule: ReportedSchedule) -> Problem | None:
     runs = facts.seats[0].runs
     if schedule.times is None or not runs or runs[0].fate is not SlotOutcome.RUNNING:
         return None
@@ -209,7 +213,7 @@ def _overrun(facts: RoleFacts, schedule: ReportedSchedule) -> Problem | None:
     return Problem(Level.ERROR, ProblemKind.OVERRUN, facts.role, text, hint)
 
 
-def _missed(
+def _missed_run_problem(
     facts: RoleFacts, schedule: ReportedSchedule, now_s: float, reports: Mapping[str, NodeReport]
 ) -> Problem | None:
     if schedule.times is None:
@@ -237,8 +241,8 @@ def _missed_hint(facts: RoleFacts) -> str:
             f"{seat.tenure.holder} still holds the job's role. If the job is not running there, run "
             f"`{recall}`"
         )
-    is_added = facts.origin == Origin.TIMER
-    where = "`journalctl -u 'polity-job*'` on its nodes" if is_added else "the crontabs and cron's mail"
+    has_timer = facts.origin == Origin.TIMER
+    where = "`journalctl -u 'polity-job*'` on its nodes" if has_timer else "the crontabs and cron's mail"
     return f"check {where}. To remove the job, use {_retiring_command(facts)}"
 
 
@@ -249,7 +253,7 @@ def _retiring_command(facts: RoleFacts) -> str:
 # Whether enough nodes can run the job
 
 
-def _unfit_nodes(role: str, with_job: Sequence[Reported]) -> Iterator[Problem]:
+def _ineligible_node_warnings(role: str, with_job: Sequence[Reported]) -> Iterator[Problem]:
     for report in with_job:
         if report.work.failure:
             node = report.node

@@ -31,7 +31,11 @@ def miss_by_service(
         f"If the job still does not start, run `polity job run {shell_word(facts.role)}` on the service's "
         "node"
     )
-    up = [(node, work) for node, work in _runs_of(service, reports) if progress_of_report(node, work).is_up]
+    up = [
+        (node, work)
+        for node, work in _service_reports(service, reports)
+        if progress_of_report(node, work).is_up
+    ]
     if not up and facts.view.tenure(service).is_paused:
         resume = f"when the maintenance is over, run `polity resume {shell_word(service)}`"
         return Miss(f"{service} is paused", f"{resume}. {manual_run_hint}")
@@ -39,20 +43,23 @@ def miss_by_service(
         return Miss(f"no node reports {service} as up", f"get {service} running again. {manual_run_hint}")
 
     node, work = up[0]
-    own = next((report for report in facts.reported if report.node == node), None)
+    job_report = next((report for report in facts.reported if report.node == node), None)
     where = f"{service} is up on {node}"
-    if own is None or own.work.origin != Origin.TIMER:
+    if job_report is None or job_report.work.origin != Origin.TIMER:
         hint = f"run the same `polity job add` on {node}, and then `polity job run {shell_word(facts.role)}`"
         return Miss(f"{where}, which does not have the job", hint)
-    if own not in schedule.nodes:
-        cause = f"{where}, which has the schedule '{own.work.line}' in {own.work.zone or 'its own time zone'}"
+    if job_report not in schedule.nodes:
+        cause = (
+            f"{where}, which has the schedule '{job_report.work.line}' in "
+            f"{job_report.work.zone or 'its own time zone'}"
+        )
         return Miss(
             cause, "run the same `polity job add` command on all nodes, and set the same time zone on them"
         )
-    if own.is_drained:
+    if job_report.is_drained:
         return Miss(f"{where}, which is drained", f"move {service}, or undrain {node}. {manual_run_hint}")
-    if own.why_unfit:
-        cause = f"{where}, which cannot run the job: {own.work.failure or own.why_unfit}"
+    if job_report.why_unfit:
+        cause = f"{where}, which cannot run the job: {job_report.work.failure or job_report.why_unfit}"
         return Miss(cause, f"run `polity doctor` on {node}. {manual_run_hint}")
     if work.phase_s < late_s:
         hint = f"unless the job starts now, run `polity job run {shell_word(facts.role)}` on {node}"
@@ -66,7 +73,7 @@ def evaluate_placement(facts: RoleFacts, reports: Mapping[str, NodeReport]) -> I
     if not service:
         return
     role = facts.role
-    nodes = {node for node, work in _runs_of(service, reports) if work.phase != Phase.ENDED}
+    nodes = {node for node, work in _service_reports(service, reports) if work.phase != Phase.ENDED}
     if not nodes and not facts.may_be_elsewhere:
         text = f"{role} cannot run: it needs the service {service}, which has no active node and no standby"
         hint = f"start {service} again. If it was renamed, repeat `polity job add --with` with the new name"
@@ -83,7 +90,7 @@ def _service_of(facts: RoleFacts) -> str:
     return max((report.work.with_service for report in facts.reported), default="")
 
 
-def _runs_of(service: str, reports: Mapping[str, NodeReport]) -> list[tuple[str, WorkReport]]:
+def _service_reports(service: str, reports: Mapping[str, NodeReport]) -> list[tuple[str, WorkReport]]:
     """Return each node's reports about a service, as pairs of node and report."""
     return [
         (node, work)

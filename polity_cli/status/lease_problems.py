@@ -7,8 +7,8 @@ from polity_cli.status.interruptions import WorkInterruption, interruptions
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem, RoleFacts, SeatFacts, few
 
-_LOSSES = 3
-_WITHIN_S = 3600
+_MIN_LOSSES = 3
+_LOSS_WINDOW_S = 3600
 _STABLE_S = 1800
 """How long the warning lasts after the latest loss. This exceeds the default notification delay."""
 
@@ -17,7 +17,7 @@ def evaluate_leases(facts: RoleFacts, now_s: float) -> Iterator[Problem]:
     """Warn of repeated losses. Seats count separately, because one fault may hit all of them."""
     seat = max(facts.seats, key=lambda seat: len(_recent_losses(seat, now_s)))
     losses = _recent_losses(seat, now_s)
-    if len(losses) < _LOSSES:
+    if len(losses) < _MIN_LOSSES:
         return
     nodes = sorted({loss.node for loss in losses if loss.node})
     where = f", on {few(nodes)}" if nodes else ""
@@ -32,7 +32,7 @@ def _recent_losses(seat: SeatFacts, now_s: float) -> list[WorkInterruption]:
     losses = [interruption for interruption in interruptions(seat.log) if interruption.ending.is_lost_lease]
     if not losses or abs(now_s - losses[-1].at) > _STABLE_S:
         return []
-    return [loss for loss in losses if abs(losses[-1].at - loss.at) <= _WITHIN_S]
+    return [loss for loss in losses if abs(losses[-1].at - loss.at) <= _LOSS_WINDOW_S]
 
 
 def _likely_cause(losses: Sequence[WorkInterruption], nodes: Sequence[str]) -> str:

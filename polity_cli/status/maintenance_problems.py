@@ -33,9 +33,9 @@ def maintenance_rows(seats: Mapping[str, SeatFacts]) -> list[Maintenance]:
 
 
 def long_drains(drains: Mapping[str, SeatFacts], now_s: float) -> Iterator[Problem]:
-    for node, mark in drains.items():
-        if _seems_forgotten(mark, now_s):
-            text = f"{node} has been drained {_how_long_and_why(mark, now_s)}"
+    for node, drain in drains.items():
+        if _seems_forgotten(drain, now_s):
+            text = f"{node} has been drained {_how_long_and_why(drain, now_s)}"
             hint = f"if the maintenance is over, run `polity undrain {shell_word(node)}`"
             yield Problem(Level.WARNING, ProblemKind.LONG_DRAIN, None, text, hint, node)
 

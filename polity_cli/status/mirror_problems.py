@@ -12,9 +12,9 @@ from polity_cli.system.clock import utc
 from polity_cli.system.manual import manual_page
 from polity_cli.wire.mirrors import DiskMatch, MirrorState, disk_match, has_mirror, out_of_sync_warning
 
-_NEW_DISK = 'see "Replace a disk" in {recipe}. Never erase a disk that has the only up-to-date copy'
-_WAIT = "keep both nodes up until the resync has finished"
-_WORDS: dict[str, tuple[str, str]] = {
+_REPLACE_DISK_HINT = 'see "Replace a disk" in {recipe}. Never erase a disk that has the only up-to-date copy'
+_RESYNC_HINT = "keep both nodes up until the resync has finished"
+_TEXT_AND_HINT: dict[str, tuple[str, str]] = {
     MirrorState.FROZEN: (
         "has suspended all writes on {node}",
         "restore the DRBD replication link, or that node's connection to the voters",
@@ -23,32 +23,32 @@ _WORDS: dict[str, tuple[str, str]] = {
         "is not up on {node}",
         "if the node is drained, DRBD stays down until you undrain it. Otherwise see `journalctl -k` there",
     ),
-    MirrorState.DISKLESS: ("has lost its disk on {node}", _NEW_DISK),
-    MirrorState.PEER_DISKLESS: ("has a disk only on {node}", _NEW_DISK),
+    MirrorState.DISKLESS: ("has lost its disk on {node}", _REPLACE_DISK_HINT),
+    MirrorState.PEER_DISKLESS: ("has a disk only on {node}", _REPLACE_DISK_HINT),
     MirrorState.DISCONNECTED: (
         "is degraded: {node} cannot reach the other DRBD node",
         "DRBD resyncs once both nodes and their link are up. If they already are, see `journalctl -k`",
     ),
-    MirrorState.RECEIVING: ("is resyncing to {node}: {percent}% done", _WAIT),
-    MirrorState.SENDING: ("is resyncing from {node}: {percent}% done", _WAIT),
+    MirrorState.RECEIVING: ("is resyncing to {node}: {percent}% done", _RESYNC_HINT),
+    MirrorState.SENDING: ("is resyncing from {node}: {percent}% done", _RESYNC_HINT),
     MirrorState.INCOMPLETE: ("has no complete copy", "see /proc/drbd: a new mirror needs an initial sync"),
 }
-_EXPLAINED = (ProblemKind.DOWN, ProblemKind.IDLE, ProblemKind.CRASHING)
+_REPLACED_BY_BLOCKED = (ProblemKind.DOWN, ProblemKind.IDLE, ProblemKind.CRASHING)
 """These problems are replaced by `blocked` while no replica can start, because their hints do not help."""
 
 
 def with_mirror(facts: RoleFacts, row: Service, problems: list[Problem]) -> list[Problem]:
     """Add the mirror to the row of a service, and return all problems of that service."""
-    replicas = sorted((report for report in facts.reported if has_mirror(report.work)), key=_rank)
+    replicas = sorted((report for report in facts.reported if has_mirror(report.work)), key=_state_rank)
     if not replicas:
         return problems
     row.mirror = _row_of(replicas)
     is_down = row.state in (ServiceState.DOWN, ServiceState.IDLE, ServiceState.CRASHING)
     is_blocked_already = any(problem.kind == ProblemKind.BLOCKED for problem in problems)
     if is_down and not is_blocked_already and all(report.work.mirror_obstacle for report in replicas):
-        problems = [problem for problem in problems if problem.kind not in _EXPLAINED]
-        problems.append(_blocked(facts.role, replicas))
-    if problem := _degraded(facts.role, row.mirror, replicas):
+        problems = [problem for problem in problems if problem.kind not in _REPLACED_BY_BLOCKED]
+        problems.append(_blocked_problem(facts.role, replicas))
+    if problem := _degraded_problem(facts.role, row.mirror, replicas):
         # Drop `unfit` warnings that the mirror causes, because their hint would only lead to this problem.
         stale = {report.node for report in replicas if report.work.why == report.work.mirror_obstacle != ""}
         problems = [other for other in problems if other.kind != ProblemKind.UNFIT or other.node not in stale]
@@ -56,26 +56,26 @@ def with_mirror(facts: RoleFacts, row: Service, problems: list[Problem]) -> list
     return problems
 
 
-def _rank(replica: Reported) -> int:
+def _state_rank(replica: Reported) -> int:
     states: list[str] = list(MirrorState)
     return states.index(replica.work.mirror_state) if replica.work.mirror_state in states else len(states)
 
 
 def _row_of(replicas: Sequence[Reported]) -> Mirror:
     work = replicas[0].work
-    marked = max(
+    latest_record = max(
         (report.work for report in replicas), key=lambda work: (work.only_copy_at, work.only_copy_on)
     )
     return Mirror(
         resource=work.mirror,
         state=work.mirror_state,
         percent=100 if work.mirror_state == MirrorState.IN_SYNC else min(work.mirror_percent, 99),
-        only_copy_on=marked.only_copy_on or None,
-        since=utc(marked.only_copy_at) if marked.only_copy_at else None,
+        only_copy_on=latest_record.only_copy_on or None,
+        since=utc(latest_record.only_copy_at) if latest_record.only_copy_at else None,
     )
 
 
-def _blocked(role: str, replicas: Sequence[Reported]) -> Problem:
+def _blocked_problem(role: str, replicas: Sequence[Reported]) -> Problem:
     causes = "; ".join(
         f"{node} cannot start it, because {work.mirror_obstacle}" for node, work, *_ in replicas
     )
@@ -110,7 +110,7 @@ def _confirmation_hint(role: str, node: str) -> str:
     )
 
 
-def _degraded(role: str, mirror: Mirror, replicas: Sequence[Reported]) -> Problem | None:
+def _degraded_problem(role: str, mirror: Mirror, replicas: Sequence[Reported]) -> Problem | None:
     if len({report.work.mirror for report in replicas}) > 1:
         text = (
             f"the nodes of {role} use different DRBD resource names, so the service could start with stale "
@@ -125,9 +125,9 @@ def _degraded(role: str, mirror: Mirror, replicas: Sequence[Reported]) -> Proble
             "the one recorded as having the latest data"
         )
         return Problem(level, ProblemKind.DEGRADED_MIRROR, role, text, _confirmation_hint(role, node))
-    if mirror.state not in _WORDS:
+    if mirror.state not in _TEXT_AND_HINT:
         return _out_of_sync(role, mirror.resource, replicas)
-    template, hint = _WORDS[mirror.state]
+    template, hint = _TEXT_AND_HINT[mirror.state]
     text = (
         f"the mirror {mirror.resource} of {role} "
         f"{template.format(node=replicas[0].node, percent=mirror.percent)}"

@@ -1,4 +1,7 @@
-"""Determines when a job is due, from the cron schedules that the nodes report or else from its last run."""
+"""Determines when a job is due, from the cron schedules that the nodes report or else from its last run.
+
+A *line* is a cron expression, such as `0 3 * * *`.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -15,7 +18,7 @@ from polity_cli.status.node_problems import grouped
 from polity_cli.status.work import Level, Problem, Reported, RoleFacts
 from polity_cli.wire.report import Origin
 
-_CHANGE_S = 900
+_ROLLOUT_S = 900
 """How long an operator or a playbook may take to run `polity job add` on the next node."""
 _SKEW_S = 10
 """How far a node's clock may be ahead before the status warns of that clock."""
@@ -68,7 +71,7 @@ def _shared_schedule(facts: RoleFacts, nodes: Sequence[Reported], now_s: float) 
     since_at = min(report.work.scheduled_at for report in nodes)
     is_recorded = facts.use is not None and facts.use.line == line and facts.use.zone == zone
     # The agent learns about a crontab entry only when it runs, perhaps years after it was written.
-    may_be_older = is_recorded and not any(map(_is_added, nodes))
+    may_be_older = is_recorded and not any(map(_has_timer, nodes))
     if may_be_older or since_at > now_s + MAY_TAKE_S:
         since_at = 0
     return ReportedSchedule(line, zone, times, since_at, tuple(nodes))
@@ -78,7 +81,7 @@ def _latest_scheduled_at(schedule: ReportedSchedule) -> int:
     return max(report.work.scheduled_at for report in schedule.nodes)
 
 
-def _is_added(report: Reported) -> bool:
+def _has_timer(report: Reported) -> bool:
     return report.work.origin == Origin.TIMER
 
 
@@ -117,7 +120,7 @@ def _still_has_cron_line(report: Reported, now_s: float) -> bool:
     This is the only sign that the entry was removed, because polity is not notified of crontab changes.
     """
     times = times_at(report.work.line, report.work.zone, now_s)
-    if _is_added(report) or times is None:
+    if _has_timer(report) or times is None:
         return True
     return report.work.called_at >= time_of(times.due).timestamp()
 
@@ -131,7 +134,7 @@ def evaluate_schedules(
     normalized_lines = {_normalized_line(schedule.line) for schedule in schedules}
     if len(zones) <= 1 and len(normalized_lines) <= 1:
         return
-    if any(_is_added(report) and abs(now_s - report.work.scheduled_at) < _CHANGE_S for report in nodes):
+    if any(_has_timer(report) and abs(now_s - report.work.scheduled_at) < _ROLLOUT_S for report in nodes):
         return
     lines = []
     for report in nodes:
@@ -142,7 +145,7 @@ def evaluate_schedules(
         f"{grouped(lines)}"
     )
     hint = f"use the same {facts.command} and time zone on all nodes"
-    if not all(map(_is_added, nodes)):
+    if not all(map(_has_timer, nodes)):
         hint += ". polity notices a changed crontab entry when it first runs. To discard old schedules, "
         hint += f"run `polity clear {shell_word(facts.role)}`"
     yield Problem(Level.WARNING, ProblemKind.DIFFERS, facts.role, text, hint)

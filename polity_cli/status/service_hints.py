@@ -2,6 +2,9 @@
 
 A hint is derived from the same cluster view as its problem. Each command in it must do what the hint says if
 it is pasted as it stands, even if the service has changed state since.
+
+`Origin.TIE` is a managed service. `Origin.BLOCK` is a program that uses the Python library. `work.members`
+are a service's resources, `view.members` are the nodes in Serf, and `facts.waiting` lists the standbys.
 """
 
 import re
@@ -39,7 +42,7 @@ def for_crashes(facts: RoleFacts, reason: str) -> str:
 
 def _may_be_damaged_data(work: WorkReport, reason: str) -> bool:
     """Return whether a program that uses the service's disk has run, and then failed."""
-    mounts = [member for member in work.members if member.endswith(".mount")]
+    mounts = [resource for resource in work.members if resource.endswith(".mount")]
     if not mounts:
         return False
     failure = reason.removeprefix(UNHEALTHY)
@@ -102,7 +105,7 @@ def why_none_waits(facts: RoleFacts) -> str:
     if facts.drained:
         return f"{', '.join(facts.drained)} cannot take over while drained"
     for node, work, *_ in facts.reported:
-        units = [member for member in work.members if member.endswith(".service")]
+        units = [resource for resource in work.members if resource.endswith(".service")]
         if work.phase == Phase.STOPPED and units:
             start = f"systemctl start {shell_word(units[-1])}"
             return (
@@ -123,6 +126,7 @@ def why_none_starts(facts: RoleFacts, seat: SeatFacts) -> str:
 
 
 def for_unfit_node(facts: RoleFacts, node: str) -> str:
+    """Return the hint for a node that is not eligible to take over."""
     work = next((report.work for report in facts.reported if report.node == node), None)
     if work is None or work.why:
         return f"run `polity doctor` on {node}. If the role has an `only_if` check, try that manually"
@@ -133,9 +137,10 @@ def for_unfit_node(facts: RoleFacts, node: str) -> str:
 
 
 def where_output_is(work: WorkReport) -> str:
+    """Return a phrase or command that leads the operator to the service's logs."""
     if work.origin != Origin.TIE:
         return "the output of its program"
-    units = [member for member in work.members if "/" not in member]
+    units = [resource for resource in work.members if "/" not in resource]
     if not units:
         return "`journalctl -u 'polity-service@*'`"
     options = " ".join(f"-u {shell_line([unit])}" for unit in units)

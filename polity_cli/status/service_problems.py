@@ -79,8 +79,8 @@ def _down(case: ServiceCase) -> Iterator[Problem]:
 
 def _no_standby(case: ServiceCase) -> Iterator[Problem]:
     facts = case.facts
-    in_place = ServiceState.RUNNING, ServiceState.STARTING, ServiceState.STOPPED
-    if not case.working or case.state not in in_place:
+    active_states = ServiceState.RUNNING, ServiceState.STARTING, ServiceState.STOPPED
+    if not case.working or case.state not in active_states:
         return
     if facts.waiting is None or facts.waiting:
         return
@@ -115,7 +115,7 @@ def _vacant_seat(case: ServiceCase) -> Iterator[Problem]:
     )
 
 
-def _unfit_nodes(case: ServiceCase) -> Iterator[Problem]:
+def _ineligible_nodes(case: ServiceCase) -> Iterator[Problem]:
     """Report each node that is not eligible to take over the service, or that cannot stop it."""
     if case.state is ServiceState.FINISHED:
         return
@@ -182,7 +182,7 @@ _RULES = (
     _down,
     _no_standby,
     _vacant_seat,
-    _unfit_nodes,
+    _ineligible_nodes,
     _slow_starts,
     _stopped_for_job,
 )

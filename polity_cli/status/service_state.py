@@ -68,7 +68,7 @@ class ServiceCase:
             return ServiceState.STARTING if is_starting else ServiceState.STOPPED
         if self.working:
             return ServiceState.RUNNING
-        if self._is_changing_hands():
+        if self._is_moving():
             return ServiceState.STARTING
         if self.unfinished:
             return ServiceState.DOWN
@@ -80,7 +80,7 @@ class ServiceCase:
             return False
         return bool(self.working) or any(is_between_tries(seat, self.now_s) for seat in self.vacant)
 
-    def _is_changing_hands(self) -> bool:
+    def _is_moving(self) -> bool:
         """Return whether a new holder is waiting for the old one to stop, or a standby is taking over."""
         if any(seat.is_held for seat in self.stopping):
             return True

@@ -30,23 +30,32 @@ from polity_cli.wire.report import NodeReport
 _MIN_CACHE_S = 2.0
 """The minimum cache time limits the load on the voters, while keeping the status page responsive."""
 _MAX_CACHE_S = 14.0
-"""Less than the common scrape interval of Prometheus, 15 s."""
+"""The maximum cache time. It is less than the common scrape interval of Prometheus, 15 s."""
 _TARGET_CPU_SHARE = 0.001
 """The share of a core that reads should take. If a read takes 10 ms, its result is cached for 10 s."""
 _MAX_CPU_SHARE = 0.01
-"""Overrides `_MAX_CACHE_S`, which becomes necessary with thousands of roles."""
-_SERF_S = 5.0
-"""This is half of Prometheus's 10 s timeout, so that a scrape can still report that Serf is hanging."""
-_ROLES_S = 3.0
+"""The largest share of a core that reads may take.
+
+It overrides `_MAX_CACHE_S`, which becomes necessary with thousands of roles.
+"""
+_SERF_TIMEOUT_S = 5.0
+"""The timeout for calls to Serf.
+
+This is half of Prometheus's 10 s timeout, so that a scrape can still report that Serf is hanging.
+"""
+_ROLES_TIMEOUT_S = 3.0
 """The time limit while no quorum has answered. It is short, so that a scrape can report that in time."""
-_MANY_ROLES_S = 7.0
+_LISTING_TIMEOUT_S = 7.0
 """The time limit for listing the roles once a quorum has answered.
 
 Voters that run as hooks are slow, but Prometheus waits only 10 s.
 """
-_VOTERS_S = 2.0
-"""This limit is short, because the roles must also be listed before a scrape times out."""
-_ONCE_ROLES_S = 30.0
+_VOTERS_TIMEOUT_S = 2.0
+"""How long to wait for the voters to respond.
+
+This limit is short, because the roles must also be listed before a scrape times out.
+"""
+_ONE_SHOT_TIMEOUT_S = 30.0
 """A one-shot command gets more time, because no scrape is waiting and no later read can finish the work."""
 
 
@@ -66,7 +75,7 @@ class StatusView(NamedTuple):
 
 
 class Status:
-    """Reads and caches the state of the cluster. For `is_once`, see `RecentChanges`.
+    """Reads and caches the state of the cluster. Set `is_once` to allow a single read more time.
 
     Set `is_constant` for a reader that polls continuously at its own interval. Only `_MAX_CPU_SHARE` then
     limits how often the voters are queried.
@@ -87,7 +96,7 @@ class Status:
         self._expires_s = 0.0
         self._previous_cpu_s = 0.0
         self._node: str | None = None
-        self._polity: bytes | None = None
+        self._cluster_id: bytes | None = None
         self._survey = StatusSurvey(is_once=is_once, is_constant=is_constant)
         self._facts: list[RoleFacts] = []
         self._nodes: list[dict[str, object]] = []
@@ -121,10 +130,10 @@ class Status:
         voters: VoterList | None = None
         work: Work | None = None
         try:
-            with self._client.session(limit_s=_SERF_S) as session:
+            with self._client.session(limit_s=_SERF_TIMEOUT_S) as session:
                 self._node = session.node
                 try:
-                    voters = answering_voters(session, deadline=Deadline(_VOTERS_S))
+                    voters = answering_voters(session, deadline=Deadline(_VOTERS_TIMEOUT_S))
                 except TwoPolities as failure:  # this node's own cluster may still report its roles
                     error = failure
                 self._survey.reports = {}
@@ -134,7 +143,7 @@ class Status:
                     if voters is not None:
                         voters = voters.with_reports(self._survey.reports)
                     self._nodes = _nodes(session, voters, self._survey.reports)
-                work = self._survey.evaluate(self._facts, _voters(voters) if voters else None)
+                work = self._survey.evaluate(self._facts, _voter_health(voters) if voters else None)
         except PolityError as failure:
             error = error or failure
         return self._view_of(voters, work, error)
@@ -165,7 +174,7 @@ class Status:
 
         If no quorum has answered since this process started, fall back on the tenures in this node's ledger.
         """
-        self._follow_polity(session.electorate(deadline=Deadline(_ROLES_S)).polity)
+        self._reset_if_cluster_changed(session.electorate(deadline=Deadline(_ROLES_TIMEOUT_S)).polity)
         try:
             tenures = session.holders(deadline=Deadline(self._list_timeout_s(voters)))
         except NoQuorum:
@@ -179,19 +188,19 @@ class Status:
             session.ignore_ledger()
         self._update_roles(session, tenures, has_quorum=True)
 
-    def _follow_polity(self, polity: bytes) -> None:
+    def _reset_if_cluster_changed(self, cluster_id: bytes) -> None:
         """Forget all roles if the cluster ID has changed, because the new cluster's terms are unrelated."""
-        if polity == self._polity:
+        if cluster_id == self._cluster_id:
             return
-        self._polity = polity
+        self._cluster_id = cluster_id
         self._confirmed_at = None
         self._roles = []
         self._survey = StatusSurvey(is_once=self._is_once, is_constant=self._is_constant)
 
     def _list_timeout_s(self, voters: VoterList | None) -> float:
         if voters is None or voters.quorum_margin < 0:
-            return _ROLES_S
-        return _ONCE_ROLES_S if self._is_once else _MANY_ROLES_S
+            return _ROLES_TIMEOUT_S
+        return _ONE_SHOT_TIMEOUT_S if self._is_once else _LISTING_TIMEOUT_S
 
     def _update_roles(self, session: Session, tenures: Mapping[str, Tenure], *, has_quorum: bool) -> None:
         """Rebuild the facts, the addresses of holders and voters, and the roles' JSON."""
@@ -235,7 +244,7 @@ def _outcome(error: PolityError | None) -> str:
     return "error"
 
 
-def _voters(voter_list: VoterList) -> VoterHealth:
+def _voter_health(voter_list: VoterList) -> VoterHealth:
     unwritable = tuple(row.node for row in voter_list.voters if row.enrolled and row.disk_fault)
     silent = tuple(row.node for row in voter_list.voters if row.enrolled and not row.answers)
     return VoterHealth(

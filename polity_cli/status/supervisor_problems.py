@@ -1,4 +1,7 @@
-"""Reports problems with pins, missing mounts, local restarts and outdated supervisors."""
+"""Reports problems with pins, missing mounts, local restarts and outdated supervisors.
+
+`Origin.TIE` is a managed service. Its `members` are its resources.
+"""
 
 from collections.abc import Iterator, Mapping
 
@@ -41,7 +44,7 @@ def evaluate_supervisors(
             yield from _without_mount(node, work)
             yield from _down_under_pin(node, work)
             yield from _restarts(node, work)
-            yield from _old_code(node, work, reports[node])
+            yield from _outdated_supervisor(node, work, reports[node])
 
 
 def _long_pin(role: str, seat: SeatFacts, now_s: float) -> Iterator[Problem]:
@@ -98,7 +101,7 @@ def _restarts(node: str, work: WorkReport) -> Iterator[Problem]:
         yield Problem(Level.WARNING, ProblemKind.RESTARTED, work.role, text, hint, node)
 
 
-def _old_code(node: str, work: WorkReport, report: NodeReport) -> Iterator[Problem]:
+def _outdated_supervisor(node: str, work: WorkReport, report: NodeReport) -> Iterator[Problem]:
     hint = f"run `polity service reload` on {node}"
     if work.reload_error:
         why = f"could not be reloaded: {work.reload_error}"

@@ -1,4 +1,8 @@
-"""Gathers the facts that `evaluation.py` needs: the cluster view and the recent history of each role."""
+"""Gathers the facts that `evaluation.py` needs: the cluster view and the recent history of each role.
+
+A *tenure* is one term of a role, with its holder or its vacancy. A *register* is the voters' stored state for
+one name, a *mark* is the register that records a drain, and a *place* is an entry in a role's standby queue.
+"""
 
 import os
 from collections import defaultdict
@@ -25,20 +29,20 @@ from polity_cli.view.reader import read_view
 from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
 
-_QUEUES_S = 2.0
-_IDLE_S = 1.5
+_QUEUES_TIMEOUT_S = 2.0
+_IDLE_TIMEOUT_S = 1.5
 """These limits are short, because the roles must also be listed before a scrape times out."""
-_CONSTANT_FRESH_S = 60.0
+_NOTIFY_MAX_AGE_S = 60.0
 """The maximum age of a node's inspection for notifications.
 
 They must not cause constant writes on every node, and they send a warning only after minutes anyway.
 """
-_WATCHED_FRESH_S = 8.0
+_PAGE_MAX_AGE_S = 8.0
 """The maximum age of a node's inspection for the status page and the metrics.
 
 Each inspection causes a write on every node. With this value, a hung disk still shows within 15 s.
 """
-_ONCE_S = 10.0
+_ONE_SHOT_TIMEOUT_S = 10.0
 """A one-shot command gets more time, because no scrape is waiting and no later read can finish the work."""
 
 
@@ -65,7 +69,7 @@ class _SortedRegisters(NamedTuple):
 
 
 class StatusSurvey:
-    """Reads the facts, and remembers them for the next `update`. For `is_once`, see `RecentChanges`.
+    """Reads the facts, and remembers them for the next `update`. `is_once` gives a single one more time.
 
     `waiting` has the nodes in each known queue, eligible or not, by the seat's name. `marks` has the
     drained nodes. `reports` are those of the latest `ask_nodes`.
@@ -73,9 +77,9 @@ class StatusSurvey:
 
     def __init__(self, *, is_once: bool, is_constant: bool = False) -> None:
         self._is_once = is_once
-        self._fresh_s = _CONSTANT_FRESH_S if is_constant else _WATCHED_FRESH_S
+        self._max_age_s = _NOTIFY_MAX_AGE_S if is_constant else _PAGE_MAX_AGE_S
         if is_once:
-            self._fresh_s = NOW_S
+            self._max_age_s = NOW_S
         self._idle = IdleRoles(self._now)
         self.changes = RecentChanges(is_once=is_once, now=self._now)
         self.waiting: Mapping[str, list[str]] = {}
@@ -88,7 +92,7 @@ class StatusSurvey:
 
     def ask_nodes(self, session: Session) -> None:
         """Read the reports. Do that after the registers, so that no report is older than its node's term."""
-        self.reports = read_reports(session, fresh_s=self._fresh_s)
+        self.reports = read_reports(session, fresh_s=self._max_age_s)
         voters = {voter.node for voter in session.electorate().voters}
         self._asked_at = cluster_time(self.reports, voters)
         self._asked_s = monotonic()
@@ -133,7 +137,7 @@ class StatusSurvey:
     def _read_view(self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool) -> View:
         if not may_ask:
             return View(listed, {member.name: member.status for member in session.members()}, self.reports)
-        deadline = Deadline(_ONCE_S if self._is_once else _QUEUES_S)
+        deadline = Deadline(_ONE_SHOT_TIMEOUT_S if self._is_once else _QUEUES_TIMEOUT_S)
         return read_view(
             session, registers=listed, reports=self.reports, is_for_display=True, deadline=deadline
         )
@@ -144,11 +148,11 @@ class StatusSurvey:
 
     def _is_ledger_misleading(self, session: Session) -> bool:
         """Return whether the local ledger may have outdated leases, or timestamps from a wrong clock."""
-        own = self.reports.get(session.node)
-        if own is None:
+        local_report = self.reports.get(session.node)
+        if local_report is None:
             # If the socket exists but does not answer, the agent has died, so its voter has missed renewals.
             return not session.has_agent and os.path.exists(session.file_of("socket"))
-        return bool(own.disk_fault) or not is_clock_right(own, self._asked_at)
+        return bool(local_report.disk_fault) or not is_clock_right(local_report, self._asked_at)
 
     def _read_logs(self, session: Session, roles: _SortedRegisters, *, may_ask: bool) -> None:
         """Bring `changes` and `marks` up to date."""
@@ -171,7 +175,7 @@ class StatusSurvey:
         return self._idle.find(
             session,
             roles.tenures,
-            _ONCE_S if self._is_once else _IDLE_S,
+            _ONE_SHOT_TIMEOUT_S if self._is_once else _IDLE_TIMEOUT_S,
             services=roles.service_seats,
             running=self._view.renewed,
             unattended={seat for seat, role in roles.role_of.items() if self.waiting.get(role) == []},
@@ -183,5 +187,5 @@ class StatusSurvey:
         if lock is None or not lock.is_pinned:
             return None
         if lock not in self._pins:
-            self._pins[lock] = pin_in(session, seat, lock, Deadline(_IDLE_S))
+            self._pins[lock] = pin_in(session, seat, lock, Deadline(_IDLE_TIMEOUT_S))
         return self._pins[lock]

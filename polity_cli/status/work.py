@@ -1,6 +1,8 @@
 """Defines the input of `evaluation.py` (`RoleFacts`) and its result (`Work`).
 
 The result types are part of the public API. docs/reference/json.md describes their JSON form.
+
+*Work* means services and jobs. A *tenure* is one term of a role, with its holder or its vacancy.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -22,7 +24,7 @@ FORGOTTEN_H = 4
 
 That is longer than most maintenance, but shorter than a night.
 """
-_COMMANDS: Mapping[str, str] = {
+_SETUP_COMMANDS: Mapping[str, str] = {
     Origin.TIMER: "`polity job add`",
     Origin.TIE: "`polity service add`",
     Origin.BLOCK: "program",
@@ -112,12 +114,12 @@ class RoleFacts(NamedTuple):
     def origin(self) -> str:
         """How the role was set up, as far as a node reports that."""
         origins = {report.work.origin for report in self.reported}
-        return next((origin for origin in _COMMANDS if origin in origins), Origin.RUN)
+        return next((origin for origin in _SETUP_COMMANDS if origin in origins), Origin.RUN)
 
     @property
     def command(self) -> str:
         """The command that sets the role up on a node, for use in hints."""
-        return _COMMANDS[self.origin]
+        return _SETUP_COMMANDS[self.origin]
 
 
 class Level(StrEnum):
@@ -367,12 +369,12 @@ class Work(_WorkFields):
             roles = dict.fromkeys(problem.role or "no quorum can write" for problem in errors)
             clauses = [f"Work is not being done: {few(list(roles))}"]
         else:
-            clauses = [*self._what_is_done(), *self._special_states(), *self._warnings()]
+            clauses = [*self._describe_active_work(), *self._special_states(), *self._warnings()]
         if self.down_nodes:
             clauses.append(describe_down_nodes(self.down_nodes))
         return "; ".join(clauses)
 
-    def _what_is_done(self) -> Iterator[str]:
+    def _describe_active_work(self) -> Iterator[str]:
         inactive_states = (
             ServiceState.FINISHED,
             ServiceState.PAUSED,
@@ -428,13 +430,13 @@ class Work(_WorkFields):
         }
 
 
-_MOST_NAMED = 3
+_MAX_NAMES = 3
 
 
 def few(names: Sequence[str]) -> str:
     """Join the first few names, and append a count of the rest."""
-    more = f" and {len(names) - _MOST_NAMED} more" if len(names) > _MOST_NAMED else ""
-    return ", ".join(names[:_MOST_NAMED]) + more
+    more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
+    return ", ".join(names[:_MAX_NAMES]) + more
 
 
 def describe_down_nodes(nodes: Sequence[str]) -> str:

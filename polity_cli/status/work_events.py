@@ -24,7 +24,7 @@ from polity_cli.status.role_log import RoleLog
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import LostQuorum, NodeReport, latest_kills
 
-_SHOWN = (reasons.WORK_KILLED, reasons.CHANGED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)
+_SHOWN_REASONS = (reasons.WORK_KILLED, reasons.CHANGED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)
 _CLOCK_ERROR_S = 1
 _LOST_QUORUM = "stopped the service, because this node could not reach a quorum"
 
@@ -84,7 +84,7 @@ def events_in(log: Sequence[HistoryEntry]) -> Iterator[WorkEvent]:
     """Yield the events in the log of a work lock, oldest first."""
     holders = {entry.term: entry.holder for entry in log}
     for entry in reversed(log):
-        if entry.reason.startswith(_SHOWN):
+        if entry.reason.startswith(_SHOWN_REASONS):
             yield WorkEvent(entry.at, entry.holder or holders.get(entry.term - 1) or "", entry.reason)
 
 
