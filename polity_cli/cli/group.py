@@ -49,8 +49,8 @@ _FOLDERS = {
 
 def _load(name: str) -> click.Command:
     name = name.replace("-", "_")
-    folder = next(folder for folder, names in _FOLDERS.items() if name in names)
-    command: click.Command = getattr(import_module(f"polity_cli.cli.{folder}.{name}"), name)
+    subpackage = next(subpackage for subpackage, names in _FOLDERS.items() if name in names)
+    command: click.Command = getattr(import_module(f"polity_cli.cli.{subpackage}.{name}"), name)
     return command
 
 

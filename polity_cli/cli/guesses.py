@@ -8,7 +8,7 @@ import click
 
 from polity_cli.errors import BadInput
 
-_POINTERS = {
+_COMMAND_HINTS = {
     ("members", "nodes", "peers"): "`polity voters` lists the voters, and `polity status` shows all nodes",
     ("lock",): "to run a command while holding a lock, use `polity run ROLE -- COMMAND`",
     ("release", "unlock"): "to release a role that this node holds, use `polity resign ROLE`",
@@ -35,7 +35,7 @@ def interpret(ctx: click.Context, args: list[str]) -> list[str]:
             has_role = _count_leading_options(rest) < len(rest)
             words = ["who" if has_role else "roles", *rest]
         case [name, *_]:
-            for names, hint in _POINTERS.items():
+            for names, hint in _COMMAND_HINTS.items():
                 if name in names:
                     raise BadInput(f"there is no command {name!r}", hint=hint)
     if not options:

@@ -14,7 +14,10 @@ from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.system.stop import Stop
 
 _GRACE_S = 2.0
-"""An interrupted operation ends within 0.2 s, unless it is in a call to a Serf agent that hangs."""
+"""How long an operation may continue after a signal.
+
+An interrupted operation ends within 0.2 s, unless it is in a call to a Serf agent that hangs.
+"""
 _AFTER_DESTRUCTOR_S = 0.01
 """The delay before raising again, which is long enough to leave the destructor."""
 
@@ -36,7 +39,7 @@ class Interruption(Stop):
         self.has_heard = False
         """Whether a signal has arrived, even one that `listen` ignores."""
         self._harmless = harmless
-        self._has_asked = False
+        self._has_sent_request = False
         self._is_repeatable = False
         self._on_slow: Callable[[], None] | None = None
         self._ignores_signals = False
@@ -49,7 +52,7 @@ class Interruption(Stop):
         has just finished, such as the command of `polity run`.
         """
         self._on_slow = on_slow
-        self._has_asked |= has_asked
+        self._has_sent_request |= has_asked
         self._ignores_signals = has_asked
         for number in self._harmless:
             if signal.getsignal(number) is signal.SIG_DFL:
@@ -61,7 +64,7 @@ class Interruption(Stop):
     def defer_signals(self) -> None:
         """Stop the timer. From now on requests may take effect, so a signal lets the operation finish."""
         stop_timer()
-        self._has_asked = True
+        self._has_sent_request = True
         self._ignores_signals = False
 
     def end_at_once(self) -> None:
@@ -79,7 +82,7 @@ class Interruption(Stop):
         """Return the error message for a command that raised `Interrupted`."""
         if self._is_repeatable:
             return "interrupted; run the same command again to finish it"
-        if self._has_asked:
+        if self._has_sent_request:
             return "interrupted while waiting for the Serf agent; the operation may still take effect"
         return "interrupted; no request was sent"
 
@@ -91,7 +94,7 @@ class Interruption(Stop):
             os._exit(128 + number)
         self.signal = number
         self.set()
-        if self._is_repeatable or not self._has_asked:
+        if self._is_repeatable or not self._has_sent_request:
             raise Interrupted
         signal.setitimer(signal.ITIMER_REAL, _GRACE_S)
 

@@ -38,7 +38,7 @@ from polity_cli.system.disks import HUNG_S, hung_disk
 from polity_cli.voter.ledger import Ledger
 
 T = TypeVar("T")
-_NEED_LEDGER = "dissolve", "voters rescue"
+_COMMANDS_NEEDING_LEDGER = "dissolve", "voters rescue"
 
 
 class Invocation:
@@ -77,7 +77,9 @@ class Invocation:
         """Return the command's client, which bypasses the local ledger if this node's disk hangs."""
         if self._client is None:
             self._client = Client(self.settings)
-            if self.command not in _NEED_LEDGER and self._client.avoid_hung_disk(self._disk_limit_s):
+            if self.command not in _COMMANDS_NEEDING_LEDGER and self._client.avoid_hung_disk(
+                self._disk_limit_s
+            ):
                 self._progress.clear()
                 terminal.say(
                     f"polity: {hung_disk(self.settings.state_dir)}; continuing without this node's ledger"
@@ -94,7 +96,7 @@ class Invocation:
         Once connected, a stop signal no longer aborts the command at once: the operation first gets time to
         report its outcome.
         """
-        self._await_agent()
+        self._begin_serf_wait()
         progress = self._progress
         session = self._session = self._resources.enter_context(
             self.client().session(self.interruption, self.options.timeout, watch=progress)
@@ -130,7 +132,7 @@ class Invocation:
 
         The name comes from the local Serf agent. No voter is asked.
         """
-        self._await_agent()
+        self._begin_serf_wait()
         with connect_to_serf(self.settings, self.options.timeout) as serf:
             node = node_name(serf)
         self._progress.clear()
@@ -203,7 +205,7 @@ class Invocation:
             with suppress(Interrupted):  # the answer is already printed, so a signal keeps the exit code
                 self._client.close()
 
-    def _await_agent(self) -> None:
+    def _begin_serf_wait(self) -> None:
         """Handle signals from now on, and show a progress line if the Serf agent is slow to answer."""
         line = f"waiting for the Serf agent at {self.settings.rpc_addr}"
         self._resources.callback(self._progress.clear)

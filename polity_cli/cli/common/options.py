@@ -207,7 +207,7 @@ cached_option = click.option(
 )
 json_option = click.option("--json", "as_json", is_flag=True, help="Print one JSON object on stdout.")
 
-_AGENT_OPTIONS = (
+_SERF_OPTIONS = (
     click.option(
         "--rpc-addr",
         metavar="HOST:PORT",
@@ -254,7 +254,7 @@ def with_location(function: Function | None = None, *, needs_agent: bool = True)
         location = _pop_location(given)
         return function(location=location, **given)
 
-    return add_options(wrapped, *(_AGENT_OPTIONS if needs_agent else ()), *_LEDGER_OPTIONS)
+    return add_options(wrapped, *(_SERF_OPTIONS if needs_agent else ()), *_LEDGER_OPTIONS)
 
 
 def with_options(
@@ -292,7 +292,7 @@ def with_options(
         click.option("--wait", is_flag=True, help=wait),
         *([json_option] if has_json else []),
         click.option("-v", "--verbose", is_flag=True, help="Show each message and each voter's answer."),
-        *_AGENT_OPTIONS,
+        *_SERF_OPTIONS,
         *_LEDGER_OPTIONS,
     )
 

@@ -32,7 +32,7 @@ _AWAITED = {
     "acceptance of the new record": "acceptances of the new voter list",
     "voters that enter it": "voters that use the new voter list",
 }
-_YIELDING = ("yield", "waiting for another founder")
+_BACKOFF_PHASES = ("yield", "waiting for another founder")
 
 
 class ProgressLine:
@@ -70,14 +70,16 @@ class ProgressLine:
                     self._answered.add(node)
                     self._answered_since.add(node)
                 if self._verbose:
-                    self._log_message(f"<-- {node}: {self._vote(reply)}", reply, self._why_ignored(event))
+                    self._log_message(
+                        f"<-- {node}: {self._describe_vote(reply)}", reply, self._why_ignored(event)
+                    )
             case Waiting():
                 self._waiting = event
                 self._answered_since = set()
                 if self._verbose:
-                    self._log(self._line())
+                    self._log(self._progress_text())
         if self._status.is_enabled and self._is_slow():  # each line may cost a call to Serf
-            self.draw(self._line())
+            self.draw(self._progress_text())
 
     def note(self, text: str) -> None:
         """Show why the command waits between two attempts."""
@@ -114,7 +116,7 @@ class ProgressLine:
     def _log(self, line: str) -> None:
         terminal.say(f"{(monotonic() - self._started) * 1000:7.1f} ms  {line}")
 
-    def _vote(self, reply: Reply) -> str:
+    def _describe_vote(self, reply: Reply) -> str:
         query = self._queries.get(reply.attempt)
         if not isinstance(reply, State) or not isinstance(query, Read | Prepare | Accept | Stand):
             return ""
@@ -132,9 +134,9 @@ class ProgressLine:
             return " (ignored: late, for an earlier attempt)"
         return f" (ignored: voter {event.reply.voter.hex()} is not on the voter list for that node)"
 
-    def _line(self) -> str:
+    def _progress_text(self) -> str:
         waiting = self._waiting
-        if waiting is not None and waiting.what in _YIELDING:
+        if waiting is not None and waiting.what in _BACKOFF_PHASES:
             return "waiting: another node is making a change at the same time; trying again in a moment"
         status = self._voter_status()
         if waiting is None:

@@ -146,6 +146,6 @@ def flush() -> None:
 
 def _close_stdout() -> None:
     """Point stdout to /dev/null, so that Python does not fail again when it flushes."""
-    nothing = os.open(os.devnull, os.O_WRONLY)
-    os.dup2(nothing, sys.stdout.fileno())
-    os.close(nothing)
+    null_fd = os.open(os.devnull, os.O_WRONLY)
+    os.dup2(null_fd, sys.stdout.fileno())
+    os.close(null_fd)

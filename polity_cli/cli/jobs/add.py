@@ -52,8 +52,8 @@ def _add(
     old = units.definition()
     times = rescheduling(old, job.schedule, now)
     changes = install.plan(units.files(job._replace(since=times.since), own_program()))
-    data = _facts(job, now) | {"change": times.effect, "files": changes.paths}
-    lines = [_stored(job), *times.lines, *_next_times(job, now)]
+    data = _job_data(job, now) | {"change": times.effect, "files": changes.paths}
+    lines = [_stored_command(job), *times.lines, *_next_times(job, now)]
     if others is not None:
         lines += about_other_nodes(job, others, now)
 
@@ -92,14 +92,14 @@ def _next_times(job: JobDefinition, now: datetime) -> list[str]:
     return [f"{job.role} runs at {job.schedule}, next:", *(f"  {job.schedule.shown(time)}" for time in times)]
 
 
-def _facts(job: JobDefinition, now: datetime) -> dict[str, object]:
+def _job_data(job: JobDefinition, now: datetime) -> dict[str, object]:
     return {
         "role": job.role,
         "schedule": job.schedule.line,
         "time_zone": job.schedule.zone,
         "next": [utc(int(time.timestamp())) for time in job.schedule.upcoming(now, _SHOWN_TIMES)],
         "argv": list(job.argv),
-        "line": _stored(job).strip(),
+        "line": _stored_command(job).strip(),
         "change": None,
         "files": [],
         "crontab": None,
@@ -122,7 +122,7 @@ def _for_cron(job: JobDefinition, settings: Settings, *, dry_run: bool) -> Answe
     )
     if os.geteuid() != 0:
         error.hint += ". To run the job as yourself, remove the user name and add the line with `crontab -e`"
-    data = {"outcome": "no_systemd", **_facts(job, datetime.now(UTC)), "crontab": line}
+    data = {"outcome": "no_systemd", **_job_data(job, datetime.now(UTC)), "crontab": line}
     if dry_run:
         return Answer(data, line, note=error.hint)
     return Answer(data, line, error)
@@ -132,7 +132,7 @@ def _warn(text: str) -> None:
     redirection.say(f"warning: {text}")
 
 
-def _stored(job: JobDefinition) -> str:
+def _stored_command(job: JobDefinition) -> str:
     return f"  {shell_line(['polity', *job.add_args()])}"
 
 
@@ -144,7 +144,7 @@ def _warn_if_redirected(invocation: Invocation, job: JobDefinition, heading: str
     if invocation.options.as_json or not redirection.is_redirected():
         return
     redirection.repeat_for_user(heading)
-    redirection.repeat_for_user(_stored(job))
+    redirection.repeat_for_user(_stored_command(job))
     _warn(
         "your shell applied a |, > or < to `polity job add` itself, so the job contains only the command "
         "shown above. To make it part of the job, add the job again with the whole command in single quotes "

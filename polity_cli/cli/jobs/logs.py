@@ -25,7 +25,7 @@ def carry_out(invocation: Invocation, role: str, count: int | None) -> Answer:
     if logs[-1].why_missing:
         error = Unfit("cannot show the output of the last attempt", hint=logs[-1].why_missing)
     data = {"role": role, "attempts": [_data(log) for log in logs]}
-    return Answer(data, "\n\n".join(_block(role, log) for log in logs), error)
+    return Answer(data, "\n\n".join(_format_attempt(role, log) for log in logs), error)
 
 
 def _data(log: AttemptLog) -> dict[str, object]:
@@ -37,7 +37,7 @@ def _data(log: AttemptLog) -> dict[str, object]:
     }
 
 
-def _block(role: str, log: AttemptLog) -> str:
+def _format_attempt(role: str, log: AttemptLog) -> str:
     output = log.output
     lines = [_heading(log.run)]
     if output.size > len(output.tail):

@@ -1,4 +1,7 @@
-"""Parses the options that define a job. Most are shared with `polity run`, and validated in the same way."""
+"""Parses the options that define a job. Most are shared with `polity run`, and validated in the same way.
+
+A `JobDefinition` is what `polity job add` stores. A `Job` holds the settings for one run of it.
+"""
 
 import os
 import re

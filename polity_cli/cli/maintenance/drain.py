@@ -51,5 +51,5 @@ def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
             "seconds": invocation.seconds(),
         }
         moved = f"; it has released {', '.join(operation.moved)}" if operation.moved else ""
-        note = "\n".join(f"polity: {printable(doubt)}" for doubt in operation.doubts)
+        note = "\n".join(f"polity: {printable(warning)}" for warning in operation.doubts)
         return invocation.report(Answer(data, printable(f"{operation.node} is drained{moved}"), note=note))

@@ -13,7 +13,10 @@ from polity_cli.errors import BadInput
 from polity_cli.maintenance.pin import Pinning
 
 TIMEOUT_S = 60.0
-"""A holder learns about a pin immediately, or at the latest with its next lease renewal."""
+"""The default for --timeout.
+
+A holder learns about a pin immediately, or at the latest with its next lease renewal.
+"""
 
 
 @click.command(

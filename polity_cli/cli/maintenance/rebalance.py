@@ -43,7 +43,7 @@ def rebalance(dry_run: bool, options: Options) -> int:
                 operation.run(invocation.retry_loop())
         except StillWorking as error:
             failure = error
-        lines = [_line(move, "would move" if dry_run else "moved") for move in operation.moves]
+        lines = [_describe_move(move, "would move" if dry_run else "moved") for move in operation.moves]
         data = {
             "outcome": "dry_run" if dry_run else "rebalanced",
             "moves": [_data(move) for move in operation.moves],
@@ -59,7 +59,7 @@ def rebalance(dry_run: bool, options: Options) -> int:
         return invocation.report(Answer(data, "\n".join(lines)))
 
 
-def _line(move: SeatMove, verb: str) -> str:
+def _describe_move(move: SeatMove, verb: str) -> str:
     way = "to its preferred node" if move.is_preferred_node else "to"
     return f"{verb} {move.seat} from {move.source} {way} {move.target}"
 

@@ -1,4 +1,7 @@
-"""Implements `polity voters add`, `remove`, `replace`, `rule` and `sync`, which change the voter list."""
+"""Implements `polity voters add`, `remove`, `replace`, `rule` and `sync`, which change the voter list.
+
+The *electorate* is the voter list, and its `epoch` is its version.
+"""
 
 from collections.abc import Callable
 from typing import TypeVar
@@ -50,7 +53,7 @@ def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options:
     with open_invocation("voters add", options) as invocation:
         status = _ask_voters(invocation, awaited=nodes)
         change = voters.change_to_add(invocation.session, nodes, status)
-        return invocation.report(_change(invocation, change, status, dry_run, even_if_it_blocks))
+        return invocation.report(_apply_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters remove n5")
@@ -67,7 +70,7 @@ def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, optio
         status = _ask_voters(invocation)
         members = [member.name for member in invocation.session.members()]
         change = voters.change_to_remove(nodes, status, members)
-        return invocation.report(_change(invocation, change, status, dry_run, even_if_it_blocks))
+        return invocation.report(_apply_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters replace n3 n6")
@@ -84,7 +87,7 @@ def replace(node: str, by: str | None, dry_run: bool, even_if_it_blocks: bool, o
     with open_invocation("voters replace", options) as invocation:
         status = _ask_voters(invocation, awaited=(new,))
         change = voters.change_to_replace(invocation.session, node, new, status)
-        return invocation.report(_change(invocation, change, status, dry_run, even_if_it_blocks))
+        return invocation.report(_apply_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters rule --min-votes 2")
@@ -108,7 +111,7 @@ def rule(
     with open_invocation("voters rule", options) as invocation:
         status = _ask_voters(invocation)
         change = VoterChange(rule=voters.rule_with(status.electorate.goal, percent, min_votes))
-        return invocation.report(_change(invocation, change, status, dry_run, even_if_it_blocks))
+        return invocation.report(_apply_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
 @click.command(cls=Command, exits=_EXITS, example="polity voters sync --dry-run")
@@ -132,7 +135,7 @@ def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
             max_voters=invocation.settings.reconcile.max_voters,
             deadline=invocation.deadline,
         )
-        return invocation.report(_change(invocation, change, status, dry_run, even_if_it_blocks))
+        return invocation.report(_apply_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
 def _ask_voters(invocation: Invocation, *, awaited: tuple[str, ...] = ()) -> VoterList:
@@ -144,7 +147,7 @@ def _ask_voters(invocation: Invocation, *, awaited: tuple[str, ...] = ()) -> Vot
     )
 
 
-def _change(
+def _apply_change(
     invocation: Invocation, change: VoterChange, status: VoterList, dry_run: bool, may_block: bool
 ) -> Answer:
     """Change the voter list, or with `dry_run` only describe the change."""

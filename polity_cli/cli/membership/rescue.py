@@ -14,7 +14,7 @@ from polity_cli.errors import BadInput
 from polity_cli.membership import rescue as rescuing
 from polity_cli.membership.rescue import LatestTenure, LedgerContent, Rescued
 
-_FLAG = "--i-know-that-decisions-may-be-lost"
+_CONFIRM_FLAG = "--i-know-that-decisions-may-be-lost"
 
 
 @click.command(cls=Command, exits=(2, 8), example="polity voters rescue --show")
@@ -24,7 +24,7 @@ _FLAG = "--i-know-that-decisions-may-be-lost"
     help="Only show what this node's ledger contains, so that you can compare the survivors.",
 )
 @click.option(
-    _FLAG, "confirmed", is_flag=True, help="Confirm the rescue. Nothing changes without this option."
+    _CONFIRM_FLAG, "confirmed", is_flag=True, help="Confirm the rescue. Nothing changes without this option."
 )
 @click.option(
     "--also",
@@ -84,62 +84,62 @@ def rescue(
     """
     with open_invocation("voters rescue", Options(as_json=as_json)) as invocation:
         if show and confirmed:
-            raise BadInput(f"--show and {_FLAG} cannot be used together", hint="use --show first")
+            raise BadInput(f"--show and {_CONFIRM_FLAG} cannot be used together", hint="use --show first")
         settings = location.settings()
         name, path = rescuing.find_ledger(settings.state_dir, settings.namespace, node)
         if show:
             return invocation.report(_show(rescuing.show(path, name)))
         if not confirmed:
-            memory = rescuing.show(path, name)
-            lost = ", ".join(e.node for e in memory.electorate.voters if e.node != name) or "no other node"
+            content = rescuing.show(path, name)
+            lost = ", ".join(e.node for e in content.electorate.voters if e.node != name) or "no other node"
             raise BadInput(
                 f"nothing was changed: a rescue loses all decisions that {lost} made without {name}. If the "
                 "lost nodes ever come back, they form a second cluster, and a role can have two holders "
                 "(split brain). " + LOST_LOCKS,
                 hint="if `polity voters` finds no quorum and the nodes are permanently lost, follow the "
                 "steps in `polity voters rescue --help`: compare the survivors with --show, then add "
-                f"{_FLAG} on the most up-to-date one",
+                f"{_CONFIRM_FLAG} on the most up-to-date one",
             )
-        return invocation.report(_rescued(rescuing.carry_out(path, name, also=also, jump=jump)))
+        return invocation.report(_rescue_answer(rescuing.carry_out(path, name, also=also, jump=jump)))
 
 
-def _data(memory: LedgerContent) -> dict[str, object]:
-    voter_set = memory.electorate.current
+def _data(content: LedgerContent) -> dict[str, object]:
+    voter_set = content.electorate.current
     return {
         "outcome": "shown",
-        "node": memory.node,
-        "voter": memory.me.voter.hex(),
-        "polity": memory.me.polity.hex(),
-        "epoch": memory.me.epoch,
+        "node": content.node,
+        "voter": content.me.voter.hex(),
+        "polity": content.me.polity.hex(),
+        "epoch": content.me.epoch,
         "quorum": voter_set.q,
         "population": voter_set.n,
-        "voters": [{"node": e.node, "voter": e.voter.hex()} for e in memory.electorate.voters],
-        "roles": [row._asdict() | {"old_term": None} for row in memory.roles],
-        "ledger": memory.path,
+        "voters": [{"node": e.node, "voter": e.voter.hex()} for e in content.electorate.voters],
+        "roles": [row._asdict() | {"old_term": None} for row in content.roles],
+        "ledger": content.path,
         "old_polity": None,
         "kept": None,
         "record": None,
     }
 
 
-def _show(memory: LedgerContent) -> Answer:
-    me = memory.me
-    electorate = memory.electorate
-    head = f"{memory.node}, voter {me.voter.hex()}: {_describe(electorate)}"
-    if electorate.node_of(me.voter) != memory.node:
-        head += f"; {memory.node} is NOT one of the voters"
+def _show(content: LedgerContent) -> Answer:
+    me = content.me
+    electorate = content.electorate
+    head = f"{content.node}, voter {me.voter.hex()}: {_describe(electorate)}"
+    if electorate.node_of(me.voter) != content.node:
+        head += f"; {content.node} is NOT one of the voters"
     rows = _table(
-        [(row, f"{row.known}  accepted {row.accepted}, promised {row.promised}") for row in memory.roles]
+        [(row, f"{row.known}  accepted {row.accepted}, promised {row.promised}") for row in content.roles]
     )
     note = (
         "Choose the survivor with the highest voter list version, then the highest terms, then the highest "
         "ballots (the times in milliseconds at the end of each line). A `confirmed` term was decided, and "
         "an `accepted` term may have been. For a `promised` role, only the name is known."
     )
-    return Answer(_data(memory), "\n".join([head, *rows]), note=note)
+    return Answer(_data(content), "\n".join([head, *rows]), note=note)
 
 
-def _rescued(done: Rescued) -> Answer:
+def _rescue_answer(done: Rescued) -> Answer:
     before = done.before
     after = done.after
     data = _data(after) | {

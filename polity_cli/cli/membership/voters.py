@@ -26,7 +26,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
 _READY_RETRY_S = 0.5
-"""Most changes to the voter list take less than this."""
+"""The pause between checks for --ready. Most changes to the voter list take less than this."""
 
 
 @click.group(

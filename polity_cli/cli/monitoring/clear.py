@@ -55,7 +55,7 @@ def clear(role: str, node: str | None, options: Options) -> int:
                 hint="failed starts are recorded only on nodes that run `polity agent`. If it should be "
                 "running, run `polity doctor` there",
             )
-        remembered = {name: _cleared(work) for name, work in sorted(answers.items())}
+        remembered = {name: _describe_cleared(work) for name, work in sorted(answers.items())}
         clearable = {name: what for name, what in remembered.items() if what}
         silent = [name for name in nodes if name not in answers]
         lines = [f"cleared on {name}: {what}" for name, what in clearable.items()]
@@ -64,10 +64,12 @@ def clear(role: str, node: str | None, options: Options) -> int:
         if silent:
             lines.append(f"no answer from {', '.join(silent)}")
         data = {"outcome": "cleared", "role": role, "cleared": [*clearable], "silent": silent}
-        return invocation.report(Answer(data, "\n".join(map(printable, lines)), _unreached(session, silent)))
+        return invocation.report(
+            Answer(data, "\n".join(map(printable, lines)), _unreachable_agent_error(session, silent))
+        )
 
 
-def _cleared(work: WorkReport) -> str:
+def _describe_cleared(work: WorkReport) -> str:
     double_mount = (
         work.mounted_beside
         and f"it had the disk mounted while the disk was assigned to {work.mounted_beside}"
@@ -75,7 +77,7 @@ def _cleared(work: WorkReport) -> str:
     return "; ".join(filter(None, (double_mount, work.failure or work.line)))
 
 
-def _unreached(session: Session, silent: list[str]) -> Unfit | None:
+def _unreachable_agent_error(session: Session, silent: list[str]) -> Unfit | None:
     """Return an error if any of the `silent` nodes has an agent. Nodes without one record no failures."""
     nodes = session.agent_nodes().intersection(silent)
     if not nodes:

@@ -18,8 +18,8 @@ from polity_cli.status.status import Status, StatusView
 from polity_cli.status.work import Level, Work
 
 _INTERVAL_S = 1.0
-"""`Status` itself decides how often it asks the voters."""
-_CLEAR = "\x1b[H\x1b[J"
+"""The refresh interval for --watch. `Status` itself decides how often it asks the voters."""
+_CLEAR_SCREEN = "\x1b[H\x1b[J"
 
 
 def _explain_extra_arguments(role: str, *_: str) -> BadInput:
@@ -68,7 +68,7 @@ def status(strict: bool, shows_all: bool, watch: bool, as_json: bool, location: 
             view = reader.read()
             if (current := _data(view) | {"asked": None, "confirmed": None}) != shown:
                 shown = current
-                if not write_answer(_update(view, as_json=as_json, shows_all=shows_all)):
+                if not write_answer(_format_update(view, as_json=as_json, shows_all=shows_all)):
                     return 1
             sleep(_INTERVAL_S)
         view = reader.read()
@@ -90,7 +90,7 @@ def _data(view: StatusView) -> dict[str, Any]:
     return {key: view.data[key] for key in ("node", "outcome", "asked", "work", "electorate", "nodes")}
 
 
-def _update(view: StatusView, *, as_json: bool, shows_all: bool) -> str:
+def _format_update(view: StatusView, *, as_json: bool, shows_all: bool) -> str:
     if as_json:
         failure = {"error": str(view.error), "hint": view.error.hint} if view.error else {}
         return json.dumps({"command": "status", **_data(view), **failure})
@@ -98,4 +98,4 @@ def _update(view: StatusView, *, as_json: bool, shows_all: bool) -> str:
     if view.error is not None:
         lines = [f"Unknown: {view.error}", f"  {view.error.hint}", *lines]
     text = "\n".join(map(printable, lines))
-    return _CLEAR + text if sys.stdout.isatty() else f"{text}\n"
+    return _CLEAR_SCREEN + text if sys.stdout.isatty() else f"{text}\n"

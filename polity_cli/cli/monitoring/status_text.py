@@ -16,8 +16,8 @@ from polity_cli.status.work import JobState, Level, ScheduledJob, Service, Servi
 from polity_cli.system.manual import manual_page
 from polity_cli.wire.report import Phase
 
-_MOST_ROWS = 8
-_MOST_NAMES = 5
+_MAX_ROWS = 8
+_MAX_NAMES = 5
 _HEALTHY_STATES = (
     ServiceState.RUNNING,
     ServiceState.FINISHED,
@@ -30,9 +30,9 @@ _Row = Sequence[str]
 
 def screen(view: StatusView, *, shows_all: bool) -> list[str]:
     """Return the lines of the status. Without a quorum, only the nodes and their pins are known."""
-    most = None if shows_all else _MOST_ROWS
-    parts = [_reported_pins(view)] if view.work is None else _parts_on_work(view.work, most)
-    parts.append(_nodes(view.data, most))
+    limit = None if shows_all else _MAX_ROWS
+    parts = [_reported_pins(view)] if view.work is None else _work_sections(view.work, limit)
+    parts.append(_nodes(view.data, limit))
     lines: list[str] = []
     for part in parts:
         if part and lines:
@@ -41,19 +41,19 @@ def screen(view: StatusView, *, shows_all: bool) -> list[str]:
     return lines
 
 
-def _parts_on_work(work: Work, most: int | None) -> list[list[str]]:
+def _work_sections(work: Work, limit: int | None) -> list[list[str]]:
     services = [_service_row(service) for service in work.services]
     jobs = [_job_row(job) for job in work.jobs]
     others = [_service_row(role) for role in work.held]
     parts = [
-        _problems(work, most),
-        _table(("MAINTENANCE", "STATE", "SINCE", "REASON"), _maintenance_rows(work), most),
-        _table(("SERVICE", "STATE", "HOLDER", "SINCE", "STANDBYS"), services, most),
-        _table(("JOB", "STATE", "LAST", "NEXT", "LAST SUCCESS"), jobs, most),
-        _table(("OTHER ROLE", "STATE", "HOLDER", "SINCE", "WAITING"), others, most),
+        _problems(work, limit),
+        _table(("MAINTENANCE", "STATE", "SINCE", "REASON"), _maintenance_rows(work), limit),
+        _table(("SERVICE", "STATE", "HOLDER", "SINCE", "STANDBYS"), services, limit),
+        _table(("JOB", "STATE", "LAST", "NEXT", "LAST SUCCESS"), jobs, limit),
+        _table(("OTHER ROLE", "STATE", "HOLDER", "SINCE", "WAITING"), others, limit),
     ]
     if work.vacant:
-        parts.append([f"Vacant locks and other roles: {_names(work.vacant, most is None)}"])
+        parts.append([f"Vacant locks and other roles: {_names(work.vacant, limit is None)}"])
     return parts
 
 
@@ -69,16 +69,16 @@ def _reported_pins(view: StatusView) -> list[str]:
     return lines
 
 
-def _problems(work: Work, most: int | None) -> list[str]:
+def _problems(work: Work, limit: int | None) -> list[str]:
     lines = [printable(work.headline)]
-    for problem in work.problems[:most]:
-        mark = "FAIL" if problem.level is Level.ERROR else "warn"
+    for problem in work.problems[:limit]:
+        label = "FAIL" if problem.level is Level.ERROR else "warn"
         lines += [
-            f"{mark}  {printable(problem.text)}",
+            f"{label}  {printable(problem.text)}",
             f"      {printable(with_same_location(problem.hint))}",
         ]
-    kinds = ", ".join(dict.fromkeys(problem.kind for problem in work.problems[:most]))
-    lines += _rest(len(work.problems), most)
+    kinds = ", ".join(dict.fromkeys(problem.kind for problem in work.problems[:limit]))
+    lines += _truncation_note(len(work.problems), limit)
     if kinds:
         lines.append(f"{manual_page('operations/troubleshooting.md')}: {kinds}")
     return lines
@@ -86,7 +86,7 @@ def _problems(work: Work, most: int | None) -> list[str]:
 
 def _maintenance_rows(work: Work) -> list[_Row]:
     return [
-        (name, state, _local(datetime.fromisoformat(since)) if since else "-", reason or "-")
+        (name, state, _format_local_time(datetime.fromisoformat(since)) if since else "-", reason or "-")
         for state, entries in (("drained", work.drained), ("paused", work.paused), ("pinned", work.pinned))
         for name, reason, since in entries
     ]
@@ -105,7 +105,7 @@ def _service_row(service: Service) -> _Row:
         service.role,
         f"stopping on {service.stopping_on}" if service.stopping_on else service.state,
         holders,
-        _local(datetime.fromisoformat(service.since)) if service.since else "-",
+        _format_local_time(datetime.fromisoformat(service.since)) if service.since else "-",
         "?" if service.standbys is None else _names(standbys),
     )
 
@@ -113,22 +113,26 @@ def _service_row(service: Service) -> _Row:
 def _job_row(job: ScheduledJob) -> _Row:
     last = "-"
     if run := job.last:
-        started = _local(datetime.fromtimestamp(run.begun_at)) if job.line and run.begun_at else run.slot
+        started = (
+            _format_local_time(datetime.fromtimestamp(run.begun_at))
+            if job.line and run.begun_at
+            else run.slot
+        )
         attempt = f", attempt {run.attempt}" if run.attempt > 1 else ""
         last = f"{started}{f' on {run.node}' if run.node else ''}{attempt}"
-    success = _local(datetime.fromisoformat(job.last_success)) if job.last_success else "none"
+    success = _format_local_time(datetime.fromisoformat(job.last_success)) if job.last_success else "none"
     if job.failures:
         success += f"; {job.failures} failed"
     return (
         job.role,
         job.state.replace("_", " "),
         last,
-        _local(time_of(job.next)) if job.next else "-",
+        _format_local_time(time_of(job.next)) if job.next else "-",
         success,
     )
 
 
-def _nodes(data: dict[str, Any], most: int | None) -> list[str]:
+def _nodes(data: dict[str, Any], limit: int | None) -> list[str]:
     electorate = data["electorate"]
     if electorate is None:
         return []
@@ -136,17 +140,19 @@ def _nodes(data: dict[str, Any], most: int | None) -> list[str]:
     tolerance = f"{electorate['may_fail']} may fail" if electorate["has_quorum"] else "there is no quorum"
     lines = [f"{answering} of {counted(electorate['population'], 'voter')} answer; {tolerance}"]
     for (is_other, state), names in sorted(_nodes_by_state(data).items()):
-        lines.append(f"  {'other nodes' if is_other else 'voters'}, {state}: {_names(names, most is None)}")
+        lines.append(f"  {'other nodes' if is_other else 'voters'}, {state}: {_names(names, limit is None)}")
     versions = [(node["node"], node["version"]) for node in data["nodes"] if node["has_report"]]
     if len({version for _, version in versions}) > 1:
         lines.append(printable(f"  versions differ: {grouped(versions)}"))
-    unseen = [
+    without_report = [
         node["node"]
         for node in data["nodes"]
         if node["status"] == MemberStatus.ALIVE and not node["has_report"]
     ]
-    if unseen:
-        lines.append(f"  no report from `polity agent`, so not fully checked: {_names(unseen, most is None)}")
+    if without_report:
+        lines.append(
+            f"  no report from `polity agent`, so not fully checked: {_names(without_report, limit is None)}"
+        )
     return lines
 
 
@@ -167,23 +173,23 @@ def _nodes_by_state(data: dict[str, Any]) -> dict[tuple[bool, str], list[str]]:
     return groups
 
 
-def _table(head: _Row, rows: Sequence[_Row], most: int | None) -> list[str]:
+def _table(head: _Row, rows: Sequence[_Row], limit: int | None) -> list[str]:
     """Return the lines of a table. Unhealthy rows come first, so that truncation drops healthy ones first."""
     if not rows:
         return []
-    lines = columns([head, *sorted(rows, key=lambda row: row[1] in _HEALTHY_STATES)[:most]])
-    return lines + _rest(len(rows), most)
+    lines = columns([head, *sorted(rows, key=lambda row: row[1] in _HEALTHY_STATES)[:limit]])
+    return lines + _truncation_note(len(rows), limit)
 
 
-def _rest(count: int, most: int | None) -> list[str]:
-    return [f"and {count - most} more; --all lists them"] if most is not None and count > most else []
+def _truncation_note(count: int, limit: int | None) -> list[str]:
+    return [f"and {count - limit} more; --all lists them"] if limit is not None and count > limit else []
 
 
 def _names(names: Sequence[str], shows_all: bool = False) -> str:
-    shown = names if shows_all else names[:_MOST_NAMES]
+    shown = names if shows_all else names[:_MAX_NAMES]
     rest = f" and {len(names) - len(shown)} more" if len(shown) < len(names) else ""
     return printable(", ".join(shown)) + rest or "-"
 
 
-def _local(time: datetime) -> str:
+def _format_local_time(time: datetime) -> str:
     return time.astimezone().strftime("%Y-%m-%d %H:%M")

@@ -1,4 +1,7 @@
-"""Implements `polity log`, which shows the history of a role."""
+"""Implements `polity log`, which shows the history of a role.
+
+A *tenure* is one term of a role, with its holder or its vacancy.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -32,7 +35,7 @@ from polity_cli.status.work_events import WorkEvent, work_events
 from polity_cli.system.clock import utc
 
 _STARTED_HERE = "the node already held the role, and began a new term to start running it"
-_PLAIN = {
+_DISPLAYED_REASONS = {
     RUN_STARTS: _STARTED_HERE,
     FORMER_RUN_STARTS: _STARTED_HERE,
     CLOSED: "the Python program stopped using the role, and released it",
@@ -80,7 +83,7 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
         return invocation.report(_from_quorum(invocation, role, limit))
 
 
-class _FoundLog(NamedTuple):
+class _LogWithEvents(NamedTuple):
     """A role's log with its service's events. `note` is printed to stderr."""
 
     log: RoleLog
@@ -93,7 +96,7 @@ def _from_ledger(invocation: Invocation, role: str, limit: int) -> Answer:
     node, ledger = invocation.open_ledger()
     role_log = RoleLog(known_history(ledger, role, limit=limit))
     note = f"from the ledger of {node}, which may be missing some terms"
-    return _answer(invocation, role, limit, _FoundLog(role_log, note=note, is_cached=True))
+    return _answer(invocation, role, limit, _LogWithEvents(role_log, note=note, is_cached=True))
 
 
 def _from_quorum(invocation: Invocation, role: str, limit: int) -> Answer:
@@ -103,10 +106,10 @@ def _from_quorum(invocation: Invocation, role: str, limit: int) -> Answer:
     if role_log.entries and role_log.newest_term == role_log.term:
         note = note_on_block(session, role, role_log.entries[0].holder, invocation.deadline)
     events = work_events(session, role, role_log, limit, invocation.deadline)
-    return _answer(invocation, role, limit, _FoundLog(role_log, events, note))
+    return _answer(invocation, role, limit, _LogWithEvents(role_log, events, note))
 
 
-def _answer(invocation: Invocation, role: str, limit: int, log: _FoundLog) -> Answer:
+def _answer(invocation: Invocation, role: str, limit: int, log: _LogWithEvents) -> Answer:
     role_log = log.log
     data = {
         "role": role,
@@ -173,7 +176,7 @@ def _lines(entries: Sequence[HistoryEntry], events: Sequence[WorkEvent] = ()) ->
 def _reason_text(reason: str) -> str:
     """Return the text to show for a stored reason. A note about a kill may follow the cause."""
     cause, separator, note = reason.partition("; ")
-    return _PLAIN.get(cause, cause) + separator + note
+    return _DISPLAYED_REASONS.get(cause, cause) + separator + note
 
 
 def _holder_of(entry: HistoryEntry) -> str:

@@ -85,7 +85,7 @@ def transfer(
     operation = Transfer(TransferRequest(to, holder, term, reason, force, wait_for_jobs, until_up))
     with open_invocation("transfer", options) as invocation:
         if wait_for_jobs:
-            decision = _after_jobs(invocation, operation, role)
+            decision = _transfer_after_jobs(invocation, operation, role)
         else:
             decision = decide(
                 invocation, Purpose.TRANSFER, role, partial(operation.attempt, invocation.connect())
@@ -96,7 +96,7 @@ def transfer(
         lines = []
         if decision.error is None and outcome.tenure is not None:
             has_moved = outcome.verdict is Verdict.TRANSFERRED
-            lines.append(_result(role, outcome.tenure, previous, has_moved=has_moved))
+            lines.append(_describe_result(role, outcome.tenure, previous, has_moved=has_moved))
             if until_up:
                 retry_loop = _retry_loop(invocation)
                 for line in note.splitlines():  # The wait may be long, and may end in an error.
@@ -112,14 +112,14 @@ def transfer(
         return invocation.report(decision.answer(data, "\n".join(lines), note))
 
 
-def _after_jobs(invocation: Invocation, operation: Transfer, role: str) -> RoleOutcome:
+def _transfer_after_jobs(invocation: Invocation, operation: Transfer, role: str) -> RoleOutcome:
     outcome = operation.attempt_after_jobs(_retry_loop(invocation), role)
     session = invocation.connect()
     error = error_of((Purpose.TRANSFER, role), outcome, session.electorate(), session.members())
     return RoleOutcome(role, outcome, error, invocation.seconds())
 
 
-def _result(role: str, tenure: Tenure, previous: str | None, *, has_moved: bool) -> str:
+def _describe_result(role: str, tenure: Tenure, previous: str | None, *, has_moved: bool) -> str:
     if not has_moved:
         return f"{tenure.holder} already holds {role} (term {tenure.term})"
     return f"{tenure.holder} holds {role} (term {tenure.term}); {previous or 'another node'} held it"

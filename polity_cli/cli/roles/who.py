@@ -1,4 +1,7 @@
-"""Implements `polity who`, which shows the holder and the standbys of a role."""
+"""Implements `polity who`, which shows the holder and the standbys of a role.
+
+A *tenure* is one term of a role, with its holder or its vacancy. `waiting` lists the standbys.
+"""
 
 import sys
 from collections.abc import Sequence
@@ -69,7 +72,7 @@ def who(role: str, seats: int, cached: bool, quiet: bool, address: bool, options
     with open_invocation("who", options) as invocation:
         if seats > 1:
             return invocation.report(
-                _of_seats(invocation, role, seats, cached=cached, quiet=quiet, address=address)
+                _answer_for_seats(invocation, role, seats, cached=cached, quiet=quiet, address=address)
             )
         answer = _read_ledger(invocation, role, quiet) if cached else _ask_quorum(invocation, role, quiet)
         if address or options.as_json:
@@ -77,7 +80,7 @@ def who(role: str, seats: int, cached: bool, quiet: bool, address: bool, options
         return invocation.report(answer._replace(data={**answer.data, "seats": None}))
 
 
-def _of_seats(
+def _answer_for_seats(
     invocation: Invocation, role: str, count: int, *, cached: bool, quiet: bool, address: bool
 ) -> Answer:
     """Return an answer with a line for each held seat.
@@ -102,7 +105,7 @@ def _of_seats(
     text = "\n".join(answer.text for answer in answers if answer.text)
     answer = Answer({**data, "seconds": invocation.seconds()}, text, error)
     if not quiet:
-        answer = _with_waiters(answer, waiting, separator="\n")
+        answer = _with_standbys(answer, waiting, separator="\n")
     return answer._replace(note="\n".join(filter(None, (answer.note, seating.note_on_others()))))
 
 
@@ -114,7 +117,7 @@ def _read_seats(
         _, ledger = invocation.open_ledger()
         names = [seat_name(role, number) for number in range(1, count + 1)]
         seats = [Seat(number, name, known_tenure(ledger, name)) for number, name in enumerate(names, 1)]
-        return Seating(role, seats), (), _waiting_in(ledger, role)
+        return Seating(role, seats), (), _standbys_in_ledger(ledger, role)
     session = invocation.connect()
 
     def ask() -> Seating:
@@ -154,13 +157,13 @@ def _read_ledger(invocation: Invocation, role: str, quiet: bool) -> Answer:
     node, ledger = invocation.open_ledger()
     answer = _describe(role, known_tenure(ledger, role), (), quiet=quiet, cached=True)
     note = f"from the ledger of {node}, which may be out of date" if quiet and answer.text else ""
-    waiting = _waiting_in(ledger, role)
+    waiting = _standbys_in_ledger(ledger, role)
     data = {"role": role, **answer.data, "waiting": waiting, "seconds": invocation.seconds()}
     answer = answer._replace(data=data, note=note)
-    return answer if quiet else _with_waiters(answer, waiting)
+    return answer if quiet else _with_standbys(answer, waiting)
 
 
-def _waiting_in(ledger: Ledger, role: str) -> list[str]:
+def _standbys_in_ledger(ledger: Ledger, role: str) -> list[str]:
     places = ledger.queue(stored_name(ledger, role)).places
     return list(dict.fromkeys(place.node for place in places if place.node != ASKER))
 
@@ -178,7 +181,7 @@ def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
         timeout_s = min(max(decision.seconds, _MIN_QUEUE_S), _MAX_QUEUE_S)
         waiting = _waiting(session, role, tenure, invocation.deadline.within(timeout_s))
     answer = decision._replace(error=answer.error).answer({**answer.data, "waiting": waiting}, answer.text)
-    answer = _with_waiters(answer, waiting)
+    answer = _with_standbys(answer, waiting)
     block = "" if quiet else note_on_block(session, role, tenure.holder, invocation.deadline)
     return answer._replace(note="\n".join(filter(None, (answer.note, block))))
 
@@ -201,7 +204,7 @@ def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) ->
     return None
 
 
-def _with_waiters(answer: Answer, waiting: Sequence[str] | None, separator: str = "; ") -> Answer:
+def _with_standbys(answer: Answer, waiting: Sequence[str] | None, separator: str = "; ") -> Answer:
     """Add the standbys to the answer.
 
     They go to stderr unless stdout is a terminal, because a script may search stdout for a node's name.

@@ -1,4 +1,7 @@
-"""Validates and runs the command of `polity run`, and turns the result into an exit code."""
+"""Validates and runs the command of `polity run`, and turns the result into an exit code.
+
+A `Job` holds the settings of one `polity run`, whether or not it is scheduled.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -69,13 +72,13 @@ def execute(
         _, code, reason = result_of(ended)
         _report_end(ended, runs, job)
     if report is not None:
-        run_report.write(report, _content(job, runs, attempts, code, reason, monotonic() - started))
+        run_report.write(report, _build_report(job, runs, attempts, code, reason, monotonic() - started))
     with suppress(Interrupted):  # a signal no longer changes the exit code
         client.close()
     return code
 
 
-def _content(
+def _build_report(
     job: Job, runs: CommandRuns, attempts: Attempts, code: int, reason: str, seconds: float
 ) -> dict[str, object]:
     """Return the report on the last run that started the command, or on the latest run if none did."""
@@ -107,12 +110,12 @@ def _content(
 def _report_end(ended: Ended, runs: CommandRuns, job: Job) -> None:
     """Print the details of the last run that its exit code does not convey."""
     if ended.unstarted:
-        _say_if_free(runs)
+        _report_unused_slot(runs)
     elif job.retries and ended.has_failed:  # cron mails output, not exit codes
         terminal.say(f"polity: {described(job.role, runs.slot_runs[-1])}")
 
 
-def _say_if_free(runs: CommandRuns) -> None:
+def _report_unused_slot(runs: CommandRuns) -> None:
     if runs.latest is not None and runs.is_slot_free:
         terminal.say(f"  the slot {runs.latest.job.slot} is still free")
 
@@ -140,7 +143,7 @@ def _report_failure(
         is_slot_used = isinstance(error, SlotTaken) and not is_undone
         has_started = runs.latest is not None and runs.latest.has_started
         if not is_slot_used and not has_started:
-            _say_if_free(runs)
+            _report_unused_slot(runs)
     return code, str(error)
 
 

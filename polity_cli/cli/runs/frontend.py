@@ -25,7 +25,7 @@ class TerminalFrontend(Frontend):
         # SIGUSR1 and SIGUSR2 are meant for the command, which does not run yet.
         self.interruption = Interruption(signal.SIGUSR1, signal.SIGUSR2)
         super().__init__(self.interruption)
-        self._releasing_role = self.interruption
+        self._current_interruption = self.interruption
         self._rolled_back: set[str] = set()
         self._progress = ProgressLine(verbose=verbose, started=monotonic())
         # cron mails every line of output, so a run for a slot is quiet unless stderr is a terminal.
@@ -33,7 +33,7 @@ class TerminalFrontend(Frontend):
 
     @property
     def was_signalled(self) -> bool:
-        return self._releasing_role.has_heard
+        return self._current_interruption.has_heard
 
     @contextmanager
     def session(self, client: Client, timeout_s: float) -> Iterator[Session]:
@@ -57,11 +57,13 @@ class TerminalFrontend(Frontend):
 
     @contextmanager
     def releasing_role(self, held: HeldRole) -> Iterator[Stop]:
-        slow = f"still releasing {held.job.role}; press Ctrl-C to let polity on {held.node} release it later"
+        slow_message = (
+            f"still releasing {held.job.role}; press Ctrl-C to let polity on {held.node} release it later"
+        )
         status = terminal.StatusLine()
         interruption = Interruption()
-        self._releasing_role = interruption
-        interruption.listen(lambda: status.draw(slow), has_asked=True)
+        self._current_interruption = interruption
+        interruption.listen(lambda: status.draw(slow_message), has_asked=True)
         try:
             yield interruption
         except (PolityError, Interrupted) as error:

@@ -11,7 +11,7 @@ from polity_cli.errors import BadInput
 from polity_cli.run.job import HealthCheck
 from polity_cli.run.process.checker import finds_itself
 
-_DOCKER = HealthCheck("")
+_DEFAULTS = HealthCheck("")
 
 
 def whole_seconds(_: click.Context, __: click.Parameter, value: float | None) -> int | None:
@@ -32,17 +32,19 @@ def health_options(work: str, consequence: str) -> Callable[[Function], Function
             metavar="'COMMAND'",
             help=f"A shell command that checks the health of {work}. Exit code 0 means healthy.",
         ),
-        seconds_option("--health-interval", _DOCKER.interval_s, "How long to wait before each health check."),
+        seconds_option(
+            "--health-interval", _DEFAULTS.interval_s, "How long to wait before each health check."
+        ),
         seconds_option(
             "--health-timeout",
-            _DOCKER.timeout_s,
+            _DEFAULTS.timeout_s,
             "Count a health check as failed if it takes longer than this.",
         ),
         click.option(
             "--health-retries",
             type=click.IntRange(min=1),
             metavar="N",
-            default=_DOCKER.retries,
+            default=_DEFAULTS.retries,
             show_default=True,
             help=f"Stop {work} after this many failed checks in a row, {consequence}.",
         ),
@@ -50,7 +52,7 @@ def health_options(work: str, consequence: str) -> Callable[[Function], Function
             "--health-start-period",
             type=SecondsRange(0, 86_400),
             metavar="SECONDS",
-            default=_DOCKER.start_period_s,
+            default=_DEFAULTS.start_period_s,
             show_default=True,
             help="Ignore failed checks for this long after the start, or until a check succeeds.",
         ),

@@ -72,12 +72,12 @@ def write(path: str, data: dict[str, object]) -> None:
     """Write a report, or print an error if that fails."""
     text = json.dumps(data) + "\n"
     try:
-        stream = _stream(path)
+        stream = _open_stream(path)
         if stream is None:
             files.replace(os.path.realpath(path), text.encode(), 0o666)
         elif _is_stderr(stream):
             terminal.write_stderr(text)  # this keeps it after any queued messages
-        elif _is_writable(stream):
+        elif _wait_until_writable(stream):
             os.write(stream, text.encode())
         else:
             raise OSError(errno.EAGAIN, "no process is reading from it")
@@ -85,7 +85,7 @@ def write(path: str, data: dict[str, object]) -> None:
         terminal.print_error(PolityError(f"the report {path} cannot be written: {error.strerror}"))
 
 
-def _stream(path: str) -> int | None:
+def _open_stream(path: str) -> int | None:
     """Return a descriptor for a device, a pipe, or a file that CMD writes to.
 
     Return None for any other file, which the caller replaces.
@@ -118,7 +118,7 @@ def _is_stderr(fd: int) -> bool:
         return False
 
 
-def _is_writable(fd: int) -> bool:
+def _wait_until_writable(fd: int) -> bool:
     """Wait a while until the descriptor is ready for writing."""
     poll = select.poll()
     poll.register(fd, select.POLLOUT)

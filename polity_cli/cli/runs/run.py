@@ -35,10 +35,10 @@ class RunCommand(Command):
     """A command that passes the arguments of CMD through unchanged, including its options and any `--`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        return super().parse_args(ctx, _with_dashes(args, self.get_params(ctx)))
+        return super().parse_args(ctx, _insert_separator(args, self.get_params(ctx)))
 
 
-def _with_dashes(args: list[str], params: Iterable[click.Parameter]) -> list[str]:
+def _insert_separator(args: list[str], params: Iterable[click.Parameter]) -> list[str]:
     """Insert `--` before CMD if it is missing. CMD starts at the second word that is not an option."""
     with_value = {
         name
@@ -46,14 +46,14 @@ def _with_dashes(args: list[str], params: Iterable[click.Parameter]) -> list[str
         if isinstance(param, click.Option) and not param.is_flag
         for name in param.opts
     }
-    place = 0
+    index = 0
     positional = 0
-    while place < len(args) and args[place] != "--":
-        if not args[place].startswith("-") or args[place] == "-":
+    while index < len(args) and args[index] != "--":
+        if not args[index].startswith("-") or args[index] == "-":
             positional += 1
             if positional == 2:
-                return [*args[:place], "--", *args[place:]]
-        place += 2 if args[place] in with_value else 1
+                return [*args[:index], "--", *args[index:]]
+        index += 2 if args[index] in with_value else 1
     return args
 
 
@@ -71,7 +71,7 @@ def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
     return number
 
 
-def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -> float | None:
+def _check_duration(ctx: click.Context, param: click.Parameter, value: float | None) -> float | None:
     return None if value is None else above_zero(ctx, param, value)
 
 
@@ -141,14 +141,14 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     "--start-within",
     type=Seconds(),
     metavar="DURATION",
-    callback=_duration,
+    callback=_check_duration,
     help="With --slot: do not start an attempt more than this long after the scheduled time, for example 2h.",
 )
 @click.option(
     "--wait-for",
     type=Seconds(),
     metavar="DURATION",
-    callback=_duration,
+    callback=_check_duration,
     help="Like --wait, but give up after this time, such as 90 or 10m.",
 )
 @click.option(
@@ -179,7 +179,7 @@ def _duration(ctx: click.Context, param: click.Parameter, value: float | None) -
     "--max-runtime",
     type=Seconds(),
     metavar="DURATION",
-    callback=_duration,
+    callback=_check_duration,
     help="Stop CMD after this time, such as 2h, and exit with status 124.",
 )
 @click.option(

@@ -24,7 +24,10 @@ from polity_cli.run.slots.runs import (
 )
 
 _TENURES_PER_SLOT = 8
-"""Enough to reach back to a pause: a run and a pause each add two tenures to the log."""
+"""How many log entries are read per slot.
+
+It is enough to reach back to a pause: a run and a pause each add two tenures to the log.
+"""
 
 
 @click.command(
@@ -105,13 +108,14 @@ def _answer(role: str, runs: Sequence[SlotRun], seconds: float) -> Answer:
     if not runs[0].is_good:
         hint = SHARED_ROLE_HINT if runs[0].fate is SlotOutcome.MISSED and runs[0].reason else ""
         error = SlotFailed(
-            f"{_attempt(runs[0], 'for ')}the slot {runs[0].slot} of {role} {runs[0].how_it_ended}", hint=hint
+            f"{_attempt_prefix(runs[0], 'for ')}the slot {runs[0].slot} of {role} {runs[0].how_it_ended}",
+            hint=hint,
         )
     return Answer(data, "\n".join(_lines(runs)), error)
 
 
-def _attempt(run: SlotRun, then: str = "") -> str:
-    return f"attempt {run.attempt} {then}" if run.attempt > 1 else ""
+def _attempt_prefix(run: SlotRun, suffix: str = "") -> str:
+    return f"attempt {run.attempt} {suffix}" if run.attempt > 1 else ""
 
 
 def _lines(runs: Sequence[SlotRun]) -> list[str]:
@@ -120,7 +124,7 @@ def _lines(runs: Sequence[SlotRun]) -> list[str]:
     for run in reversed(runs):
         started = "" if run.begun_at is None else local_time(run.begun_at)
         rows.append(
-            (run.slot, started, printable(run.node or ""), _attempt(run) + printable(run.how_it_ended))
+            (run.slot, started, printable(run.node or ""), _attempt_prefix(run) + printable(run.how_it_ended))
         )
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return [

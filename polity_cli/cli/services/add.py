@@ -1,4 +1,7 @@
-"""Implements `polity service add`, which adds or changes a managed service on this node."""
+"""Implements `polity service add`, which adds or changes a managed service on this node.
+
+A `Job` here is not a scheduled job: it holds the role, lease and health check settings of the service.
+"""
 
 import os
 import signal
@@ -61,7 +64,7 @@ from polity_cli.wire.fence import Fence
 _VARIABLES = Location(
     "SERF_RPC_ADDR", "POLITY_RPC_AUTH_FILE", "POLITY_STATE_DIR", "POLITY_NAMESPACE", "POLITY_CONFIG"
 )
-_PATHS = ("rpc_auth_file", "state_dir", "config")
+_PATH_OPTIONS = ("rpc_auth_file", "state_dir", "config")
 
 
 @click.command(
@@ -138,11 +141,11 @@ def add(
     """
     with open_invocation("service add", Options(timeout, as_json=as_json, location=location)) as invocation:
         dropped = [unit_named(name) for name in drop]
-        answer = _carry_out(invocation, job, definition, dropped, dry_run=dry_run, verbose=verbose)
+        answer = _add_service(invocation, job, definition, dropped, dry_run=dry_run, verbose=verbose)
         return invocation.report(answer)
 
 
-def _carry_out(
+def _add_service(
     invocation: Invocation,
     job: Job,
     definition: Definition,
@@ -188,19 +191,25 @@ def _carry_out(
         }
         note = "\n".join(stop_times(service, definition, job.bounds, states))
         if dry_run or session is None:
-            return preview(data, changes, _effects(plan, service, definition, "would"))._replace(note=note)
+            return preview(data, changes, _describe_effects(plan, service, definition, "would"))._replace(
+                note=note
+            )
         if plan.running or plan.cause:
-            for effect in _effects(plan, service, definition, "polity will"):
+            for effect in _describe_effects(plan, service, definition, "polity will"):
                 terminal.say(effect)
-        known = role_conflicts.members_so_far(service)
+        known_resources = role_conflicts.members_so_far(service)
         timeout_s = invocation.options.timeout
         watcher = OutcomeWatcher(service, definition, session.node, timeout_s, invocation.interruption)
         change = _install(service, command, definition, changes, plan)
     outcome, text = _await_result(watcher, service, change)
-    if outcome is not AddOutcome.STANDING_BY and role_conflicts.has_new_exclusive(definition, known):
+    if outcome is not AddOutcome.STANDING_BY and role_conflicts.has_new_exclusive(
+        definition, known_resources
+    ):
         invocation.restart_clock()
         with suppress(SerfError, NoQuorum):  # the status shows such a conflict too
-            role_conflicts.check_no_race(invocation.connect(), definition, known, invocation.deadline)
+            role_conflicts.check_no_race(
+                invocation.connect(), definition, known_resources, invocation.deadline
+            )
     if plan.way is ApplyMethod.ADOPT and outcome is AddOutcome.STANDING_BY:
         data |= {"interrupts": True, "adopts": False}
         stopped = ", ".join(plan.running)
@@ -310,22 +319,24 @@ def _checked_session(
     return session
 
 
-def _effects(plan: ServicePlan, service: ManagedService, definition: Definition, will: str) -> list[str]:
+def _describe_effects(
+    plan: ServicePlan, service: ManagedService, definition: Definition, verb: str
+) -> list[str]:
     """Return lines that describe the plan's effect on the running service."""
     running = ", ".join(plan.running)
     if plan.way is ApplyMethod.KEEP:
         return []
     if plan.way is ApplyMethod.ADOPT:
-        return [f"{will} adopt {running} without a restart"]
+        return [f"{verb} adopt {running} without a restart"]
     if plan.way is ApplyMethod.RELOAD and plan.holds:
         if plan.cause:
-            return [f"{will} restart {definition.text}, because {plan.cause}"]
-        return [f"{will} change the definition without a restart"]
+            return [f"{verb} restart {definition.text}, because {plan.cause}"]
+        return [f"{verb} change the definition without a restart"]
     lines = []
     if running:
-        lines.append(f"{will} stop {running} on this node, because {plan.cause or 'this node is a standby'}")
+        lines.append(f"{verb} stop {running} on this node, because {plan.cause or 'this node is a standby'}")
     if plan.way is ApplyMethod.START:
-        lines.append(f"{will} enable and start {service.supervisor}")
+        lines.append(f"{verb} enable and start {service.supervisor}")
     elif plan.cause and not plan.holds:
         lines.append(
             f"on the node that runs {definition.role}, this change needs a restart if {plan.cause} there too"
@@ -354,7 +365,7 @@ def lasting_location(location: Location) -> dict[str, str]:
     values = {}
     for name, given, name_of_variable in zip(Location._fields, location, _VARIABLES, strict=True):
         if value := given or variable(os.environ, str(name_of_variable)):
-            values[name] = os.path.abspath(expanded(value)) if name in _PATHS else value
+            values[name] = os.path.abspath(expanded(value)) if name in _PATH_OPTIONS else value
     return values
 
 

@@ -1,4 +1,7 @@
-"""Implements `polity service list`, which shows the services in the nodes' status reports."""
+"""Implements `polity service list`, which shows the services in the nodes' status reports.
+
+`Origin.TIE` is a managed service. Its `members` are its resources.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -26,7 +29,7 @@ from polity_cli.view.standbys import why_unfit
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 
-_HEAD = "ROLE", "NODE", "LEASE", "FENCE", "MEMBERS", "STATE"
+_HEADINGS = "ROLE", "NODE", "LEASE", "FENCE", "MEMBERS", "STATE"
 
 
 class _ListedService(NamedTuple):
@@ -59,7 +62,9 @@ def list_services(options: Options) -> int:
         members = [member.name for member in session.members() if member.status != MemberStatus.LEFT]
         silent = sorted(node for node in members if node not in reports)
         rows = [_row(entry, _note(session, entry, invocation.deadline)) for entry in entries]
-        lines = columns([_HEAD, *rows]) if rows else ["No services found; add one with `polity service add`"]
+        lines = (
+            columns([_HEADINGS, *rows]) if rows else ["No services found; add one with `polity service add`"]
+        )
         if silent:
             lines.append(printable(f"No report from {', '.join(silent)}, so services there may be missing"))
         data = {"services": [_data(entry) for entry in entries], "silent": silent}
@@ -88,9 +93,12 @@ def _own_services() -> list[WorkReport]:
         return []
     return [
         WorkReport(
-            managed.role, origin=Origin.TIE, members=managed.members, fence=managed.fence or Fence.NONE
+            definition.role,
+            origin=Origin.TIE,
+            members=definition.members,
+            fence=definition.fence or Fence.NONE,
         )
-        for managed in definitions
+        for definition in definitions
     ]
 
 

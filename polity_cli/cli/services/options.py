@@ -23,9 +23,9 @@ from polity_cli.units.members.addresses import distinct
 from polity_cli.units.setup import admission
 from polity_cli.wire.fence import Fence
 
-_LEASE_S = 10
+_DEFAULT_LEASE_S = 10
 """The shortest lease that hooks can renew."""
-_MOST_RESTARTS = 100
+_MAX_RESTARTS = 100
 """There is no pause between restarts, so this limit makes a broken service fail over soon."""
 
 dry_run_option = click.option(
@@ -97,7 +97,7 @@ def with_service_definition(function: Function) -> Function:
         ),
         click.option(
             "--restarts",
-            type=click.IntRange(0, _MOST_RESTARTS),
+            type=click.IntRange(0, _MAX_RESTARTS),
             metavar="N",
             help="Restart a crashed service on the same node up to N times in ten minutes before failing "
             "over. Mounts and virtual IPs stay in place [default: 0].",
@@ -112,7 +112,7 @@ def with_service_definition(function: Function) -> Function:
             "--lease",
             type=SecondsRange(SHORTEST_LEASE_S - 1, DAY_S),
             metavar="SECONDS",
-            default=_LEASE_S,
+            default=_DEFAULT_LEASE_S,
             show_default=True,
             callback=whole_seconds,
             help="How soon another node takes over if this node dies. --fence watchdog adds about 4 seconds.",

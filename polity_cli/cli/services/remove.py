@@ -55,11 +55,11 @@ def remove(unit: str, keep_running: bool, dry_run: bool, as_json: bool) -> int:
         invocation.interruption.end_at_once()
         uninstall.find(unit, as_root=not dry_run)  # its errors are clearer than the lock's
         with nullcontext() if dry_run else layout.changing():
-            answer = _carry_out(invocation, unit, keeps_running=keep_running, dry_run=dry_run)
+            answer = _remove_service(invocation, unit, keeps_running=keep_running, dry_run=dry_run)
         return invocation.report(answer)
 
 
-def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_run: bool) -> Answer:
+def _remove_service(invocation: Invocation, name: str, *, keeps_running: bool, dry_run: bool) -> Answer:
     """Remove the service, or show what that would do. Raises PolityError."""
     target, name = uninstall.find(name, as_root=not dry_run)
     if target is None:
@@ -80,7 +80,7 @@ def _carry_out(invocation: Invocation, name: str, *, keeps_running: bool, dry_ru
         state = "running" if keeps_running else "stopped"
         return service_add.preview(data, changes, [f"would leave {definition.text} {state}"])
     uninstall.remove(target, keeps_running=keeps_running)
-    sentences = list(_after_keep_running(definition) if keeps_running else _after_stop(definition))
+    sentences = list(_describe_kept_running(definition) if keeps_running else _describe_stopped(definition))
     if options:  # otherwise only drop-ins were left, and the role is a guess
         if not uninstall.free_locks(target):
             unblock = f"polity service unblock {shell_word(definition.role)}"
@@ -110,7 +110,7 @@ def _check_still_running(definition: Definition) -> None:
         )
 
 
-def _after_keep_running(definition: Definition) -> Iterator[str]:
+def _describe_kept_running(definition: Definition) -> Iterator[str]:
     verbs = "keeps running, and is" if len(definition.members) == 1 else "keep running, and are"
     yield f"{definition.text} {verbs} no longer managed by polity."
     states = inspection.find(definition.units)
@@ -119,7 +119,7 @@ def _after_keep_running(definition: Definition) -> Iterator[str]:
         yield f"After the next boot, polity will not bring up {', '.join(lost)}."
 
 
-def _after_stop(definition: Definition) -> Iterator[str]:
+def _describe_stopped(definition: Definition) -> Iterator[str]:
     verbs = "is stopped, and is" if len(definition.members) == 1 else "are stopped, and are"
     yield f"{definition.text} {verbs} no longer managed by polity on this node."
     for unit, state in inspection.find(definition.units).items():

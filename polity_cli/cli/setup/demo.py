@@ -31,8 +31,8 @@ from polity_cli.system import processes
 from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import start_thread
 
-_SMALLEST = 3
-_LARGEST = 50
+_MIN_NODES = 3
+_MAX_NODES = 50
 _WAIT_LIMIT_S = 60
 """How long the tour waits for the agents to start, or for a line of output from a service."""
 _SERVICE = "run web --wait --lease 3 -- sh -c 'echo serving in term $POLITY_TERM; exec sleep 1d'"
@@ -73,11 +73,11 @@ class UnexpectedResult(Exception):
 
 def run(size: int = 5, *, keep: bool = False, out: TextIO = sys.stdout) -> int:
     """Give the tour with `size` nodes and return the exit code. Raises BadInput, and Unfit without Serf."""
-    if not _SMALLEST <= size <= _LARGEST:
+    if not _MIN_NODES <= size <= _MAX_NODES:
         raise BadInput(
-            f"the tour needs {_SMALLEST} to {_LARGEST} nodes, not {size}",
+            f"the tour needs {_MIN_NODES} to {_MAX_NODES} nodes, not {size}",
             hint="the tour kills a node, and a cluster needs at least 3 voters to survive that"
-            if size < _SMALLEST
+            if size < _MIN_NODES
             else "",
         )
 
@@ -187,13 +187,13 @@ class Tour:
             with self.start(first, _SERVICE) as standby:
                 self.follow(standby, until="standing by")
                 self.show(second, "who web", expect=0)
-                self._show_take_over(holder, standby)
+                self._show_failover(holder, standby)
                 self.show(second, "who web", expect=0)
                 self._show_no_quorum(cluster, standby)
         self.say(f"\n{first.name} is still the leader from the first step:")
         self.show(second, "roles", expect=0)
 
-    def _show_take_over(self, holder: BackgroundRun, standby: BackgroundRun) -> None:
+    def _show_failover(self, holder: BackgroundRun, standby: BackgroundRun) -> None:
         dead = holder.node.name
         successor = standby.node.name
         self.chapter(

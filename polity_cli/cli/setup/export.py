@@ -33,14 +33,14 @@ def export(as_json: bool) -> int:
     """
     with open_invocation("export", Options(as_json=as_json)) as invocation:
         inspection.check_systemd(as_root=False)
-        lines = list(add_commands())
-        notes = not_carried(lines)
-        text = script(lines, notes)
+        commands = list(add_commands())
+        notes = not_carried(commands)
+        text = script(commands, notes)
         if not as_json:
-            _say_notes(notes, has_commands=bool(lines))
+            _say_notes(notes, has_commands=bool(commands))
         if sys.stdout is not None:  # the script must contain the same bytes as the units
             sys.stdout.reconfigure(encoding=sys.getfilesystemencoding())  # type: ignore[union-attr]
-        data = {"roles": [line.role for line in lines], "script": text + "\n", "not_carried": notes}
+        data = {"roles": [command.role for command in commands], "script": text + "\n", "not_carried": notes}
         return invocation.report(Answer(data, text))
 
 

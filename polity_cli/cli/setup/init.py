@@ -73,8 +73,8 @@ def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int
         machine = this_machine(options.access)
         node = decide_node(machine, options.request, None)
         is_first_run = machine.node_file not in machine.config.sources
-        keys = _keys(machine, given, may_create=is_first_run and not machine.is_foreign)
-        if expect is None and is_first_run and not _has_plan(machine):
+        keys = _choose_keys(machine, given, may_create=is_first_run and not machine.is_foreign)
+        if expect is None and is_first_run and not _peer_expects_voters(machine):
             expect = _DEFAULT_VOTERS
         if expect == 1:
             _check_sole_voter(machine, node, is_first_run=is_first_run or first_run.is_unfinished(machine))
@@ -87,7 +87,7 @@ def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int
         )
 
 
-def _keys(machine: LocalMachine, given: list[str], *, may_create: bool) -> list[str]:
+def _choose_keys(machine: LocalMachine, given: list[str], *, may_create: bool) -> list[str]:
     """Return the encryption keys to use. Existing keys are kept, or the node would lose its cluster."""
     current = current_keys(machine)
     if given and (current or machine.peers) and set(current).isdisjoint(given):
@@ -98,7 +98,7 @@ def _keys(machine: LocalMachine, given: list[str], *, may_create: bool) -> list[
     return current or given or ([new_key()] if may_create else [])
 
 
-def _has_plan(machine: LocalMachine) -> bool:
+def _peer_expects_voters(machine: LocalMachine) -> bool:
     return any(expect_tag(machine.settings.namespace) in peer.tags for peer in machine.peers)
 
 

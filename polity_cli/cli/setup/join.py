@@ -26,10 +26,10 @@ from polity_cli.setup.scout import ClosedPort
 from polity_cli.system.clock import Deadline
 from polity_cli.system.interfaces import is_local
 
-_SEEDS = 3
-_SILENT_S = 2.0
+_MAX_SEEDS = 3
+_STDIN_NOTICE_AFTER_S = 2.0
 _RETRY_S = 1.0
-"""About the time that `polity init` takes to start Serf."""
+"""The pause between attempts. It is about the time that `polity init` takes to start Serf."""
 
 
 @click.command(
@@ -80,7 +80,7 @@ def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options:
             if member.status == MemberStatus.ALIVE and machine.settings.namespace in member.tags
         ]
         more = [other for other in others if other not in (target, node.address) and not is_local(other.host)]
-        seeds = [str(address) for address in (typed, *sorted(more))][:_SEEDS]
+        seeds = [str(address) for address in (typed, *sorted(more))][:_MAX_SEEDS]
         changes = plan_changes(machine, node, admission.keys, seeds=seeds)
         return invocation.report(set_up(machine, node, changes, options, target))
 
@@ -88,16 +88,16 @@ def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options:
 def _admit_when_up(attempt: Callable[[], JoinAdmission], timeout_s: float) -> JoinAdmission:
     """Wait until `polity init` has run on the other node, so that all nodes can be set up at once."""
     deadline = Deadline(timeout_s)
-    said = ""
+    last_error = ""
     while True:
         try:
             return attempt()
         except (ClosedPort, NotFounded) as error:
             if deadline.left_s() <= _RETRY_S:
                 raise
-            if str(error) != said:
-                said = str(error)
-                say(f"polity: {said}; waiting up to {deadline.left_s():.0f} s for `polity init` there")
+            if str(error) != last_error:
+                last_error = str(error)
+                say(f"polity: {last_error}; waiting up to {deadline.left_s():.0f} s for `polity init` there")
         time.sleep(_RETRY_S)
 
 
@@ -105,7 +105,7 @@ def _ask_for_key() -> list[str]:
     if sys.stdin is None:
         return parse_keys(b"")
     if not sys.stdin.isatty():
-        if not select.select([sys.stdin], [], [], _SILENT_S)[0]:
+        if not select.select([sys.stdin], [], [], _STDIN_NOTICE_AFTER_S)[0]:
             say("polity: reading the cluster's key from stdin; use `ssh -t` to get a prompt instead")
         return parse_keys(sys.stdin.buffer.read())
     try:

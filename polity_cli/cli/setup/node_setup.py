@@ -123,7 +123,7 @@ def set_up(
 ) -> Answer:
     """Write the files, start the services, and wait until the node works. Raises PolityError."""
     steps = services.plan_steps(machine, node, changes)
-    commands = [" ".join(("systemctl", *words)) for words in (*steps.before, *steps.serf, *steps.agent)]
+    commands = [" ".join(("systemctl", *args)) for args in (*steps.before, *steps.serf, *steps.agent)]
     ordering = stop_order.missing_drop_ins(machine.settings.rpc_addr)
     unit_paths = [*precedence_units.missing(), *ordering]
     note = ". ".join(node.notes)
@@ -140,12 +140,12 @@ def set_up(
         lines += [f"would write {path}" for path in unit_paths]
         lines += [*_preview(changes), *(f"would run {command}" for command in commands)]
         lines += [f"you would need to run: {command}" for command in steps.by_hand]
-        text = "\n".join([*(lines or ["nothing to change"]), _ports(node, changes)])
+        text = "\n".join([*(lines or ["nothing to change"]), _describe_ports(node, changes)])
         return Answer({"outcome": "dry_run", **data}, text, note=note)
     precedence_units.install()
     services.write_drop_ins(ordering)
-    for words in steps.before:
-        systemctl(*words)
+    for args in steps.before:
+        systemctl(*args)
     if original := machine.original:
         terminal.say(f"moved the files of {original.name} to {clone.move_inherited_files(machine, original)}")
     services.write_files(machine, changes)
@@ -161,7 +161,9 @@ def set_up(
                 "check:"
             )
         ]
-        text = "\n".join([*lines, *(f"  {command}" for command in steps.by_hand), _ports(node, changes)])
+        text = "\n".join(
+            [*lines, *(f"  {command}" for command in steps.by_hand), _describe_ports(node, changes)]
+        )
         return Answer({"outcome": "not_started", **data}, text, note=note)
     status = terminal.StatusLine()
     ready = NodeReadiness(
@@ -176,7 +178,7 @@ def set_up(
     finally:
         status.clear()
     first_run.note_end(machine)
-    text = "\n".join([f"{_role(node)}. {_state(progress)}", _ports(node, changes)])
+    text = "\n".join([f"{_describe_node(node)}. {_state(progress)}", _describe_ports(node, changes)])
     note = ". ".join([*node.notes, *warnings, *_advice(machine, node, progress)])
     outcome = "waiting" if progress.found is None else "ready"
     return Answer({"outcome": outcome, **data, "hint": note}, text, note=note)
@@ -189,7 +191,7 @@ def _preview(changes: SetupChanges) -> Iterator[str]:
             yield from (f"  {line}" for line in file.text.splitlines() if line and not line.startswith("#"))
 
 
-def _role(node: NodeSetup) -> str:
+def _describe_node(node: NodeSetup) -> str:
     return f"{node.name} is up at {node.address.short}{'' if node.votes else ', and does not vote'}"
 
 
@@ -209,7 +211,7 @@ def _state(progress: BootstrapProgress) -> str:
     )
 
 
-def _ports(node: NodeSetup, changes: SetupChanges) -> str:
+def _describe_ports(node: NodeSetup, changes: SetupChanges) -> str:
     settings = changes.settings
     ports = [f"{node.address.port} (TCP and UDP) between all nodes"]
     if node.has_agent and (direct := settings.direct or DirectSettings()).enabled:
