@@ -68,29 +68,29 @@ def check_address(
     # Suggest only addresses in the same network. Others may belong to a NAT or Docker interface, which the
     # other nodes cannot reach.
     network = ip_network((host, 64 if ":" in host else 24), strict=False)
-    successors = lasting([each for each in own if ip_address(each.host) in network])
+    replacements = lasting([each for each in own if ip_address(each.host) in network])
 
     def fix_hint(choices: list[OwnAddress]) -> str:
         source = config.source_of("bind")
         if not source.endswith(_NODE_FILE):
             return f"correct `bind` in {source or 'the configuration of Serf'}, and restart Serf"
-        alike = [each.host for each in choices if (":" in each.host) == (":" in host)]
-        new = alike[0] if len(alike) == 1 else "ADDRESS"
+        same_family = [each.host for each in choices if (":" in each.host) == (":" in host)]
+        new = same_family[0] if len(same_family) == 1 else "ADDRESS"
         option = new if port == GOSSIP_PORT else format_address(new, port)
         return f"run `{join_command(config, others) or 'polity init'} --address {shlex.quote(option)}`"
 
     if not is_local(host):
-        has = ", ".join(str(each) for each in own if not each.is_temporary) or "none"
-        text = f"this machine no longer has Serf's address {host}; it has {has}"
+        available = ", ".join(str(each) for each in own if not each.is_temporary) or "none"
+        text = f"this machine no longer has Serf's address {host}; it has {available}"
         yield Finding(
-            "address", FAIL, text, f"restore that address on this machine, or {fix_hint(successors)}"
+            "address", FAIL, text, f"restore that address on this machine, or {fix_hint(replacements)}"
         )
     elif any(each.host == host and each.is_temporary for each in own):
         text = (
             f"Serf's address {host} is temporary, so this node will drop out of the cluster when the "
             "address is removed"
         )
-        yield Finding("address", WARN, text, fix_hint(successors))
+        yield Finding("address", WARN, text, fix_hint(replacements))
     elif is_alone and any(each.host == host for each in own) and (choices := alternatives(host, own)):
         text = f"no node has joined at {host}, and this machine also has {', '.join(map(str, choices))}"
         yield Finding(

@@ -68,14 +68,14 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
     findings += [Finding("disk", FAIL, str(hung), hung.hint)] if is_hung else check_state_dir(settings)
     try:
         with client, connect_to_serf(settings) as serf:
-            findings += _ask_others(client) if is_hung else _check_cluster(settings, serf)
+            findings += _check_without_disk(client) if is_hung else _check_cluster(settings, serf)
             findings += check_keys(serf)
     except SerfError as error:
         findings += _check_absent_serf(settings, error)
     return [*findings, *check_units(), *check_jobs(), check_hook()]
 
 
-def _ask_others(client: Client) -> Iterator[Finding]:
+def _check_without_disk(client: Client) -> Iterator[Finding]:
     """Run the checks that do not need the local disk."""
     with client.session() as session:
         findings = list(check_electorate(session, False, {}, client.settings.reconcile.max_voters))
@@ -97,8 +97,8 @@ def _check_absent_serf(settings: Settings, error: SerfError) -> Iterator[Finding
     if not (isinstance(error, SerfUnreachable) and is_configured):
         yield Finding("serf", FAIL, str(error), error.hint)
         return
-    if copy := suspicion(settings, config):
-        causes = [Finding("machine", FAIL, str(copy), copy.hint)]
+    if clone_error := suspicion(settings, config):
+        causes = [Finding("machine", FAIL, str(clone_error), clone_error.hint)]
     else:
         causes = list(check_address(config, address)) if (address := configured_address(config)) else []
     failure = serf_failure()
@@ -119,9 +119,11 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
     tags = me.tags if me else {}
     config = read_serf_config(settings.rpc_addr)
     # Serf's configuration files may belong to another Serf agent, or be unreadable for this user.
-    copy = Identity(settings.state_dir, settings.namespace, node).copy_error(join_command(config))
-    if copy := copy or (suspicion(settings, config) if config.text("node_name") == node else None):
-        yield Finding("machine", FAIL, str(copy), copy.hint)
+    clone_error = Identity(settings.state_dir, settings.namespace, node).copy_error(join_command(config))
+    if clone_error := clone_error or (
+        suspicion(settings, config) if config.text("node_name") == node else None
+    ):
+        yield Finding("machine", FAIL, str(clone_error), clone_error.hint)
         return
     if me and (address := running_address(config, settings.rpc_addr, me)):
         others = [member for member in members if member.name != node]

@@ -44,7 +44,7 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
     try:
         link = AgentLink(find_agent(serf, settings.state_dir, settings.namespace, node))
     except OSError as error:
-        yield _without_socket(settings, serf, node, error)
+        yield _unreachable_agent_finding(settings, serf, node, error)
         yield from _check_leases(settings, node, members, {node})
         return
     endpoints = {
@@ -56,12 +56,12 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
     question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
     with closing(link):
         deadline = Deadline(ANSWER_S)
-        answered = _answers(link, question, endpoints.keys())
+        answered = _ask_directly(link, question, endpoints.keys())
         # A restarted agent has a new token. The first query makes this node's agent reread it, so retry.
         while (silent := listening - answered.keys()) and deadline.left_s():
             sleep(GOSSIP_TICK_S)
-            answered |= _answers(link, question, silent)
-        seen = _answers(link, ASK_STATUS + node.encode(), answered.keys() - {node})
+            answered |= _ask_directly(link, question, silent)
+        seen = _ask_directly(link, ASK_STATUS + node.encode(), answered.keys() - {node})
     yield from _check_status(node, seen)
     parts = [f"{', '.join(sorted(answered)) or 'no voter'} can be reached directly"]
     advice = []
@@ -124,7 +124,7 @@ def _queries_per_s(left_ms: int) -> float:
     return 2 / min(max(ceil(left_ms / 1000) / 4, 2 * GOSSIP_TICK_S), Bounds().check_s)
 
 
-def _without_socket(settings: Settings, serf: SerfClient, node: str, error: OSError) -> Finding:
+def _unreachable_agent_finding(settings: Settings, serf: SerfClient, node: str, error: OSError) -> Finding:
     """Return the finding for an unreachable `polity agent`.
 
     It is a warning unless this node is meant to work without direct connections.
@@ -219,7 +219,7 @@ def _check_status(node: str, seen: Mapping[str, bytes]) -> Iterator[Finding]:
         )
 
 
-def _answers(link: AgentLink, message: bytes, voters: Collection[str]) -> dict[str, bytes]:
+def _ask_directly(link: AgentLink, message: bytes, voters: Collection[str]) -> dict[str, bytes]:
     """Return the direct answers by node.
 
     Waits until each of `voters` has answered or the agent gives up on it.

@@ -1,4 +1,7 @@
-"""Checks the voter list: the quorum, this node's place on it, and copied or rolled-back ledgers."""
+"""Checks the voter list: the quorum, this node's place on it, and copied or rolled-back ledgers.
+
+The *electorate* is the voter list, its `epoch` is its version, and its `polity` is the cluster ID.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -24,10 +27,13 @@ from polity_cli.transport.spares import spares_in
 Present = dict[str, Page]
 
 _TIMEOUT_S = 5
-"""This is enough for busy hooks. It is also how long the user has to wait if no voter answers."""
+"""How long to wait for the voters.
+
+This is enough for busy hooks. It is also how long the user has to wait if no voter answers.
+"""
 _MANY_VOTERS = 9
 """Lists of up to this size are a deliberate choice, and still fast."""
-_JOIN = (
+_SERF_JOIN_ADVICE = (
     "run `serf join ADDRESS` with the address of another node. If that fails, check that the encryption "
     "keys match and port 7946 (TCP and UDP) is open. To rejoin after each start, set `retry_join` in Serf's "
     "configuration"
@@ -66,7 +72,7 @@ def check_electorate(
         elif is_alone:
             advice = (
                 "to use polity on this machine alone, run `polity found --expect 1`. If this node belongs "
-                f"to a cluster, join it instead: {_JOIN}"
+                f"to a cluster, join it instead: {_SERF_JOIN_ADVICE}"
             )
         yield Finding("electorate", WARN, "the cluster is not bootstrapped yet", advice)
         return
@@ -80,10 +86,10 @@ def check_electorate(
         )
     spares = spares_in(members, electorate)
     tagged = {m.name for m in members if m.is_live_voter} - spares
-    present = roll_call(session, Deadline(_TIMEOUT_S))
-    has_quorum = _quorum_margin(electorate, present) >= 0
+    answers = roll_call(session, Deadline(_TIMEOUT_S))
+    has_quorum = _quorum_margin(electorate, answers) >= 0
     rolled_back = session.rolled_back
-    reports = read_reports(session, {*present, node}, roles=())
+    reports = read_reports(session, {*answers, node}, roles=())
     faults = {name: report.disk_fault for name, report in reports.items() if report.disk_fault}
     for name, fault in faults.items():
         advice = (
@@ -91,43 +97,43 @@ def check_electorate(
             "shows the path. Never delete the ledger, which stores the node's votes"
         )
         yield Finding("writes", FAIL if name == node else WARN, f"{name} cannot write: {fault}", advice)
-    writers = {name: page for name, page in present.items() if name not in faults}
+    writers = {name: page for name, page in answers.items() if name not in faults}
     yield _check_quorum(electorate, writers, status | dict.fromkeys(faults, "cannot write"))
-    forgotten = sorted({e.node for e in electorate.voters} - status.keys() - present.keys())
+    forgotten = sorted({e.node for e in electorate.voters} - status.keys() - answers.keys())
     if is_alone and len(electorate.voters) > 1:
-        yield Finding("alone", FAIL, f"the Serf agent of {node} sees no other node alive", _JOIN)
+        yield Finding("alone", FAIL, f"the Serf agent of {node} sees no other node alive", _SERF_JOIN_ADVICE)
     elif forgotten:
         text = f"still on the voter list, but no longer known to Serf: {', '.join(forgotten)}"
         advice = f"if the node is permanently gone, run `polity voters remove {shell_word(forgotten[0])}`"
         yield Finding("forgotten voters", WARN, text, advice)
     if has_quorum:
-        yield from _check_changed_nodes(electorate, node, present, status)
+        yield from _check_changed_nodes(electorate, node, answers, status)
     if rolled_back:
         yield rollback("set back", rolled_back)
-    yield from _check_copies(electorate, node, present)
-    polities = {name: page.polity for name, page in present.items()}
-    if set(polities.values()) - {NO_POLITY, electorate.polity}:
-        conflict = two_polities(electorate.polity, polities)
+    yield from _check_copies(electorate, node, answers)
+    cluster_ids = {name: page.polity for name, page in answers.items()}
+    if set(cluster_ids.values()) - {NO_POLITY, electorate.polity}:
+        conflict = two_polities(electorate.polity, cluster_ids)
         yield Finding("polities", FAIL, str(conflict), conflict.hint)
-    elif node in present and (votes or any(e.node == node for e in electorate.voters)):
-        yield _check_record(electorate, node, present)
+    elif node in answers and (votes or any(e.node == node for e in electorate.voters)):
+        yield _check_voter_list_version(electorate, node, answers)
     former = [name for name, voter in others.items() if electorate.node_of(voter) == name]
-    former = sorted(name for name in former if name not in present and status.get(name) != MemberStatus.ALIVE)
-    yield from _check_length(electorate, members, max_voters)
+    former = sorted(name for name in former if name not in answers and status.get(name) != MemberStatus.ALIVE)
+    yield from _check_voter_count(electorate, members, max_voters)
     if any(member.name == node and member.is_leaving for member in members):
         text = f"`polity leave` was run on {node}, so it wins no elections"
         yield Finding("enrolment", WARN, text, "to undo that, restart the polity agent")
     elif node in spares:
         yield Finding("enrolment", OK, f"{node} is a spare, and gets a vote when one is needed")
-    elif votes and node in present:
-        yield from _check_is_listed(electorate, node, present[node].voter, has_quorum, former)
-    silent = sorted(tagged - {*present, *rolled_back})
+    elif votes and node in answers:
+        yield from _check_is_listed(electorate, node, answers[node].voter, has_quorum, former)
+    silent = sorted(tagged - {*answers, *rolled_back})
     if silent:
         text = f"{', '.join(silent)}: set up as a voter and alive in Serf, but polity does not answer there"
         yield Finding("silent voters", WARN, text, "run `polity doctor` there")
 
 
-def _check_length(electorate: Electorate, members: Sequence[Node], max_voters: int) -> Iterator[Finding]:
+def _check_voter_count(electorate: Electorate, members: Sequence[Node], max_voters: int) -> Iterator[Finding]:
     """Show how to trim a very long list, which polity does not do by itself."""
     listed = {entry.node for entry in electorate.voters}
     if len(listed) <= max(max_voters, _MANY_VOTERS):
@@ -142,27 +148,27 @@ def _check_length(electorate: Electorate, members: Sequence[Node], max_voters: i
     yield Finding("voter count", WARN, text, advice)
 
 
-def _answering(electorate: Electorate, present: Present) -> int:
+def _count_answering(electorate: Electorate, answers: Present) -> int:
     """Return how many current voters answered. An answer counts only from the voter's listed node."""
     voters = electorate.current.voters
-    return sum(e.node in present and present[e.node].voter == e.voter for e in voters)
+    return sum(e.node in answers and answers[e.node].voter == e.voter for e in voters)
 
 
-def _quorum_margin(electorate: Electorate, present: Present) -> int:
-    return _answering(electorate, present) - electorate.current.q
+def _quorum_margin(electorate: Electorate, answers: Present) -> int:
+    return _count_answering(electorate, answers) - electorate.current.q
 
 
-def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str, str]) -> Finding:
+def _check_quorum(electorate: Electorate, answers: Present, status: Mapping[str, str]) -> Finding:
     voter_set, answering, quorum_margin = (
         electorate.current,
-        _answering(electorate, present),
-        _quorum_margin(electorate, present),
+        _count_answering(electorate, answers),
+        _quorum_margin(electorate, answers),
     )
     text = f"{answering} of {voter_set.n} voters answer, the quorum is {voter_set.q}"
     silent = ", ".join(
         f"{e.node} ({status.get(e.node, 'unknown to Serf')})"
         for e in sorted(voter_set.voters, key=lambda e: e.node)
-        if e.node not in present or present[e.node].voter != e.voter
+        if e.node not in answers or answers[e.node].voter != e.voter
     )
     if "cannot write" in status.values():
         text = (
@@ -194,18 +200,18 @@ def _check_quorum(electorate: Electorate, present: Present, status: Mapping[str,
 
 
 def _check_changed_nodes(
-    electorate: Electorate, node: str, present: Present, status: Mapping[str, str]
+    electorate: Electorate, node: str, answers: Present, status: Mapping[str, str]
 ) -> Iterator[Finding]:
     """Warn about other listed nodes that were retired, renamed or given a new disk."""
     others = sorted({e.node for e in electorate.voters} - {node})
-    left = [name for name in others if status.get(name) == MemberStatus.LEFT and name not in present]
+    left = [name for name in others if status.get(name) == MemberStatus.LEFT and name not in answers]
     if left:
         advice = "start Serf there again; if the node was retired or renamed, run `polity voters sync` here"
         yield Finding(
             "left voters", WARN, f"{', '.join(left)}: left Serf, but still on the voter list", advice
         )
     replaced = [
-        name for name in others if name in present and electorate.node_of(present[name].voter) is None
+        name for name in others if name in answers and electorate.node_of(answers[name].voter) is None
     ]
     if replaced:
         text = (
@@ -254,10 +260,10 @@ def _check_is_listed(
     yield Finding("enrolment", FAIL, text, advice)
 
 
-def _check_copies(electorate: Electorate, node: str, present: Present) -> Iterator[Finding]:
+def _check_copies(electorate: Electorate, node: str, answers: Present) -> Iterator[Finding]:
     """Report nodes that answer with the voter id of another node, because a ledger was copied."""
     nodes_of: dict[bytes, set[str]] = {e.voter: {e.node} for e in electorate.voters}
-    for name, page in present.items():
+    for name, page in answers.items():
         nodes_of.setdefault(page.voter, set()).add(name)
     for voter, names in sorted(nodes_of.items()):
         if len(names) == 1:
@@ -281,18 +287,18 @@ def _check_copies(electorate: Electorate, node: str, present: Present) -> Iterat
         )
 
 
-def _check_record(electorate: Electorate, node: str, present: Present) -> Finding:
+def _check_voter_list_version(electorate: Electorate, node: str, answers: Present) -> Finding:
     """Check that this node's voter has the same voter list as the other listed voters."""
-    listed = {e.node for e in electorate.voters}.intersection(present)
-    mine = present[node]
-    newest = max(present[name].epoch for name in listed | {node})
-    records = {present[name].digest for name in listed if present[name].epoch == newest}
+    listed = {e.node for e in electorate.voters}.intersection(answers)
+    mine = answers[node]
+    newest = max(answers[name].epoch for name in listed | {node})
+    digests = {answers[name].digest for name in listed if answers[name].epoch == newest}
     if mine.epoch < newest or not mine.polity:
         text = f"{node} has voter list version {mine.epoch}, but other nodes have version {newest}"
         return Finding(
             "record", WARN, text, "no action is needed: the next operation on this node updates the list"
         )
-    if len(records | {mine.digest}) > 1:
+    if len(digests | {mine.digest}) > 1:
         text = f"the voters have different copies of voter list version {newest}"
         advice = (
             "a ledger (a node's record of votes) was modified or copied; compare the output of "

@@ -12,7 +12,7 @@ from polity_cli.status.survey import StatusSurvey
 from polity_cli.system.clock import Deadline
 
 _TIMEOUT_S = 10.0
-"""Slow hooks need 6 s to list a hundred roles."""
+"""The timeout for listing the roles. Slow hooks need 6 s to list a hundred roles."""
 
 
 def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:

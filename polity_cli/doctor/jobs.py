@@ -14,28 +14,33 @@ from polity_cli.system.unit_files import read
 
 def check_jobs() -> Iterator[Finding]:
     for units in JobUnits.all() if systemd.is_running() else ():
-        again = f"run `polity job add` again; `systemctl cat {units.service}` shows the current options"
+        add_again_hint = (
+            f"run `polity job add` again; `systemctl cat {units.service}` shows the current options"
+        )
         if (job := units.definition()) is None:
             yield Finding(
                 "jobs",
                 WARN,
                 f"{units.service} was modified after `polity job add` wrote it, or cannot be read",
-                again,
+                add_again_hint,
             )
             continue
-        problems = [*problems_of(job), *((problem, again) for problem in _wrong_times(units, job))]
+        problems = [
+            *problems_of(job),
+            *((problem, add_again_hint) for problem in _schedule_problems(units, job)),
+        ]
         for problem, advice in problems:
             yield Finding("jobs", WARN, f"the job {job.role}: {problem}", advice)
         if not problems:
             yield Finding("jobs", OK, f"{job.role} runs at {job.schedule}")
 
 
-def _wrong_times(units: JobUnits, job: JobDefinition) -> Iterator[str]:
+def _schedule_problems(units: JobUnits, job: JobDefinition) -> Iterator[str]:
     if job.since > time():
         yield "it was added while the clock was ahead, so a missed run may go unnoticed"
         return
     try:
-        if _times(read(path_of(units.timer))) != _times(units.timer_text(job)):
+        if _calendar_lines(read(path_of(units.timer))) != _calendar_lines(units.timer_text(job)):
             yield (
                 "its timer differs from its schedule, because the timer was edited or the time zone rules "
                 "changed"
@@ -44,5 +49,5 @@ def _wrong_times(units: JobUnits, job: JobDefinition) -> Iterator[str]:
         yield str(error)
 
 
-def _times(timer: str) -> set[str]:
+def _calendar_lines(timer: str) -> set[str]:
     return {line for line in timer.splitlines() if line.startswith("OnCalendar=")}

@@ -7,7 +7,10 @@ from polity_cli.errors import SerfRequestError, SerfTimeout
 from polity_cli.serf.client import SerfClient
 
 _TIMEOUT_S = 1.0
-"""Enough for 200 nodes. Serf itself would wait 3 s or more for a node that is silent."""
+"""The timeout for listing the keys.
+
+It is enough for 200 nodes. Serf itself would wait 3 s or more for a node that is silent.
+"""
 
 
 def check_keys(serf: SerfClient) -> Iterator[Finding]:

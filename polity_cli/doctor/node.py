@@ -33,7 +33,7 @@ _BUSY_TIMEOUT_S = 8.0
 _SLOW_MS = 500
 # How long to wait after the first answer, in case a second program with the same node name answers too.
 _MORE_ANSWERS_S = 0.1
-_VOLATILE = ("tmpfs", "ramfs")
+_VOLATILE_FILE_SYSTEMS = ("tmpfs", "ramfs")
 
 
 def check_state_dir(settings: Settings) -> Iterator[Finding]:
@@ -53,7 +53,7 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
     kind = _file_system(existing)
     space = report_on_space(existing)
     free_mb = space.free_bytes >> 20
-    if kind in _VOLATILE:
+    if kind in _VOLATILE_FILE_SYSTEMS:
         yield Finding(
             "state directory",
             WARN,
@@ -112,7 +112,7 @@ def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding
             yield Finding("ledger", WARN if votes else OK, f"{path} does not exist yet", advice)
             return
         damage = ledger.check()
-        polity = NO_POLITY if damage else ledger.me().polity
+        cluster = NO_POLITY if damage else ledger.me().polity
         ledger.close()
     except LedgerError as error:
         yield Finding("ledger", FAIL, str(error), error.hint)
@@ -126,7 +126,7 @@ def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding
         )
     else:
         yield Finding("ledger", OK, path)
-    for record, report in reports_on(path, polity):
+    for record, report in reports_on(path, cluster):
         yield Finding(
             "rescue",
             WARN,
@@ -151,7 +151,7 @@ def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: 
     if not answers:
         answers, took_ms = _ask_voter(settings, serf, node, timeout_s)
     if not answers:
-        yield _silence(settings, node, program, has_ledger, timeout_s)
+        yield _no_answer_finding(settings, node, program, has_ledger, timeout_s)
         return
     if len(answers) > 1:
         text = f"one query to {node} received {len(answers)} answers"
@@ -222,7 +222,9 @@ def _voting_program(settings: Settings, serf: SerfClient, node: str) -> str:
     return "polity agent"
 
 
-def _silence(settings: Settings, node: str, program: str, has_ledger: bool, waited_s: float) -> Finding:
+def _no_answer_finding(
+    settings: Settings, node: str, program: str, has_ledger: bool, waited_s: float
+) -> Finding:
     """Return the finding that this node's own voter does not answer, with the probable cause."""
     option = namespace_option(settings.namespace)
     text = f"the {program} of {node} has not answered within {waited_s:.0f} s"
@@ -263,8 +265,8 @@ def _check_answer(settings: Settings, node: str, payload: bytes, took_ms: float)
             "voter", FAIL, text, "check whether another Serf event handler answers polity's queries"
         )
         return
-    polity = "not in a cluster yet" if reply.polity == NO_POLITY else f"in cluster {reply.polity.hex()}"
-    text = f"answers in {took_ms:.0f} ms as {reply.voter.hex()}, {polity}"
+    cluster = "not in a cluster yet" if reply.polity == NO_POLITY else f"in cluster {reply.polity.hex()}"
+    text = f"answers in {took_ms:.0f} ms as {reply.voter.hex()}, {cluster}"
     if took_ms > _SLOW_MS:
         advice = "Serf runs its event handlers one at a time: look for a slow one in its log"
         yield Finding("voter", WARN, text, advice)

@@ -12,7 +12,7 @@ from polity_cli.notify.channel import read_url
 from polity_cli.watch.sinks import DeliveryFailed
 
 _RELOAD = "`systemctl reload polity`"
-_ON_VOTERS = f"add the same [notify] table to polity.toml on every voter, and run {_RELOAD} there"
+_CONFIGURE_VOTERS_HINT = f"add the same [notify] table to polity.toml on every voter, and run {_RELOAD} there"
 
 
 def check_notify(settings: Settings, session: Session) -> Iterator[Finding]:
@@ -25,10 +25,10 @@ def check_notify(settings: Settings, session: Session) -> Iterator[Finding]:
                 read_url(path)
         except DeliveryFailed as error:
             yield Finding("notify", WARN, str(error), f"save the URL in that file, and run {_RELOAD}")
-    yield Finding("notify", *_verdict(settings, session))
+    yield Finding("notify", *_check_senders(settings, session))
 
 
-def _verdict(settings: Settings, session: Session) -> tuple[str, str, str]:
+def _check_senders(settings: Settings, session: Session) -> tuple[str, str, str]:
     node, voters = session.node, peers.living_voters(session)
     if settings.direct is not None and not settings.direct.enabled:
         text = "without direct connections, each voter sends its own copy of every notification"
@@ -51,12 +51,12 @@ def _verdict(settings: Settings, session: Session) -> tuple[str, str, str]:
         return (
             WARN,
             f"no voter sends notifications, and {node} cannot send them because it is not a voter",
-            _ON_VOTERS,
+            _CONFIGURE_VOTERS_HINT,
         )
     if len(senders) == 1 < len(voters):
         return (
             WARN,
             f"only {senders[0]} sends notifications, so you will not be notified if that node fails",
-            _ON_VOTERS,
+            _CONFIGURE_VOTERS_HINT,
         )
     return OK, f"notifications are sent by one of: {', '.join(senders)}", ""

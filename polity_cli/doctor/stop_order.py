@@ -23,13 +23,13 @@ from polity_cli.system.interfaces import interface_towards, link_kind, own_addre
 from polity_cli.system.systemd import ActiveState, State
 from polity_cli.system.unit_files import read
 
-_CHECK = "shutdown"
+_CHECK_NAME = "shutdown"
 _AGENT = "polity.service"
 _UNITS = (_AGENT, "polity-service@.service", "polity-job@.service", "polity-job-manual@.service")
 """Ordering only the agent is not enough: systemd ignores the order through a unit that is not running."""
 _NETWORK = "network.target"
 _DROP_IN = "10-polity-serf.conf"
-_HEAD = "# From polity, so that a shutdown stops Serf and the network only after the services.\n"
+_DROP_IN_HEADER = "# From polity, so that a shutdown stops Serf and the network only after the services.\n"
 _RISK = "so a service that stops slowly can lose its lease and be killed"
 _TUNNEL_KINDS = (
     *("wireguard", "tun", "ovpn", "ovpn-dco", "ppp", "xfrm", "vti", "vti6", "vxlan", "geneve"),
@@ -49,7 +49,7 @@ def missing_drop_ins(rpc_addr: str) -> dict[str, str]:
     # Waiting for a unit that is still starting could block the agent, if that unit waits for this command.
     if earlier[unit]["ActiveState"] != ActiveState.ACTIVE:
         return {}
-    text = f"{_HEAD}[Unit]\nAfter={unit} {_NETWORK}\n"
+    text = f"{_DROP_IN_HEADER}[Unit]\nAfter={unit} {_NETWORK}\n"
     paths = [f"{systemd.FOLDER}/{name}.d/{_DROP_IN}" for name in _UNITS]
     return {path: text for path in paths if read(path) != text}
 
@@ -69,7 +69,7 @@ def check_stop_order(rpc_addr: str, me: Member, members: Sequence[Member]) -> It
             yield from _check_serf_unit(unit, earlier)
         elif process and not _has_drop_in("serf", earlier):
             yield Finding(
-                _CHECK,
+                _CHECK_NAME,
                 WARN,
                 f"Serf has no systemd service of its own, and a shutdown may stop it first, {_RISK}",
                 "run Serf as serf.service. If it runs in a container, replace NAME with the unit that stops "
@@ -78,7 +78,7 @@ def check_stop_order(rpc_addr: str, me: Member, members: Sequence[Member]) -> It
         for tunnel in _tunnels(me, members):
             if not (_has_drop_in(tunnel, earlier) or _is_stopped_by_any(tunnel, earlier)):
                 yield Finding(
-                    _CHECK,
+                    _CHECK_NAME,
                     WARN,
                     f"this node uses the tunnel {tunnel}, which a shutdown may stop before polity, {_RISK}",
                     f"replace NAME with the unit that provides {tunnel}, and run "
@@ -94,7 +94,7 @@ def _check_serf_unit(unit: str, before_agent: Mapping[str, State]) -> Iterator[F
         advice = f"change {unit} so that it does not start after {cause}, and run `polity doctor` again"
     else:
         advice = "run the `polity init` or `polity join` command of this node again, which adds the ordering"
-    yield Finding(_CHECK, WARN, f"a shutdown may stop {what} before polity, {_RISK}", advice)
+    yield Finding(_CHECK_NAME, WARN, f"a shutdown may stop {what} before polity, {_RISK}", advice)
 
 
 def _service_of(process: Path) -> str:
@@ -139,12 +139,12 @@ def _has_drop_in(subject: str, units: Mapping[str, State]) -> bool:
     running = {name for name, state in units.items() if not systemd.is_down(state)}
     for state in units.values():
         for path in systemd.names_in(state["DropInPaths"]):
-            if os.path.basename(path) == f"after-{subject}.conf" and running & _after_in(path):
+            if os.path.basename(path) == f"after-{subject}.conf" and running & _read_after_units(path):
                 return True
     return False
 
 
-def _after_in(path: str) -> set[str]:
+def _read_after_units(path: str) -> set[str]:
     settings = [line.partition("=") for line in read(path).splitlines()]
     return {name for key, _, value in settings if key.strip() == "After" for name in value.split()}
 

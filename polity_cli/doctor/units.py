@@ -15,7 +15,10 @@ from polity_cli.units.supervisor.record import Mode
 from polity_cli.wire.managed_services import Effect
 
 _WAIT_LIMIT_S = 5.0
-"""Enough for a supervisor that is just starting, or replacing itself."""
+"""How long to wait for a supervisor's state.
+
+It is enough for a supervisor that is just starting, or replacing itself.
+"""
 
 
 def check_units() -> Iterator[Finding]:
@@ -24,7 +27,7 @@ def check_units() -> Iterator[Finding]:
     for service in ManagedService.all():
         text = service.definition().text
         try:
-            problems = [*_problems_of_members(service), *_problems_of_supervisor(service)]
+            problems = [*_problems_of_resources(service), *_problems_of_supervisor(service)]
         except (Unfit, OSError) as error:
             problems = [
                 Finding("units", WARN, f"cannot inspect {text}: {error}", "run `polity doctor` as root")
@@ -32,7 +35,7 @@ def check_units() -> Iterator[Finding]:
         yield from problems or [Finding("units", OK, f"{text} may run only while this node holds its role")]
 
 
-def _problems_of_members(service: ManagedService) -> Iterator[Finding]:
+def _problems_of_resources(service: ManagedService) -> Iterator[Finding]:
     definition = service.definition()
     states = inspection.look(definition.units)
     problems = list(inspection.inspect(service, definition, states))
