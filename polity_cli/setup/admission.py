@@ -110,8 +110,8 @@ def _check_polity(
     machine: LocalMachine, node: NodeSetup, seed: GossipAddress, admission: JoinAdmission
 ) -> None:
     namespace = machine.settings.namespace
-    everybody = [*admission.members, *([machine.serf.me] if machine.serf else [])]
-    if not any(m.tags.get(namespace) == VOTER_TAG or expect_tag(namespace) in m.tags for m in everybody):
+    all_members = [*admission.members, *([machine.serf.me] if machine.serf else [])]
+    if not any(m.tags.get(namespace) == VOTER_TAG or expect_tag(namespace) in m.tags for m in all_members):
         raise NotFounded(
             f"polity is not set up in the Serf cluster at {seed.short}", hint="run `polity init` there first"
         )

@@ -10,7 +10,7 @@ from polity_cli.jobs.definition import options_in
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 
-_START = """\
+_SCRIPT_START = """\
 #!/bin/sh
 (
 # From `polity export`. Within parentheses, a script that is cut short does nothing."""
@@ -21,7 +21,7 @@ trap 'exit 130' INT
 unset SERF_RPC_ADDR POLITY_RPC_AUTH_FILE POLITY_STATE_DIR POLITY_NAMESPACE POLITY_CONFIG
 failures=
 failed() { failures="${failures:+$failures, }$1"; }"""
-_END = """\
+_SCRIPT_END = """\
 if [ -n "$failures" ]; then
     printf 'polity: `add` has failed for: %s\\n' "$failures" >&2
     echo '  fix the errors above, and run this script again' >&2
@@ -51,14 +51,17 @@ def add_commands() -> Iterator[AddCommand]:
             yield AddCommand(job.role, ["polity", *job.add_args()], job.options)
 
 
-def script(lines: Sequence[AddCommand], not_carried: Sequence[str]) -> str:
+def script(additions: Sequence[AddCommand], not_carried: Sequence[str]) -> str:
     """Return a POSIX shell script that is safe to read from stdin. It continues if a command fails."""
-    comments = [_START]
+    comments = [_SCRIPT_START]
     if not_carried:
         comments.append("# Not included:")
         comments += [_comment(f"  {note}") for note in not_carried]
-    commands = [f"{' '.join(map(_word, line.args))} || failed {_quoted(line.role)}" for line in lines]
-    parts = ["\n".join(comments), _PREPARATION, "\n".join(commands) or "# No services or jobs.", _END]
+    commands = [
+        f"{' '.join(map(_quote_argument, addition.args))} || failed {_quoted(addition.role)}"
+        for addition in additions
+    ]
+    parts = ["\n".join(comments), _PREPARATION, "\n".join(commands) or "# No services or jobs.", _SCRIPT_END]
     return "\n\n".join(parts)
 
 
@@ -67,7 +70,7 @@ def _comment(text: str) -> str:
     return "# " + "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
 
 
-def _word(arg: str) -> str:
+def _quote_argument(arg: str) -> str:
     """Quote an argument for the shell. In `--option=value`, only the value is quoted."""
     option = re.fullmatch(r"(--[a-z-]+=)(.*)", arg, re.DOTALL)
     return option[1] + _quoted(option[2]) if option else _quoted(arg)

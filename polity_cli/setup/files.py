@@ -2,6 +2,8 @@
 
 polity owns `polity-node.json`. In `polity.json` and `polity.toml`, it preserves the operator's settings. It
 does not modify any other Serf configuration file.
+
+A machine `is_foreign` if the operator, rather than polity, has configured its Serf agent.
 """
 
 import json
@@ -25,7 +27,7 @@ from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.transport.spares import auto_tag
 from polity_cli.voter.serf_handlers import event_handlers, is_hook_handler, member_handler
 
-_FIRST_SETTINGS = {
+_INITIAL_SERF_SETTINGS = {
     # With Serf's defaults, nodes that start together or were partitioned take half a minute to connect.
     "retry_interval": "2s",
     "reconnect_interval": "2s",
@@ -74,7 +76,7 @@ def plan_changes(
             rpc_auth_file=os.path.join(os.path.dirname(machine.paths.config), "rpc-token")
         )
     has_new_key = keys != configured_keys(config)
-    tags = _tags(machine, node, expect, is_other_cluster=keys != current_keys(machine))
+    tags = _plan_tags(machine, node, expect, is_other_cluster=keys != current_keys(machine))
     serf_files = {
         machine.node_file: _node_settings(machine, node, keys, seeds),
         machine.voter_file: _voter_settings(machine, node, settings),
@@ -105,7 +107,9 @@ def is_public(path: str) -> bool:
     return os.path.exists(path) and bool(os.stat(path).st_mode & stat.S_IRWXO)
 
 
-def _tags(machine: LocalMachine, node: NodeSetup, expect: int, *, is_other_cluster: bool) -> dict[str, str]:
+def _plan_tags(
+    machine: LocalMachine, node: NodeSetup, expect: int, *, is_other_cluster: bool
+) -> dict[str, str]:
     config, namespace = machine.config, machine.settings.namespace
     current = config.tags()
     # After a mistaken `polity init`, the node's --expect value does not apply to the cluster that it joins.
@@ -115,8 +119,8 @@ def _tags(machine: LocalMachine, node: NodeSetup, expect: int, *, is_other_clust
     tags = {namespace: VOTER_TAG if node.votes else "", expect_tag(namespace): planned}
     if auto_tag(namespace) in current:  # a tags_file keeps the tag of an earlier `polity agent --vote`
         tags[auto_tag(namespace)] = ""
-    foreign = config.without(machine.node_file, machine.voter_file)
-    if not node.votes and not config.text("tags_file") and namespace in foreign.tags():
+    operator_config = config.without(machine.node_file, machine.voter_file)
+    if not node.votes and not config.text("tags_file") and namespace in operator_config.tags():
         raise BadInput(
             f"Serf's own configuration has the tag {namespace}={VOTER_TAG}",
             hint="remove the tag from `tags` in Serf's configuration files or from its -tag option "
@@ -146,7 +150,7 @@ def _node_settings(
         new |= {"node_name": node.name, "bind": str(node.address)}
         snapshot = os.path.join(os.path.dirname(machine.paths.keyring), "snapshot")
         rpc_addr = "" if settings.rpc_addr == DEFAULT_RPC_ADDR else settings.rpc_addr
-        first = _FIRST_SETTINGS | {
+        first = _INITIAL_SERF_SETTINGS | {
             "snapshot_path": snapshot,
             "rpc_addr": rpc_addr,
             "rpc_auth": settings.rpc_auth,
@@ -168,9 +172,11 @@ def _voter_settings(machine: LocalMachine, node: NodeSetup, settings: Settings) 
     elsewhere = machine.config.without(machine.voter_file).entries("event_handlers")
     # A voter that is still listed must keep answering, or there may be no quorum for its own removal.
     electorate = machine.electorate(node.name)
-    answers = node.votes or (electorate is not None and any(e.node == node.name for e in electorate.voters))
+    must_answer = node.votes or (
+        electorate is not None and any(e.node == node.name for e in electorate.voters)
+    )
     if not node.has_agent and not any(is_hook_handler(h, settings.namespace) for h in elsewhere):
-        handlers += event_handlers(settings) if answers else [member_handler(settings)]
+        handlers += event_handlers(settings) if must_answer else [member_handler(settings)]
     return new | ({"event_handlers": handlers} if handlers else {})
 
 

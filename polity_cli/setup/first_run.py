@@ -16,12 +16,12 @@ _VALID_S = 3600
 
 def note_begin(machine: LocalMachine) -> None:
     with suppress(OSError):  # writing the configuration files will report the cause
-        _note(machine).touch()
+        _marker_path(machine).touch()
 
 
 def note_end(machine: LocalMachine) -> None:
     with suppress(OSError):
-        _note(machine).unlink()
+        _marker_path(machine).unlink()
 
 
 def is_unfinished(machine: LocalMachine) -> bool:
@@ -29,11 +29,11 @@ def is_unfinished(machine: LocalMachine) -> bool:
     if machine.serf is not None and machine.serf.others:
         return False
     try:
-        return 0 <= time() - _note(machine).stat().st_mtime < _VALID_S
+        return 0 <= time() - _marker_path(machine).stat().st_mtime < _VALID_S
     except OSError:
         return False
 
 
-def _note(machine: LocalMachine) -> Path:
+def _marker_path(machine: LocalMachine) -> Path:
     """Return the path of the marker file. Serf ignores it, because its name does not end in .json."""
     return Path(f"{machine.node_file}.founding")

@@ -24,7 +24,7 @@ from polity_cli.setup.keys import KEYRING
 from polity_cli.system import systemd
 
 AGENT_UNIT = "polity.service"
-_IDENTITY = (
+_IDENTITY_SETTINGS = (
     *("node_name", "bind", "interface", "advertise", "encrypt_key", "keyring_file"),
     *("start_join", "retry_join", "discover", "snapshot_path"),
 )
@@ -101,7 +101,7 @@ class LocalMachine(NamedTuple):
         # That counts as configured only if the node has joined a cluster.
         others = self.serf.others if self.serf else ()
         has_joined = any(member.status != MemberStatus.LEFT for member in others)
-        return has_joined or any(map(self.config.without(self.node_file).source_of, _IDENTITY))
+        return has_joined or any(map(self.config.without(self.node_file).source_of, _IDENTITY_SETTINGS))
 
 
 def inspect_machine(paths: Paths, access: SerfAccess | None = None) -> LocalMachine:

@@ -47,15 +47,15 @@ def decide_node(machine: LocalMachine, request: SetupRequest, seed: GossipAddres
     has_hook = any(is_hook_handler(handler, namespace) for handler in config.entries("event_handlers"))
     votes = (is_new or has_tag) if request.votes is None else request.votes
     # A non-voter that was set up with --hook may have no hook handler, so detect it by its disabled agent.
-    is_bare = (
+    is_hook_non_voter = (
         not is_new and not has_tag and machine.agent_unit is not None and not machine.agent_unit.is_enabled
     )
-    has_agent = not (has_hook or is_bare) if request.has_agent is None else request.has_agent
+    has_agent = not (has_hook or is_hook_non_voter) if request.has_agent is None else request.has_agent
     if request.has_http and not has_agent:
         raise BadInput("--http needs `polity agent`, but this node uses polity-hook", hint="use --agent")
-    name = check_name(_name(machine, request.name), "node name", MAX_NODE_BYTES)
+    name = check_name(_choose_name(machine, request.name), "node name", MAX_NODE_BYTES)
     current = _current_address(machine)
-    address = _address(machine, request.address, current, seed)
+    address = _choose_address(machine, request.address, current, seed)
     note = own_address.note(address.host, is_guess=request.address is None and current is None)
     notes = (*([note] if note else []), *_stale_listeners(machine, address))
     return NodeSetup(name, address, has_agent, votes, request.has_http, notes)
@@ -76,25 +76,25 @@ def _stale_listeners(machine: LocalMachine, address: GossipAddress) -> Iterator[
                 )
 
 
-def _name(machine: LocalMachine, given: str | None) -> str:
+def _choose_name(machine: LocalMachine, given: str | None) -> str:
     configured = machine.config.text("node_name")
     if machine.is_foreign:
         name = configured or (machine.serf.me.name if machine.serf else socket.gethostname())
         if given not in (None, name):
-            raise _conflict("--name", f"is called {name}")
+            raise _conflict_error("--name", f"is called {name}")
         return name
     if given is None and not configured and socket.gethostname().partition(".")[0] == "localhost":
         raise BadInput("this machine is called localhost", hint="choose a unique node name with --name")
     return (configured or socket.gethostname()) if given is None else given
 
 
-def _address(
+def _choose_address(
     machine: LocalMachine, given: str | None, current: GossipAddress | None, seed: GossipAddress | None
 ) -> GossipAddress:
     wanted = None if given is None else own_address.by_option(given, current, seed)
     if machine.is_foreign and current is not None:
         if wanted not in (None, current):
-            raise _conflict("--address", f"has the address {current}")
+            raise _conflict_error("--address", f"has the address {current}")
         return current
     address = wanted or current or GossipAddress(own_address.by_routes(seed))
     if not is_local(address.host):
@@ -121,7 +121,7 @@ def _current_address(machine: LocalMachine) -> GossipAddress | None:
     return None
 
 
-def _conflict(option: str, fact: str) -> BadInput:
+def _conflict_error(option: str, fact: str) -> BadInput:
     return BadInput(
         f"Serf is already set up, and this node {fact}",
         hint=f"omit {option}, or change Serf's configuration yourself; polity does not overwrite it",

@@ -23,7 +23,7 @@ from polity_cli.system.systemd import State, UnitFileState
 from polity_cli.system.unit_files import read
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 
-_OF_THE_NODE = (*LOCATION, "interface")
+_NODE_SPECIFIC_OPTIONS = (*LOCATION, "interface")
 _PACKAGE_DIRECTORIES = ("/lib/", "/usr/lib/")
 _OWN_DROP_IN = re.compile(r"zz-polity(-.*)?\.conf|10-polity-(precedence|serf)\.conf")
 _CRONTABS = ("/etc/crontab", "/etc/cron.d/*", "/var/spool/cron/crontabs/*")
@@ -37,7 +37,7 @@ def not_carried(lines: Sequence[AddCommand]) -> list[str]:
     return [
         *_without_add_command(),
         *_files_of_units(),
-        *_idle_supervisors(),
+        *_stopped_supervisors(),
         *_changes_to_jobs(),
         *_files_for_jobs(),
         *_values_of_this_node(lines),
@@ -64,11 +64,11 @@ def _jobs() -> Iterator[tuple[JobUnits, JobDefinition]]:
 
 def _files_of_units() -> Iterator[str]:
     roles: dict[str, str] = {}
-    members: set[str] = set()
+    resources: set[str] = set()
     for service in ManagedService.all():
         if SupervisorCommand.of(service.command()).program:
             definition = service.definition()
-            members.update(definition.units)
+            resources.update(definition.units)
             roles |= dict.fromkeys([*definition.units, service.supervisor], definition.role)
     for units, job in _jobs():
         roles |= dict.fromkeys([units.service, units.manual, units.timer], job.role)
@@ -79,7 +79,7 @@ def _files_of_units() -> Iterator[str]:
         files = [f"{path}: a drop-in" for path in _drop_ins(unit, state)]
         files += [f"{path}: an environment file" for path in _environment_files(state)]
         source = state["SourcePath"] or state["FragmentPath"]
-        if unit in members and source and not source.startswith(_PACKAGE_DIRECTORIES):
+        if unit in resources and source and not source.startswith(_PACKAGE_DIRECTORIES):
             files.insert(0, f"{source}: the unit {unit}")
         for file in files:
             users[file].add(role)
@@ -102,7 +102,7 @@ def _environment_files(state: State) -> Iterator[str]:
             yield path
 
 
-def _idle_supervisors() -> Iterator[str]:
+def _stopped_supervisors() -> Iterator[str]:
     services = [
         service for service in ManagedService.all() if SupervisorCommand.of(service.command()).program
     ]
@@ -131,14 +131,14 @@ def _settings_in(unit_text: str) -> set[str]:
 
 def _files_for_jobs() -> Iterator[str]:
     if JobUnits.all():
-        for path in _matches(_READ_BY_JOBS):
+        for path in _expand_globs(_READ_BY_JOBS):
             if _SETTING.search(read(path)):
                 yield f"{path}: settings that apply to jobs"
 
 
 def _values_of_this_node(lines: Sequence[AddCommand]) -> Iterator[str]:
     for line in lines:
-        names = [f"--{name.replace('_', '-')}" for name in line.options if name in _OF_THE_NODE]
+        names = [f"--{name.replace('_', '-')}" for name in line.options if name in _NODE_SPECIFIC_OPTIONS]
         if names:
             yield f"{line.role} uses {', '.join(names)}: another node may need other values"
 
@@ -165,11 +165,11 @@ def _serf_handlers() -> Iterator[str]:
 
 def _other_uses() -> Iterator[str]:
     units = [f"{systemd.FOLDER}/*.service", f"{systemd.FOLDER}/*.service.d/*.conf"]
-    for path in _matches([*units, *_CRONTABS]):
+    for path in _expand_globs([*units, *_CRONTABS]):
         is_added = os.path.basename(path).startswith(("polity-job", "polity-service@"))
         if not is_added and (use := _USE_OF_POLITY.search(read(path))):
             yield f"{path}: a line with `polity {use[2]}`"
 
 
-def _matches(patterns: Sequence[str]) -> list[str]:
+def _expand_globs(patterns: Sequence[str]) -> list[str]:
     return [path for pattern in patterns for path in sorted(glob(pattern))]

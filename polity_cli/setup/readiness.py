@@ -38,11 +38,17 @@ from polity_cli.transport.port import GOSSIP_TICK_S
 T = TypeVar("T")
 
 _ATTEMPT_S = 10.0
-"""This is enough time for hooks to bootstrap a cluster. Each new attempt reads Serf's members again."""
+"""The timeout for one attempt to bootstrap or join.
+
+This is enough time for hooks to bootstrap a cluster. Each new attempt reads Serf's members again.
+"""
 _PING_S = 1.0
-"""Five gossip ticks, in which some other node gets the ping."""
+"""The timeout for one ping. It is five gossip ticks, in which some other node gets the ping."""
 _GOSSIP_S = 8.0
-"""This allows several pings. If all of them fail, a firewall is blocking them, and waiting will not help."""
+"""How long to wait for gossip to work.
+
+This allows several pings. If all of them fail, a firewall is blocking them, and waiting will not help.
+"""
 _JOURNAL_S = 0.5
 """How long to wait for Serf's final messages to reach the journal."""
 
@@ -132,12 +138,12 @@ class NodeReadiness:
         def attempt() -> BootstrapProgress:
             with open_session(self._settings) as session:
                 session.suppress_hook_checks()
-                return self._take_part(session, self._deadline.within(_ATTEMPT_S))
+                return self._bootstrap_or_join(session, self._deadline.within(_ATTEMPT_S))
 
         errors = (NoQuorum, OutcomeUnknown, FoundingRefused)
         return self._retry("the other voters", attempt, *errors, deadline=self._deadline)
 
-    def _take_part(self, session: Session, deadline: Deadline) -> BootstrapProgress:
+    def _bootstrap_or_join(self, session: Session, deadline: Deadline) -> BootstrapProgress:
         members = session.members()
         tagged = sorted(node.name for node in founding.future_voters(members))
         expected = founding.expected_voters(members)

@@ -2,6 +2,8 @@
 
 This detects a wrong key, a closed port or a duplicate name before any file is written. The node's own Serf
 agent cannot safely test the name, because Serf resolves a conflict by shutting down one or both nodes.
+
+The temporary agent is called the *scout*. The *seed* is the existing node that it contacts.
 """
 
 import json
@@ -22,8 +24,8 @@ from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.keys import WHERE
 from polity_cli.system.interfaces import source_towards
 
-_CONNECT_S = 5.0
-_JOIN_S = 15.0
+_CONNECT_TIMEOUT_S = 5.0
+_JOIN_TIMEOUT_S = 15.0
 _LIFETIME_S = 40
 """The temporary agent has the encryption key, so it must exit even if this process is killed."""
 _POLL_S = 0.02
@@ -48,7 +50,7 @@ def scout_name(seed: GossipAddress) -> str:
 def check_port(seed: GossipAddress) -> None:
     """Raise ClosedPort unless something accepts TCP connections at `seed`."""
     try:
-        socket.create_connection(seed, _CONNECT_S).close()
+        socket.create_connection(seed, _CONNECT_TIMEOUT_S).close()
     except ConnectionRefusedError:
         raise ClosedPort(
             f"{seed.host} refuses connections to TCP port {seed.port}",
@@ -70,12 +72,12 @@ def members_at(seed: GossipAddress, key: str) -> list[Member]:
     name = scout_name(seed)
     with _temporary_agent(name, GossipAddress(source_towards(seed.host), 0), key) as serf:
         try:
-            serf.join([str(seed)], timeout_s=_JOIN_S)
+            serf.join([str(seed)], timeout_s=_JOIN_TIMEOUT_S)
         except SerfRequestError as error:
             raise join_error(seed, error) from None
         members = [member for member in serf.members() if member.name != name]
         with suppress(SerfError):
-            serf.leave(timeout_s=_JOIN_S)
+            serf.leave(timeout_s=_JOIN_TIMEOUT_S)
     return members
 
 

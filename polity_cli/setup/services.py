@@ -50,7 +50,9 @@ def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) ->
     if machine.original is not None:
         steps.before.extend(_clone_stop_commands(machine))
     if serf is not None and (serf.pid or machine.serf is None):
-        steps.before.extend(_preparation(SERF_UNIT, serf, stops=needs_start and machine.original is None))
+        steps.before.extend(
+            _enable_and_stop_commands(SERF_UNIT, serf, stops=needs_start and machine.original is None)
+        )
         steps.serf.extend([("restart", SERF_UNIT)] if needs_start else [])
     elif needs_start:
         steps.by_hand.append(_serf_command(machine))
@@ -60,7 +62,9 @@ def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) ->
             steps.agent.append(("disable", "--now", AGENT_UNIT))
     elif agent is not None and not steps.by_hand:
         # A leased command survives a restart of Serf or of the agent, but not of both at once.
-        steps.before.extend(_preparation(AGENT_UNIT, agent, stops=is_outdated and not needs_start))
+        steps.before.extend(
+            _enable_and_stop_commands(AGENT_UNIT, agent, stops=is_outdated and not needs_start)
+        )
         # An interrupted setup may therefore have changed the settings while the agent kept running.
         if is_outdated or needs_start or not agent.pid or _has_old_settings(machine, agent.pid):
             steps.agent.append(("restart", AGENT_UNIT))
@@ -109,7 +113,7 @@ def _clone_stop_commands(machine: LocalMachine) -> Iterator[Command]:
             yield ("stop", name)
 
 
-def _preparation(name: str, unit: systemd.Unit, *, stops: bool) -> Iterator[Command]:
+def _enable_and_stop_commands(name: str, unit: systemd.Unit, *, stops: bool) -> Iterator[Command]:
     if unit.is_masked:
         raise Unfit(f"{name} is masked", hint=f"run `systemctl unmask {name}`, and then this command again")
     if not unit.is_enabled:
@@ -187,7 +191,7 @@ def write_drop_ins(texts: dict[str, str]) -> None:
         systemd.systemctl("daemon-reload")
 
 
-def _write(file: NewFile, reader: int) -> None:
+def _write(file: NewFile, owner_uid: int) -> None:
     """Write a file, keeping its existing owner and mode unless that would expose a secret to all users.
 
     A symlink is preserved too, because other tools may manage it.
@@ -196,14 +200,14 @@ def _write(file: NewFile, reader: int) -> None:
     os.makedirs(os.path.dirname(path), exist_ok=True)
     if file.is_secret and is_public(path):
         # In this order Serf can read the file at any moment. The new file inherits the mode.
-        os.chown(path, reader, _SAME_ID)
+        os.chown(path, owner_uid, _SAME_ID)
         os.chmod(path, 0o600)
     old = os.stat(path) if os.path.exists(path) else None
     files.replace(path, file.text.encode(), 0o600 if file.is_secret else 0o644)
     if old is not None:
         os.chown(path, old.st_uid, old.st_gid)
     elif file.is_secret:
-        os.chown(path, reader, _SAME_ID)
+        os.chown(path, owner_uid, _SAME_ID)
 
 
 def _share_by_private_group(path: str, uid: int) -> None:
