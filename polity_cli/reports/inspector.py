@@ -28,7 +28,10 @@ _POLL_S = 10.0
 Polling the free space writes nothing.
 """
 _SERF_LIMIT_S = 0.5
-"""This limit is short, so that a wrong Serf address is not mistaken for a hung disk."""
+"""The timeout for calls to Serf.
+
+This limit is short, so that a wrong Serf address is not mistaken for a hung disk.
+"""
 _FULL_BYTES = 64 << 10
 """A disk with less free space counts as full, because a vote needs several pages and a run needs a file.
 
@@ -58,7 +61,7 @@ class Inspector:
         self._ledger = OwnLedger(ledger_path(self._folder, settings.namespace, node), node, BUSY_TIMEOUT_S)
         self._replaceable = ReplaceableVoters(self._folder, settings.namespace, node)
         self._load_settings = load_settings
-        self._added = added
+        self._list_timer_jobs = added
         with suppress(OSError):
             report_store.restore(NodeReport.of(decode(Path(self._path).read_bytes()) or {}).work)
         self._saved = report_store.remembered()
@@ -69,18 +72,18 @@ class Inspector:
                 woken = Stop(stop)
                 self._report_store.wake = woken.set
                 if self._report_store.is_inspection_due or report_on_space(self._folder).write_error:
-                    self._report_store.inspect(self._look)
+                    self._report_store.inspect(self._run_checks)
                 self._save()
                 woken.wait(_POLL_S)
             self._save()
 
-    def _look(self) -> NodeReport:
+    def _run_checks(self) -> NodeReport:
         space = report_on_space(self._folder)
         return space._replace(
             zone=zone_name(),
             write_error=space.write_error or self._write(),
             config_error=self._config_error(),
-            work=tuple(self._added()),
+            work=tuple(self._list_timer_jobs()),
             replaceable_voters=tuple(sorted(self._replaceable.read())),
         )
 

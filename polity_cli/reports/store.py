@@ -3,6 +3,8 @@
 Each service or job process sends its state to the store (`run/reporter.py`), and that entry lasts as long as
 its connection. After it disconnects, the store still remembers the role's definition, a failed start, and a
 double mount.
+
+Such a process is called a *run*. `Origin.TIE` is a managed service.
 """
 
 import threading
@@ -31,8 +33,8 @@ from polity_cli.wire.report import (
     latest_kills,
 )
 
-_MOST_REMEMBERED = MOST_WORK // 2
-_MOST_LOST_QUORUMS = 10
+_MAX_REMEMBERED_ROLES = MOST_WORK // 2
+_MAX_LOST_QUORUMS = 10
 """This limit applies per role, and covers the terms that `polity log` shows by default."""
 _NOTICE_S = 10.0
 """How long a `ShutdownNotice` lasts. A waiting voter repeats it sooner, even if its questions time out."""
@@ -65,7 +67,7 @@ class ReportStore:
         self._started_s = monotonic()
         self._entries: dict[object, _ReportEntry] = {}
         self._remembered: dict[str, WorkReport] = {}
-        self._found = NodeReport()
+        self._inspection = NodeReport()
         self._log_level = ""
         self._serf_down_since_s = inf
         self._shutdown = ShutdownStage.NONE
@@ -100,14 +102,14 @@ class ReportStore:
             self._remember(work)
             if work.kind == Kind.SERVICE:
                 self._entries[key] = _ReportEntry(work, monotonic() - work.phase_s, reply)
-                self._update_runs()
+                self._send_eligibility()
 
-    def _remember(self, told: WorkReport) -> None:
-        old, now = self._remembered.pop(told.role, WorkReport()), int(time())
-        new = told._replace(
+    def _remember(self, reported: WorkReport) -> None:
+        old, now = self._remembered.pop(reported.role, WorkReport()), int(time())
+        new = reported._replace(
             phase="", phase_s=0.0, why="", seat="", term=0, is_pinned=False, flaws=(), flaw_hints=()
         )
-        if told.kind == Kind.JOB:
+        if reported.kind == Kind.JOB:
             is_same = (old.line, old.zone) == (new.line, new.zone) and 0 < old.scheduled_at <= now
             new = new._replace(
                 scheduled_at=old.scheduled_at if is_same else now,
@@ -119,22 +121,22 @@ class ReportStore:
             new = new._replace(failure=old.failure)
         new = new._replace(mounted_beside=new.mounted_beside or old.mounted_beside)
         # A run reports only its own latest quorum loss, and `polity run` exits after one, so collect them.
-        later = [loss for loss in told.lost_quorums if loss not in old.lost_quorums]
-        new = new._replace(lost_quorums=(*old.lost_quorums, *later)[-_MOST_LOST_QUORUMS:])
-        new = new._replace(kills=latest_kills(old.kills + told.kills), needs_quorum=False)
+        new_losses = [loss for loss in reported.lost_quorums if loss not in old.lost_quorums]
+        new = new._replace(lost_quorums=(*old.lost_quorums, *new_losses)[-_MAX_LOST_QUORUMS:])
+        new = new._replace(kills=latest_kills(old.kills + reported.kills), needs_quorum=False)
         if new.members:
             self._forget_former_roles(new)
         self._remembered[new.role] = new
-        if len(self._remembered) > _MOST_REMEMBERED:
+        if len(self._remembered) > _MAX_REMEMBERED_ROLES:
             del self._remembered[next(iter(self._remembered))]
-        if new.failure != old.failure or told.mounted_beside or later or new.kills != old.kills:
+        if new.failure != old.failure or reported.mounted_beside or new_losses or new.kills != old.kills:
             self.wake()
 
     def _forget_former_roles(self, service: WorkReport) -> None:
         """Forget other services with any of these resources, since a resource has only one role per node."""
-        members = set(service.members)
+        resources = set(service.members)
         for role, work in list(self._remembered.items()):
-            if not members.isdisjoint(work.members):
+            if not resources.isdisjoint(work.members):
                 del self._remembered[role]
 
     def _settle(self, entries: Iterable[_ReportEntry]) -> None:
@@ -146,8 +148,8 @@ class ReportStore:
     def _failure_of(self, role: str) -> str:
         return self._remembered[role].failure if role in self._remembered else ""
 
-    def _update_runs(self) -> None:
-        fault = self._found.fault
+    def _send_eligibility(self) -> None:
+        fault = self._inspection.fault
         for key, entry in self._entries.items():
             if (is_unfit := bool(fault or self._failure_of(entry.work.role))) != entry.is_unfit:
                 self._entries[key] = entry._replace(is_unfit=is_unfit)
@@ -191,15 +193,15 @@ class ReportStore:
         """Return the report without services and jobs. `is_stale` means that an inspection is in progress."""
         return NodeReport.of(self._report({"fresh_s": fresh_s, "roles": []}))
 
-    def _report(self, question: Body) -> Body:
+    def _report(self, request: Body) -> Body:
         """Answer a request for the node's report.
 
         In the request, `fresh_s` is the maximum age of the inspection, and `roles` selects the roles to list
         (by default, all of them).
         """
-        fresh_s, roles, now_s = question.get("fresh_s"), question.get("roles"), monotonic()
+        fresh_s, roles, now_s = request.get("fresh_s"), request.get("roles"), monotonic()
         with self._lock:
-            if question.get(QUORUM_ENDS) is True:
+            if request.get(QUORUM_ENDS) is True:
                 self._quorum_notice_until_s = now_s + _NOTICE_S
                 self._reply_to_all()
             is_stale = isinstance(fresh_s, int | float) and now_s - self._inspected_s > fresh_s
@@ -212,7 +214,7 @@ class ReportStore:
         if isinstance(roles, list):
             wanted = {role for role in roles[:MOST_WORK] if isinstance(role, str)}
             work = [item for item in work if item.role in wanted]
-        return self._found._replace(
+        return self._inspection._replace(
             version=__version__,
             can_reload=True,
             shutdown=self._shutdown,
@@ -240,33 +242,33 @@ class ReportStore:
                 lost_quorums=remembered.lost_quorums,
                 kills=remembered.kills,
             )
-        for added in self._found.work:
-            told = rest.pop(added.role, added)
-            yield added._replace(
-                called_at=told.called_at,
-                succeeded_at=told.succeeded_at,
-                children_ended_in=told.children_ended_in,
-                retries=told.retries,
-                retry_delay_s=told.retry_delay_s,
-                failure=added.failure or told.failure,
+        for timer_job in self._inspection.work:
+            reported = rest.pop(timer_job.role, timer_job)
+            yield timer_job._replace(
+                called_at=reported.called_at,
+                succeeded_at=reported.succeeded_at,
+                children_ended_in=reported.children_ended_in,
+                retries=reported.retries,
+                retry_delay_s=reported.retry_delay_s,
+                failure=timer_job.failure or reported.failure,
             )
         is_certain = now_s >= self._started_s + _RUNS_RETURN_S
         for work in rest.values():
             yield work._replace(phase=Phase.ENDED) if is_certain and work.kind == Kind.SERVICE else work
 
-    def _clear(self, question: Body) -> Body:
+    def _clear(self, request: Body) -> Body:
         """Forget a role, and return what the store remembered about it.
 
         Only its failure and double mount are cleared if one of its runs is connected, or if it is a managed
         service and the request sets `keeps_tie`.
         """
-        role = str(question.get("role"))
+        role = str(request.get("role"))
         with self._lock:
             old = self._remembered.pop(role, WorkReport())
-            is_managed = old.origin == Origin.TIE and question.get("keeps_tie") is True
+            is_managed = old.origin == Origin.TIE and request.get("keeps_tie") is True
             if is_managed or (old.role and any(entry.work.role == role for entry in self._entries.values())):
                 self._remembered[role] = old._replace(failure="", mounted_beside="")
-            self._update_runs()
+            self._send_eligibility()
         self.wake()
         return old.data()
 
@@ -278,20 +280,20 @@ class ReportStore:
 
         The runs must learn that a fault is over even if nobody requests a report.
         """
-        return self._pending_since_s < inf or bool(self._found.fault)
+        return self._pending_since_s < inf or bool(self._inspection.fault)
 
-    def inspect(self, look: Callable[[], NodeReport]) -> None:
-        """Call `look`, which may hang, and store its result.
+    def inspect(self, run_checks: Callable[[], NodeReport]) -> None:
+        """Call `run_checks`, which may hang, and store its result.
 
         The result's `work` lists the jobs from `polity job add`.
         """
         with self._lock:
             began_s = monotonic()
             self._pending_since_s = min(self._pending_since_s, began_s)
-        found = look()
+        inspection = run_checks()
         with self._lock:
-            self._found, self._inspected_s, self._pending_since_s = found, began_s, inf
-            self._update_runs()
+            self._inspection, self._inspected_s, self._pending_since_s = inspection, began_s, inf
+            self._send_eligibility()
 
     def remembered(self) -> dict[str, WorkReport]:
         """Return the entries that must survive a restart of the agent."""
