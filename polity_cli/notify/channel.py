@@ -27,7 +27,7 @@ from polity_cli.version import __version__
 from polity_cli.watch.sinks import CommandSink, DeliveryFailed
 from polity_cli.watch.webhook import BoundedRequests, retry_after_s
 
-_TEXT = "text/plain; charset=utf-8"
+_PLAIN_TEXT_TYPE = "text/plain; charset=utf-8"
 _MAY_MEAN_TOO_LONG = (400, 413, 422)
 """Only 413 means "too long", but chat services reject a long text like any other invalid field."""
 
@@ -53,7 +53,7 @@ class Channel:
     def send(self, message: Message, *shorter: Message) -> None:
         """Deliver the message. If a URL refuses it, try the `shorter` versions within the same time limit."""
         if self._settings.exec:
-            self._run(self._settings.exec, message)
+            self._run_command(self._settings.exec, message)
         else:
             self._messages.call(lambda: self._post_what_fits([message, *shorter]))
 
@@ -71,15 +71,15 @@ class Channel:
         if self._settings.format == "slack":
             self._post(url, json.dumps({"text": for_chat(message.text)}), "application/json")
         else:
-            self._post(url, message.text, _TEXT)
+            self._post(url, message.text, _PLAIN_TEXT_TYPE)
 
     def call_heartbeat_url(self) -> None:
         """Send a request to the heartbeat URL."""
         url = self._settings.heartbeat_url
         path = self._settings.heartbeat_url_file
-        self._heartbeats.call(lambda: self._post(url or read_url(path), "", _TEXT))
+        self._heartbeats.call(lambda: self._post(url or read_url(path), "", _PLAIN_TEXT_TYPE))
 
-    def _run(self, command: str, message: Message) -> None:
+    def _run_command(self, command: str, message: Message) -> None:
         variables = {
             "POLITY_SUBJECT": message.subject,
             "POLITY_MESSAGE": message.text,

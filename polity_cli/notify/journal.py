@@ -2,6 +2,8 @@
 
 Every voter keeps a copy. An incident's state only advances (from open to ended, and from unsent to sent), so
 copies can be merged in any order and without a quorum. At worst, a stale copy causes a duplicate message.
+
+An incident's `told` field holds its delivery stage.
 """
 
 import hashlib
@@ -12,8 +14,8 @@ from typing import Any, NamedTuple
 _MAX_ENDED = 500
 """How many ended incidents are kept, so that an older copy of the journal cannot reopen them."""
 _MAX_PARSED = 10_000
-_LONGEST_TEXT = 600
-_LARGEST = 2**37
+_MAX_TEXT_LENGTH = 600
+_MAX_INTEGER = 2**37
 """The largest integer accepted in a journal. As a Unix time, it can still be formatted as a date."""
 
 
@@ -79,9 +81,9 @@ class Journal:
             by_id[incident.id] = _combined(by_id.get(incident.id, incident), incident)
         self.open = [incident for incident in by_id.values() if not incident.ended_at]
         ended = [incident for incident in by_id.values() if incident.ended_at]
-        told = [incident for incident in ended if incident.told == DeliveryStage.ALL]
+        delivered = [incident for incident in ended if incident.told == DeliveryStage.ALL]
         undelivered = [incident for incident in ended if incident.told < DeliveryStage.ALL]
-        self._incidents = sorted([*self.open, *_newest(told), *_newest(undelivered)])
+        self._incidents = sorted([*self.open, *_newest(delivered), *_newest(undelivered)])
         self.undelivered = [incident for incident in self if incident.told < incident.due_stage]
         self.digest = _digest(self._incidents)
 
@@ -96,7 +98,7 @@ class Journal:
     def changed(self, incidents: Iterable[Incident]) -> "Journal":
         """Return a journal updated with the incidents that this node has opened, ended or delivered."""
         latest = max((incident.serial for incident in self), default=0)
-        serial = min(latest + 1, _LARGEST)
+        serial = min(latest + 1, _MAX_INTEGER)
         return self.merged(incident._replace(serial=serial) for incident in incidents)
 
     def data(self) -> list[dict[str, object]]:
@@ -148,7 +150,7 @@ def _valid_fields(fields: Mapping[str, object]) -> dict[str, Any]:
     for key, value in fields.items():
         default = Incident._field_defaults.get(key)
         if isinstance(default, str) and isinstance(value, str):
-            valid[key] = value[:_LONGEST_TEXT]
-        elif isinstance(default, int) and isinstance(value, int) and 0 <= value <= _LARGEST:
+            valid[key] = value[:_MAX_TEXT_LENGTH]
+        elif isinstance(default, int) and isinstance(value, int) and 0 <= value <= _MAX_INTEGER:
             valid[key] = int(value)
     return valid

@@ -82,23 +82,23 @@ def compose(
     still_open: Collection[Incident],
     settings: NotifySettings,
     node: str,
-    most_bytes: int = _FULL_BYTES,
+    max_bytes: int = _FULL_BYTES,
     down_nodes: Sequence[str] = (),
 ) -> Message:
-    """Return one message for a batch of incidents. Entries beyond `most_bytes` are only counted."""
+    """Return one message for a batch of incidents. Entries beyond `max_bytes` are only counted."""
     open_subjects = {incident.subject for incident in still_open}
     entries = _entries(batch, open_subjects)
-    texts = _texts_that_fit(entries, settings, most_bytes)
+    texts = _texts_that_fit(entries, settings, max_bytes)
     if rest := entries[len(texts) :]:
         texts.append(_summary(rest))
-    footer = f"Sent by {_line(node, _SUBJECT_BYTES)}."
+    footer = f"Sent by {_single_line(node, _SUBJECT_BYTES)}."
     if open_subjects:
         footer += f" Open problems: {len(open_subjects)}."
-    subject = _line(_lines(entries[0], settings)[0], _SUBJECT_BYTES)
+    subject = _single_line(_entry_lines(entries[0], settings)[0], _SUBJECT_BYTES)
     if len(entries) > 1:
         subject += f" (and {len(entries) - 1} more)"
     if down_nodes:
-        clause = _line(describe_down_nodes(down_nodes), _DOWN_NODES_BYTES)
+        clause = _single_line(describe_down_nodes(down_nodes), _DOWN_NODES_BYTES)
         if clause not in subject:  # the all-clear after a lost quorum quotes the headline
             subject += f"; {clause}"
         footer += f" {clause[0].upper()}{clause[1:]}."
@@ -107,7 +107,7 @@ def compose(
 
 def sample_message(settings: NotifySettings, node: str) -> Message:
     """Return the message that `polity notify test` sends."""
-    text = _line(f"[{settings.name}] TEST {node} can send notifications", _SUBJECT_BYTES)
+    text = _single_line(f"[{settings.name}] TEST {node} can send notifications", _SUBJECT_BYTES)
     return Message(text, text, "info")
 
 
@@ -135,12 +135,12 @@ def _label(incident: Incident, open_subjects: Collection[str]) -> _Label:
     return _Label.OK
 
 
-def _texts_that_fit(entries: Sequence[_MessageEntry], settings: NotifySettings, most_bytes: int) -> list[str]:
+def _texts_that_fit(entries: Sequence[_MessageEntry], settings: NotifySettings, max_bytes: int) -> list[str]:
     """Return the texts of as many entries as fit. The first is truncated if it is too long by itself."""
-    texts = [_cut(_text(entries[0], settings), most_bytes)]
+    texts = [_truncate(_entry_text(entries[0], settings), max_bytes)]
     for entry in entries[1:]:
-        text = _text(entry, settings)
-        if len("\n".join([*texts, text]).encode()) > most_bytes:
+        text = _entry_text(entry, settings)
+        if len("\n".join([*texts, text]).encode()) > max_bytes:
             break
         texts.append(text)
     return texts
@@ -152,15 +152,15 @@ def _summary(entries: Sequence[_MessageEntry]) -> str:
     return f"And {summary}: `polity status --all` lists the problems."
 
 
-def _text(entry: _MessageEntry, settings: NotifySettings) -> str:
-    return "\n    ".join(_line(line, _LINE_BYTES) for line in _lines(entry, settings) if line)
+def _entry_text(entry: _MessageEntry, settings: NotifySettings) -> str:
+    return "\n    ".join(_single_line(line, _LINE_BYTES) for line in _entry_lines(entry, settings) if line)
 
 
-def _lines(entry: _MessageEntry, settings: NotifySettings) -> list[str]:
+def _entry_lines(entry: _MessageEntry, settings: NotifySettings) -> list[str]:
     """Return the lines of an entry. Some may be empty."""
     label, incident = entry
     head = f"[{settings.name}] {label}"
-    began = _time(incident.began_at)
+    began = _format_time(incident.began_at)
     page = (
         manual_page("operations/troubleshooting.md")
         if settings.runbook in INSTALLED_RUNBOOKS
@@ -173,7 +173,7 @@ def _lines(entry: _MessageEntry, settings: NotifySettings) -> list[str]:
         return [f"{head} {incident.text}", incident.hint, f"At {began}. {runbook}"]
     if label in (_Label.FAIL, _Label.WARN):
         return [f"{head} {incident.text}", incident.hint, f"Since {began}. {runbook}"]
-    span = f"From {began} to {_time(incident.ended_at)}. {runbook}"
+    span = f"From {began} to {_format_time(incident.ended_at)}. {runbook}"
     if label is _Label.OVER:
         follow_up = f"After that: {incident.outcome}" if incident.outcome else ""
         return [f"{head} {incident.text}", follow_up, span]
@@ -182,21 +182,21 @@ def _lines(entry: _MessageEntry, settings: NotifySettings) -> list[str]:
     return [f"{head} resolved: {incident.text}", span]
 
 
-def _time(at: int) -> str:
+def _format_time(at: int) -> str:
     return strftime("%Y-%m-%d %H:%M:%S UTC", gmtime(at))
 
 
-def _line(text: str, most_bytes: int) -> str:
+def _single_line(text: str, max_bytes: int) -> str:
     """Convert text to a single line of limited length, escaping unprintable characters."""
     printable = "".join(c if c.isprintable() else repr(c)[1:-1] for c in text)
-    return _cut(printable, most_bytes)
+    return _truncate(printable, max_bytes)
 
 
-def _cut(text: str, most_bytes: int) -> str:
+def _truncate(text: str, max_bytes: int) -> str:
     data = text.encode()
-    if len(data) <= most_bytes:
+    if len(data) <= max_bytes:
         return text
-    return data[:most_bytes].decode(errors="ignore") + "..."
+    return data[:max_bytes].decode(errors="ignore") + "..."
 
 
 def for_chat(text: str) -> str:

@@ -8,6 +8,8 @@ each side of a partition has a leader, and the loss of the quorum can itself be 
 - If the leader stops responding or cannot read the status, the first of the others by name replaces it.
 - If the leader cannot deliver a message, the others try too. A voter first publishes that it is sending, and
   then polls all others. If two connected voters try at once, at least one sees the other and backs off.
+
+A voter is *blind* while it cannot read the status.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -22,13 +24,22 @@ from polity_cli.notify.tracker import Tracker
 from polity_cli.system.clock import backoff_s
 
 ROUND_S = 2.0
-"""It takes five rounds to report a problem, and the total should not exceed 15 s."""
+"""The interval between rounds.
+
+It takes five rounds to report a problem, and the total should not exceed 15 s.
+"""
 _GATHER_S = 3.0
-"""Problems with a common cause appear within a snapshot or two, and should be sent in one message."""
+"""How long to collect problems before sending.
+
+Problems with a common cause appear within a snapshot or two, and should be sent in one message.
+"""
 _RETRY_S = 3.0, 60.0
 """The first and longest retry delay. Messages are urgent, so a recovered receiver waits at most a minute."""
 _LONGEST_PAUSE_S = 900.0
-"""A receiver's `Retry-After` must not silence the cluster for a day."""
+"""The longest retry delay that a receiver can request.
+
+A receiver's `Retry-After` must not silence the cluster for a day.
+"""
 _FAILURES_BEFORE_HELP = 2
 """The number of failures after which other voters try too. A single one is usually the receiver's fault."""
 
@@ -74,7 +85,7 @@ class Notifier:
         """The value of `_is_current` at the latest call of `batch`."""
         self._failures = 0
         self._retry_at_s = -inf
-        self._gathered_at_s = inf
+        self._gather_until_s = inf
         """When to stop collecting more problems for the next message."""
 
     @property
@@ -94,7 +105,7 @@ class Notifier:
     def restore(self, journal: Journal) -> None:
         """Resume from the journal that this node saved."""
         self.journal = journal
-        self._show_freshness()
+        self._update_is_fresh()
 
     def whom_to_ask(self, voters: Collection[str]) -> list[str]:
         """Return the voters to poll: just the leader if this voter is a plain follower, otherwise all."""
@@ -113,7 +124,7 @@ class Notifier:
         self.journal = self.journal.merged(incidents)
         if self.state.is_fresh and not all(other.is_fresh for other in others.values()):
             self.journal = self.journal.changed([self._outages.mark])
-        self._show_freshness()
+        self._update_is_fresh()
         if has_recovered and not self.journal.undelivered:
             self._forget_failures()  # the receiver was down, so this node was not at fault
         if not self.state.leads:
@@ -139,20 +150,20 @@ class Notifier:
             self.journal = self.journal.changed(
                 self._outages.changes(self.journal, snapshot, self._others, now)
             )
-            self._show_freshness()
+            self._update_is_fresh()
 
     def claim(self, now_s: float) -> bool:
         """Return whether this node wants to send, and if so, publish that in its `PeerState`."""
         if not self.journal.undelivered:
-            self._gathered_at_s = inf
+            self._gather_until_s = inf
             return False
         # Without the status, there are no more problems to wait for.
         gather_s = 0 if self.state.is_blind else _GATHER_S
-        self._gathered_at_s = min(self._gathered_at_s, now_s + gather_s)
+        self._gather_until_s = min(self._gather_until_s, now_s + gather_s)
         leader_needs_help = any(other.leads and other.is_failing for other in self._others.values())
         if self.state.is_sending or not (self.state.leads or leader_needs_help):
             return False
-        if now_s < max(self._gathered_at_s, self._retry_at_s):
+        if now_s < max(self._gather_until_s, self._retry_at_s):
             return False
         self.state = self.state._replace(is_sending=True)
         return True
@@ -168,14 +179,14 @@ class Notifier:
 
     def delivered(self, batch: Sequence[Incident]) -> None:
         """Record that the message was delivered."""
-        told = [incident._replace(told=incident.due_stage) for incident in batch]
+        sent = [incident._replace(told=incident.due_stage) for incident in batch]
         if not (self._was_current and self._is_current):
             # The other side of a partition may have sent the all-clear before this message. A copy with a new
             # ID gets its own all-clear, so that the last message the receiver sees is correct.
-            still_open = [incident for incident in told if not incident.ended_at]
-            told += [incident._replace(id=f"{incident.id} {self._node}") for incident in still_open]
-        self.journal = self.journal.changed(told)
-        self._gathered_at_s = inf
+            still_open = [incident for incident in sent if not incident.ended_at]
+            sent += [incident._replace(id=f"{incident.id} {self._node}") for incident in still_open]
+        self.journal = self.journal.changed(sent)
+        self._gather_until_s = inf
         self._forget_failures()
         self.state = self.state._replace(is_sending=False)
 
@@ -205,5 +216,5 @@ class Notifier:
         self._retry_at_s = -inf
         self.state = self.state._replace(is_failing=False)
 
-    def _show_freshness(self) -> None:
+    def _update_is_fresh(self) -> None:
         self.state = self.state._replace(is_fresh=self._outages.is_fresh(self.journal))

@@ -13,9 +13,9 @@ from polity_cli.notify.journal import DeliveryStage, Incident, IncidentKind, Jou
 from polity_cli.notify.snapshot import Moment, StatusSnapshot
 from polity_cli.status.work import ServiceState, few
 
-_MARK = "boot"
+_BOOT_MARK_KIND = "boot"
 """The `kind` of a mark. It is stored as an ended, delivered incident, so all versions keep it unsent."""
-_SEARCH_S = 60.0
+_PEER_WAIT_S = 60.0
 """How long a fresh voter with a quorum waits for the other voters to respond.
 
 Those that run as hooks or have no [notify] section never do.
@@ -29,7 +29,9 @@ class OutageDetector:
         self._node = node
         self._boot = boot
         self._has_quorum_since_s = inf
-        self.mark = Incident(id=f"{_MARK} {node} {boot}", kind=_MARK, ended_at=1, told=DeliveryStage.ALL)
+        self.mark = Incident(
+            id=f"{_BOOT_MARK_KIND} {node} {boot}", kind=_BOOT_MARK_KIND, ended_at=1, told=DeliveryStage.ALL
+        )
 
     def is_fresh(self, journal: Journal) -> bool:
         return bool(self._boot) and all(incident.id != self.mark.id for incident in journal)
@@ -45,7 +47,7 @@ class OutageDetector:
             self._has_quorum_since_s = inf
             return []
         self._has_quorum_since_s = min(self._has_quorum_since_s, now.s)
-        has_run_before = any(incident.kind == _MARK for incident in journal)
+        has_run_before = any(incident.kind == _BOOT_MARK_KIND for incident in journal)
         # A service gets its own outage notification, which also shows where it runs now.
         inactive_states = ServiceState.PAUSED, ServiceState.FINISHED
         has_service = any(service.state not in inactive_states for service in snapshot.work.services)
@@ -54,7 +56,7 @@ class OutageDetector:
         fresh = sorted([self._node, *others])
         if 2 * len(fresh) > snapshot.voters:
             return [self.mark, self._outage(fresh, now)]
-        if now.s >= self._has_quorum_since_s + _SEARCH_S:
+        if now.s >= self._has_quorum_since_s + _PEER_WAIT_S:
             return [self.mark]
         return []
 

@@ -10,7 +10,7 @@ from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.questions import Body
 
 TOPIC = "notify"
-_STATE = "card"
+_STATE_KEY = "card"
 """The key of the `PeerState` in an answer, which other versions read too."""
 
 
@@ -18,10 +18,10 @@ def living_voters(session: Session) -> list[str]:
     return [node.name for node in session.members() if node.is_live_voter]
 
 
-def answer(state: PeerState, journal: Journal, question: Body) -> Body:
+def answer(state: PeerState, journal: Journal, request: Body) -> Body:
     """Return the state, plus the journal if the request contains a digest that differs from ours."""
-    is_known = question.get("digest") in (None, journal.digest)
-    return {_STATE: state._asdict(), "incidents": [] if is_known else journal.data()}
+    is_known = request.get("digest") in (None, journal.digest)
+    return {_STATE_KEY: state._asdict(), "incidents": [] if is_known else journal.data()}
 
 
 def ask(
@@ -34,7 +34,7 @@ def ask(
     states = {}
     incidents: list[Incident] = []
     for node, body in session.ask_agents(nodes, TOPIC, {"digest": digest}, Deadline(ANSWER_S)):
-        fields = body.get(_STATE)
+        fields = body.get(_STATE_KEY)
         if isinstance(fields, dict):
             states[node] = PeerState(*(fields.get(key) is True for key in PeerState._fields))
             incidents += incidents_in(body.get("incidents"))

@@ -35,7 +35,10 @@ from polity_cli.transport.questions import Body, Topic, decode, encode
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped
 
 _STUCK_S = 20.0
-"""Longer than a round in which every step times out."""
+"""How long after its last round the thread counts as stuck.
+
+It is longer than a round in which every step times out.
+"""
 _GRACE_S = 15.0
 """The extra time, beyond `timeout_s`, that a delivery may need to connect or to kill its command."""
 _HEARTBEAT_S = 60.0
@@ -72,7 +75,7 @@ class NotifyService:
         self._down_nodes: Sequence[str] = ()
         """The nodes that are down in the latest status. Empty while this voter does not read the status."""
         self._is_restored = False
-        self._is_resting = False
+        self._is_non_voter = False
         """Whether the service is idle because the node is not a voter."""
         self._last_round_s = monotonic()
         self._next_heartbeat_s = -inf
@@ -83,7 +86,7 @@ class NotifyService:
         """How many deliveries in a row have failed."""
         self._failed_heartbeats = 0
         self._failed_saves = 0
-        self._bugs = 0
+        self._unexpected_errors = 0
 
     # Called from the agent's other threads
 
@@ -93,7 +96,7 @@ class NotifyService:
 
     def error(self) -> str:
         """Return why this node cannot notify, or "". Never blocks, because the node's report uses it."""
-        if self._is_resting:
+        if self._is_non_voter:
             return ""
         if self._is_stuck():
             return "the notification thread of `polity agent` is stuck or keeps failing"
@@ -105,11 +108,11 @@ class NotifyService:
         delivery = self._delivery
         return delivery is not None and monotonic() > delivery.began_s + self._settings.timeout_s + _GRACE_S
 
-    def _answer(self, question: Body) -> Body:
-        if self._is_resting or not self._is_restored or self._is_stuck():
+    def _answer(self, request: Body) -> Body:
+        if self._is_non_voter or not self._is_restored or self._is_stuck():
             return {}
         # The state is read first: once it shows that a delivery is over, the journal has the result.
-        return peers.answer(self._notifier.state, self._notifier.journal, question)
+        return peers.answer(self._notifier.state, self._notifier.journal, request)
 
     # Called in the notification thread
 
@@ -121,9 +124,9 @@ class NotifyService:
             due_s = monotonic() + ROUND_S
             if self._votes() or self._delivery is not None:
                 self._try_round()
-                self._is_resting = False
+                self._is_non_voter = False
             else:
-                self._is_resting = True
+                self._is_non_voter = True
                 self._notifier.state = PeerState()
                 due_s += _NON_VOTER_S
         self._finish()
@@ -133,29 +136,30 @@ class NotifyService:
             self._round()
             self._last_round_s = monotonic()
         except Exception:  # noqa: BLE001 - if the next rounds fail too, `error` shows that
-            self._bugs += 1
+            self._unexpected_errors += 1
             logger.exception(
-                "notify: unexpected error while checking for problems", extra=occurrence(self._bugs)
+                "notify: unexpected error while checking for problems",
+                extra=occurrence(self._unexpected_errors),
             )
 
     def _finish(self) -> None:
         """Wait for the threads, and save the journal with the result of the last delivery."""
         if self._delivery is not None:
             wait([self._delivery.result], ROUND_S)  # the delivery thread kills the command
-            self._collect()
+            self._collect_delivery()
         if self._saving is not None:
             wait([self._saving])
         self._save(self._notifier.journal)
 
     def _round(self) -> None:
-        self._collect()
+        self._collect_delivery()
         self._ask_voters()
         snapshot = self._status_reader.poll(is_wanted=self._notifier.reads_status)
         if self._stop.is_set():
             return
         if snapshot is not None:
             self._down_nodes = snapshot.work.down_nodes if snapshot.work is not None else ()
-            self._see(snapshot)
+            self._process_snapshot(snapshot)
             self._start_heartbeat_if_due()
         if not self._notifier.reads_status:
             self._down_nodes = ()
@@ -177,7 +181,7 @@ class NotifyService:
         if notifier.state.leads != was_leader:
             logger.info("notify: %s node sends the notifications", "another" if was_leader else "this")
 
-    def _see(self, snapshot: StatusSnapshot) -> None:
+    def _process_snapshot(self, snapshot: StatusSnapshot) -> None:
         """Pass a snapshot to the notifier, and log each incident that begins or ends."""
         before = self._notifier.journal
         self._notifier.see(snapshot, Moment(monotonic(), int(time())))
@@ -212,10 +216,10 @@ class NotifyService:
             else:
                 logger.debug("notify: not sending, because another voter is sending or has sent the message")
         except Exception as error:  # noqa: BLE001 - a state that keeps saying "sending" would silence all nodes
-            self._fail(error)
+            self._record_failure(error)
         if self._delivery is not None:
             self._stop.wait(ROUND_S, until=self._delivery.result)
-            self._collect()
+            self._collect_delivery()
 
     def _compose(self, batch: list[Incident]) -> list[Message]:
         """Return the versions of the next message, in the order in which to try them.
@@ -228,7 +232,7 @@ class NotifyService:
             return [compose(batch, still_open, self._settings, self._node, SHORT_BYTES, self._down_nodes)]
         return compose_versions(batch, still_open, self._settings, self._node, self._down_nodes)
 
-    def _collect(self) -> None:
+    def _collect_delivery(self) -> None:
         """Process the result of the current delivery, if it has finished."""
         delivery = self._delivery
         if delivery is None or not delivery.result.done():
@@ -241,9 +245,9 @@ class NotifyService:
             kinds = sorted({incident.kind for incident in delivery.batch})
             logger.info("notify: sent a message about %s", ", ".join(kinds))
         elif not isinstance(error, DeliveryStopped):
-            self._fail(error)
+            self._record_failure(error)
 
-    def _fail(self, error: BaseException) -> None:
+    def _record_failure(self, error: BaseException) -> None:
         if not isinstance(error, DeliveryFailed):  # the error message may contain the URL
             error = DeliveryFailed(f"an unexpected {type(error).__name__}")
         self._failures += 1

@@ -17,12 +17,14 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 
 _HUNG_S = 30.0
-"""Longer than the combined timeouts of all steps of a read."""
-_BY_SERF_S = 10.0
+"""When a read counts as hung. It is longer than the combined timeouts of all steps of a read."""
+_SERF_QUERY_PAUSE_S = 10.0
 """The pause between reads that need Serf queries, each of which starts a process on nodes with a hook."""
 
 
 class StatusReader:
+    """Reads the status in the background, and turns each result or failure into a snapshot."""
+
     def __init__(self, settings: Settings, node: str, stop: Stop) -> None:
         self._node = node
         self._stop = stop
@@ -31,7 +33,7 @@ class StatusReader:
         self._reading: Future[StatusSnapshot | None] | None = None
         self._began_s = -inf
         self._due_s = -inf
-        self._bugs = 0
+        self._unexpected_errors = 0
 
     def poll(self, *, is_wanted: bool) -> StatusSnapshot | None:
         """Return a new snapshot, or None. If `is_wanted`, start a read and wait up to one round for it.
@@ -54,8 +56,10 @@ class StatusReader:
             )
         self._reading = None
         if (bug := reading.exception()) is not None:
-            self._bugs += 1
-            logger.error("notify: cannot read the status", exc_info=bug, extra=occurrence(self._bugs))
+            self._unexpected_errors += 1
+            logger.error(
+                "notify: cannot read the status", exc_info=bug, extra=occurrence(self._unexpected_errors)
+            )
             return self._no_status("an unexpected error occurred; see `journalctl -u polity`")
         return reading.result()
 
@@ -65,7 +69,7 @@ class StatusReader:
             return None  # a cached view is not a new observation
         self._view = view
         if isinstance(view.error, NotFounded) or _has_hooks(view):
-            self._due_s = monotonic() + _BY_SERF_S
+            self._due_s = monotonic() + _SERF_QUERY_PAUSE_S
         return self._snapshot_of(view)
 
     def _snapshot_of(self, view: StatusView) -> StatusSnapshot:

@@ -33,7 +33,7 @@ def take_overs(roles: Iterable[RoleFacts], changes: Iterable[HolderChange]) -> I
             services |= {seat.name for seat in facts.seats}
             for seat in facts.seats:
                 if seat.is_held:
-                    yield from _take_overs_of_seat(facts.role, seat)
+                    yield from _failovers_of_seat(facts.role, seat)
     for change in changes:
         if change.role in services or change.holder is None or change.holder == change.previous_holder:
             continue
@@ -44,7 +44,7 @@ def take_overs(roles: Iterable[RoleFacts], changes: Iterable[HolderChange]) -> I
             )
 
 
-def _take_overs_of_seat(role: str, seat: SeatFacts) -> Iterator[TakeOver]:
+def _failovers_of_seat(role: str, seat: SeatFacts) -> Iterator[TakeOver]:
     """Yield all failovers in the seat's log, because a role may move twice between two reads.
 
     A return to the same node counts only after an outage.

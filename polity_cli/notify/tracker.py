@@ -27,15 +27,21 @@ from polity_cli.system.clock import backoff_s
 _CONFIRM_S = 3.0
 """A snapshot may be taken during a switchover, so an error and its absence must each last this long."""
 _RESTART_S = 60.0
-"""Enough for Serf to restart, and for a node that has booted to find the other nodes."""
+"""How long the status may be unreadable before that is reported.
+
+It is enough for Serf to restart, and for a node that has booted to find the other nodes.
+"""
 _GAP_S = 30.0
 """If an error recurs within this time its durations add up, so that rapid flapping is still reported."""
-_FLICKER_S = 1.0
+_RECURRENCE_S = 1.0
 """The duration counted for each recurrence, because it is unknown how long the error has been back."""
 _RETRY_S = 30.0
 """The time allowed, beyond --retry-delay, to elect a node for the retry. The failed node defers to others."""
 _FLAPPING_S = 3600
-"""A problem that returns within an hour is likely to return again."""
+"""The window in which recurrences are counted.
+
+A problem that returns within an hour is likely to return again.
+"""
 _STABLE_S = 300.0, 1800.0
 """The backoff range for how long a recurring problem must be absent before it counts as resolved.
 
@@ -72,7 +78,7 @@ class Tracker:
     def __init__(self, warn_after_s: float) -> None:
         self.has_had_quorum = False
         self._warn_after_s = warn_after_s
-        self._suspects: dict[str, _PendingProblem] = {}
+        self._pending: dict[str, _PendingProblem] = {}
         self._previous: Collection[str] = ()
         """The subjects of the problems in the previous snapshot."""
         self._gone_since: dict[str, Moment] = {}
@@ -88,7 +94,7 @@ class Tracker:
     ) -> list[Incident]:
         """Return the incidents that begin or end. `blind` lists the voters that cannot read the status."""
         present = {subject_of(problem): problem for problem in reversed(snapshot.problems)}  # the first wins
-        self._time_suspects(present, now, is_known=snapshot.work is not None)
+        self._update_durations(present, now, is_known=snapshot.work is not None)
         begun = list(self._begun(journal, snapshot, present, now))
         work = snapshot.work
         if work is None:
@@ -99,25 +105,25 @@ class Tracker:
         gone = [incident for incident in absent if not may_be_hidden(incident, work, snapshot.reports, blind)]
         self._gone_since = {incident.id: self._gone_since.get(incident.id, now) for incident in gone}
         ended = self._ended(journal, work, gone, now)
-        return [*begun, *ended, *self._moves(journal, work, snapshot.take_overs, now)]
+        return [*begun, *ended, *self._failover_incidents(journal, work, snapshot.take_overs, now)]
 
-    def _time_suspects(self, present: Collection[str], now: Moment, *, is_known: bool) -> None:
+    def _update_durations(self, present: Collection[str], now: Moment, *, is_known: bool) -> None:
         """Add the time since the previous snapshot to each `present` subject."""
-        self._suspects = {
-            subject: suspect
-            for subject, suspect in self._suspects.items()
+        self._pending = {
+            subject: pending
+            for subject, pending in self._pending.items()
             if self._stays_suspect(subject, now, may_be_present=subject in present or not is_known)
         }
         for subject in present:
-            suspect = self._suspects.get(subject, _PendingProblem(now.at, now.s))
-            more_s = now.s - suspect.seen_s
+            pending = self._pending.get(subject, _PendingProblem(now.at, now.s))
+            more_s = now.s - pending.seen_s
             if subject not in self._previous:
-                more_s = min(more_s, _FLICKER_S)
-            self._suspects[subject] = _PendingProblem(suspect.first_at, now.s, suspect.lasted_s + more_s)
+                more_s = min(more_s, _RECURRENCE_S)
+            self._pending[subject] = _PendingProblem(pending.first_at, now.s, pending.lasted_s + more_s)
         self._previous = set(present)
 
     def _stays_suspect(self, subject: str, now: Moment, *, may_be_present: bool) -> bool:
-        if subject not in self._previous and now.s - self._suspects[subject].seen_s > _GAP_S:
+        if subject not in self._previous and now.s - self._pending[subject].seen_s > _GAP_S:
             return False
         # In a rolling reboot each node causes the same warnings again, so their durations must not add up.
         return may_be_present or subject.startswith(Level.ERROR)
@@ -127,10 +133,10 @@ class Tracker:
     ) -> Iterator[Incident]:
         known = {incident.subject for incident in journal.open}
         for subject, problem in present.items():
-            suspect = self._suspects[subject]
+            pending = self._pending[subject]
             if subject in known:
-                del self._suspects[subject]
-            elif suspect.lasted_s >= self._delay_s(problem, snapshot):
+                del self._pending[subject]
+            elif pending.lasted_s >= self._delay_s(problem, snapshot):
                 yield Incident(
                     id=f"{subject} {now.at}",
                     subject=subject,
@@ -141,7 +147,7 @@ class Tracker:
                     text=problem.text,
                     hint=problem.hint,
                     needs_report=_is_from_report(problem, snapshot.reports),
-                    began_at=suspect.first_at,
+                    began_at=pending.first_at,
                 )
 
     def _delay_s(self, problem: Problem, snapshot: StatusSnapshot) -> float:
@@ -163,32 +169,32 @@ class Tracker:
             if now.s - since.s >= _stable_s(incident, journal):
                 yield incident._replace(ended_at=max(1, since.at), outcome=outcome_of(incident, work))
 
-    def _moves(
+    def _failover_incidents(
         self, journal: Journal, work: Work, take_overs: Collection[TakeOver], now: Moment
     ) -> Iterator[Incident]:
         """Yield an incident for each new failover, once its service is up."""
         known = {incident.id for incident in journal}
         counts = Counter(old.subject for old in journal if abs(now.at - old.ended_at) < _FLAPPING_S)
-        for move in take_overs:
-            if abs(now.at - move.at) > _RECENT_S:
+        for failover in take_overs:
+            if abs(now.at - failover.at) > _RECENT_S:
                 continue
-            incident = _incident_of(move, now)
-            if incident.id in known or is_unsettled(work, move.role):
+            incident = _incident_of(failover, now)
+            if incident.id in known or is_unsettled(work, failover.role):
                 continue
             counts[incident.subject] += 1
             if counts[incident.subject] == _MAX_FAILOVERS:
                 hint = "Further failovers will not be reported while the role keeps moving this often"
                 incident = incident._replace(hint=f"{incident.hint}. {hint}")
-            if self._ends_an_error(move, journal) or counts[incident.subject] > _MAX_FAILOVERS:
+            if self._ends_an_error(failover, journal) or counts[incident.subject] > _MAX_FAILOVERS:
                 incident = incident._replace(told=DeliveryStage.ALL)
             yield incident
 
-    def _ends_an_error(self, move: TakeOver, journal: Journal) -> bool:
+    def _ends_an_error(self, failover: TakeOver, journal: Journal) -> bool:
         """Return whether the all-clear for an open error will already report where the service runs now."""
         for incident in journal.open:
-            if incident.role == move.role and incident.level == Level.ERROR:
+            if incident.role == failover.role and incident.level == Level.ERROR:
                 gone_since = self._gone_since.get(incident.id)
-                if gone_since is None or move.at <= gone_since.at:
+                if gone_since is None or failover.at <= gone_since.at:
                     return True
         return False
 
@@ -218,29 +224,29 @@ def _delay_for_retries_s(job: ScheduledJob, retries: Retries) -> float:
 def _stable_s(incident: Incident, journal: Journal) -> float:
     """Return how long a problem must be absent to count as resolved. This grows with each recurrence."""
     earlier_ends = {old.ended_at for old in journal if old.subject == incident.subject}
-    returns = sum(0 <= incident.began_at - ended_at < _FLAPPING_S for ended_at in earlier_ends)
-    if returns == 0:
+    recurrences = sum(0 <= incident.began_at - ended_at < _FLAPPING_S for ended_at in earlier_ends)
+    if recurrences == 0:
         return _CONFIRM_S
-    return backoff_s(returns, *_STABLE_S)
+    return backoff_s(recurrences, *_STABLE_S)
 
 
-def _incident_of(move: TakeOver, now: Moment) -> Incident:
-    if move.holder != move.previous:
+def _incident_of(failover: TakeOver, now: Moment) -> Incident:
+    if failover.holder != failover.previous:
         kind = IncidentKind.TAKE_OVER
-        text = f"{move.seat} failed over from {move.previous} to {move.holder}: {move.reason}"
+        text = f"{failover.seat} failed over from {failover.previous} to {failover.holder}: {failover.reason}"
     else:
         kind = IncidentKind.OUTAGE
-        why = WHY_LEFT_HELD if move.reason == LEFT_HELD else move.reason
-        text = f"{move.seat} was down, and is back on {move.holder}: {why}"
-    subject = subject_of_take_overs(move.seat)
+        why = WHY_LEFT_HELD if failover.reason == LEFT_HELD else failover.reason
+        text = f"{failover.seat} was down, and is back on {failover.holder}: {why}"
+    subject = subject_of_take_overs(failover.seat)
     return Incident(
-        id=f"{subject} {move.term}",
+        id=f"{subject} {failover.term}",
         subject=subject,
         kind=str(kind),
-        role=move.role,
-        node=move.holder,
+        role=failover.role,
+        node=failover.holder,
         text=text,
-        hint=f"`polity log {shell_word(move.seat)}` shows the history",
-        began_at=move.at,
+        hint=f"`polity log {shell_word(failover.seat)}` shows the history",
+        began_at=failover.at,
         ended_at=max(1, now.at),
     )
