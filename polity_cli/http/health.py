@@ -16,7 +16,7 @@ from polity_cli.system.loop import wait_for_event
 _FRESH_S = 5.0
 """The maximum age of the disk check. This limits disk writes regardless of the number of clients."""
 _POLL_S = 0.01
-"""A healthy disk completes a write within this time."""
+"""How often to poll for the disk check. A healthy disk completes a write within this time."""
 _PROBE_ROLE = "ready"
 """Reading any role takes a quorum, even a role that does not exist."""
 

@@ -8,6 +8,9 @@ decision. It waits for WAIT_S from the *end* of the first read that showed eithe
 The rule does not depend on any message arriving: a node that is partitioned or hung stops returning 200 on
 its own. It does require that no clock runs more than 10% fast or slow, which is also the largest correction
 that Linux allows (adjtimex(2)).
+
+A *tenure* is one term of a role, with its holder or its vacancy. Its *claim* is a random value that
+identifies it.
 """
 
 from typing import NamedTuple
@@ -20,7 +23,10 @@ VALID_S = 2.0
 It must be longer than a slow read, but still short, because a new holder waits slightly longer than this.
 """
 WAIT_S = 2.5
-"""At least VALID_S times the ratio of the fastest clock to the slowest, 1.1 / 0.9."""
+"""How long a new holder waits before it returns 200.
+
+It is at least VALID_S times the ratio of the fastest clock to the slowest, 1.1 / 0.9.
+"""
 REFRESH_S = 0.75
 """A request that finds an older reading still uses it, but also starts a new read."""
 

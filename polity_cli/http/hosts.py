@@ -14,7 +14,7 @@ from polity_cli.config.http import HttpSettings
 from polity_cli.http.server import BadRequest
 from polity_cli.system.log import logger, occurrence
 
-_CHECKS = ("/role/", "/health", "/ready")
+_HEALTH_CHECK_ROUTES = ("/role/", "/health", "/ready")
 """Routes that accept any Host. Load balancers send arbitrary names, and a refusal would cause an outage."""
 _PRIVATE_DOMAINS = ("*.localhost", "*.local", "*.internal", "*.home.arpa")
 _ADDRESS_OR_LABEL = re.compile(r"\[[^]]*\]|\d+(\.\d+){3}|[^.]*")
@@ -28,15 +28,15 @@ class Hosts:
 
     def __init__(self, settings: HttpSettings) -> None:
         self._patterns = (*_PRIVATE_DOMAINS, *map(_normalize, settings.hosts))
-        self._own = {_normalize(settings.host), _normalize(socket.gethostname())}
+        self._own_names = {_normalize(settings.host), _normalize(socket.gethostname())}
         self._refusals = count(1)
 
     def add(self, name: str) -> None:
-        self._own.add(_normalize(name))
+        self._own_names.add(_normalize(name))
 
     def check(self, route: str, head: bytes) -> None:
         """Raise BadRequest if the Host header in `head` is not allowed for this route."""
-        if route in _CHECKS or (route == "/metrics" and not _KEEP_ALIVE.search(head)):
+        if route in _HEALTH_CHECK_ROUTES or (route == "/metrics" and not _KEEP_ALIVE.search(head)):
             return
         for value in _HOST.findall(head):
             name = _normalize(re.sub(r":\d*$", "", value.decode("latin-1").strip()))
@@ -51,7 +51,7 @@ class Hosts:
     def _allows(self, name: str) -> bool:
         return (
             _ADDRESS_OR_LABEL.fullmatch(name) is not None
-            or name in self._own
+            or name in self._own_names
             or any(fnmatchcase(name, pattern) for pattern in self._patterns)
         )
 

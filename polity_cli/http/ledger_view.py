@@ -22,7 +22,7 @@ from polity_cli.voter.ledger import Ledger
 T = TypeVar("T")
 
 _PAUSE_S = 0.25
-"""Limits disk writes while holders change frequently."""
+"""The pause after each save. It limits disk writes while holders change frequently."""
 
 
 class _Contents(NamedTuple):
@@ -73,9 +73,9 @@ class LedgerView:
         """Read the ledger for the first time, and return the claims of the roles that `node` holds."""
         held = None
         with suppress(LedgerError):
-            if contents := await self._disk.run(_in_ledger, path, node, _contents):
-                self._show(contents)
-                held = await self._disk.run(_in_ledger, path, node, _held_claims, node)
+            if contents := await self._disk.run(_call_with_ledger, path, node, _contents):
+                self._update_cache(contents)
+                held = await self._disk.run(_call_with_ledger, path, node, _held_claims, node)
         self.node = node
         return held or {}
 
@@ -95,19 +95,19 @@ class LedgerView:
     async def _synchronize(self, path: str) -> None:
         reloaded, self._next_reload, self._is_outdated = self._next_reload, shared_future(), False
         try:
-            if contents := await self._disk.run(_in_ledger, path, self.node, _contents):
-                self._show(contents)
+            if contents := await self._disk.run(_call_with_ledger, path, self.node, _contents):
+                self._update_cache(contents)
         finally:
             reloaded.set_result(None)
 
-    def _show(self, contents: _Contents) -> None:
+    def _update_cache(self, contents: _Contents) -> None:
         self.electorate = contents.electorate
         self.role_count = len(contents.roles)
         self.beyond_ascii = [role for role in contents.roles if not role.isascii()]
         self.names = {*contents.roles, *map(composed, self.beyond_ascii), *map(as_seen, self.beyond_ascii)}
 
 
-def _in_ledger(path: str, node: str, function: Callable[..., T], *args: object) -> T | None:
+def _call_with_ledger(path: str, node: str, function: Callable[..., T], *args: object) -> T | None:
     """Return `function(ledger, *args)`, or None if the ledger is missing. Raises LedgerError."""
     if (ledger := Ledger.open_existing(path, node)) is None:
         return None

@@ -42,7 +42,7 @@ class Metrics:
 
     def text(self, status: dict[str, Any]) -> bytes:
         """Return the samples as text. `status` is the object that `GET /status` returns."""
-        metrics = [*_cluster(status), *self._node(status["node"])]
+        metrics = [*_cluster_metrics(status), *self._node_metrics(status["node"])]
         if self._durations is not None:
             metrics.append(_histogram(self._durations))
             metrics.extend(ProcessCollector(registry=CollectorRegistry()).collect())
@@ -50,7 +50,7 @@ class Metrics:
         registry.register(_Collector(metrics))
         return generate_latest(registry)
 
-    def _node(self, node: str | None) -> Iterator[Metric]:
+    def _node_metrics(self, node: str | None) -> Iterator[Metric]:
         """Yield the samples from this node's own files, once Serf has reported the node's name."""
         if node is None or not self._reads_disk:
             return
@@ -105,7 +105,7 @@ def _histogram(durations: Durations) -> Metric:
     return histogram
 
 
-def _cluster(status: dict[str, Any]) -> Iterator[Metric]:
+def _cluster_metrics(status: dict[str, Any]) -> Iterator[Metric]:
     electorate, has_roles = status["electorate"], status["outcome"] == "told"
     info = _gauge("info", "The version, and the node that reports these metrics.", labels=("version", "node"))
     info.add_metric([__version__, status["node"] or ""], 1)
@@ -115,10 +115,10 @@ def _cluster(status: dict[str, Any]) -> Iterator[Metric]:
         has_quorum = False
     yield _gauge("has_quorum", "Whether this node can reach a quorum of the voters.", has_quorum)
     if electorate is not None:
-        yield from _voters(electorate)
+        yield from _voter_metrics(electorate)
     if has_roles:
-        yield from _roles(status["roles"])
-        yield _slots(status["slots"])
+        yield from _role_metrics(status["roles"])
+        yield _slot_metric(status["slots"])
         yield from _work(status["work"])
         yield _mirrors(status["work"]["services"])
 
@@ -157,7 +157,7 @@ def _mirrors(services: list[dict[str, Any]]) -> Metric:
     return synced
 
 
-def _voters(electorate: dict[str, Any]) -> Iterator[Metric]:
+def _voter_metrics(electorate: dict[str, Any]) -> Iterator[Metric]:
     yield _gauge("quorum_voters", "Number of votes needed for a quorum.", electorate["quorum"])
     yield _gauge(
         "voters_may_fail",
@@ -187,7 +187,7 @@ def _voters(electorate: dict[str, Any]) -> Iterator[Metric]:
     yield _by_state("voters", "Voters by state.", states)
 
 
-def _roles(roles: list[dict[str, Any]]) -> Iterator[Metric]:
+def _role_metrics(roles: list[dict[str, Any]]) -> Iterator[Metric]:
     states = dict.fromkeys(("held", "holder_gone", "paused", "vacant"), 0)
     for row in roles:
         state = {None: "vacant", PAUSED: "paused"}.get(row["holder"])
@@ -227,8 +227,10 @@ def _roles(roles: list[dict[str, Any]]) -> Iterator[Metric]:
         "The position of a standby in the queue, starting at 1.",
         labels=("role", "waiter"),
     )
-    places = [(row["role"], *place) for row in roles for place in enumerate(row["waiting"] or (), start=1)]
-    for role, position, node in places[:_MAX_ROLES]:
+    queue_positions = [
+        (row["role"], *place) for row in roles for place in enumerate(row["waiting"] or (), start=1)
+    ]
+    for role, position, node in queue_positions[:_MAX_ROLES]:
         waiters.add_metric([role, node], position)
     yield waiters
 
@@ -239,7 +241,7 @@ def _is_gone(row: dict[str, Any]) -> bool:
     return row["holder_status"] not in (MemberStatus.ALIVE, MemberStatus.LEAVING)
 
 
-def _slots(slots: list[dict[str, Any]]) -> Metric:
+def _slot_metric(slots: list[dict[str, Any]]) -> Metric:
     """Return the gauge of each role's latest slot. `slots` is ordered newest first."""
     gauge = _gauge(
         "slot_begun_timestamp_seconds",

@@ -1,4 +1,7 @@
-"""Queries a quorum about roles on behalf of HTTP clients, without accessing the local disk."""
+"""Queries a quorum about roles on behalf of HTTP clients, without accessing the local disk.
+
+A *tenure* is one term of a role, with its holder or its vacancy.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import wait
@@ -17,16 +20,16 @@ from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 
 TIMEOUT_S = 1.5
-"""A slower answer is of little use to a load balancer."""
-_VIEW_S = 10.0
+"""The timeout for a query. A slower answer is of little use to a load balancer."""
+_VIEW_MAX_AGE_S = 10.0
 """The maximum age of the ledger view while clients are active. Reloading is slow with many roles."""
 _SERF_FALLBACK_S = 0.25
 """The timeout for calls to Serf when the agent's direct connections can be used instead."""
 _RELOAD_S = 0.1
 """How long a query waits for the ledger view to reload before it uses the previous one."""
-_LIST_S = 1.0
+_LIST_TIMEOUT_S = 1.0
 """The timeout for listing roles. If listing fails, there is still time to query the client's role."""
-_NO_LIST_S = 10.0, 600.0
+_LIST_BACKOFF_S = 10.0, 600.0
 """The first and longest backoff after listing roles has failed. Older versions ignore list requests."""
 _ROLES_PER_QUERY = 10
 """Listing this many roles takes about as long as one query on a fast network, or one Serf query."""
@@ -42,8 +45,8 @@ class ListedTenures:
     def __init__(self, tenures: Mapping[str, Tenure], unsettled: Collection[str]) -> None:
         self._tenures = tenures
         self._unsettled = set(unsettled)
-        beyond_ascii = [name for name in (*tenures, *unsettled) if not name.isascii()]
-        self._resolver = Resolver(lambda: beyond_ascii, self._tenure_of)
+        non_ascii = [name for name in (*tenures, *unsettled) if not name.isascii()]
+        self._resolver = Resolver(lambda: non_ascii, self._tenure_of)
 
     def find(self, role: str) -> tuple[str, Tenure] | None:
         """Return a role's name as the voters store it, and its tenure, or None if it is unsettled."""
@@ -70,8 +73,8 @@ class Quorum:
 
     def __init__(self, client: Client, view: LedgerView, stop: Stop) -> None:
         self.problem = ""
-        self.failed_s = self._viewed_s = -inf
-        self._no_list: Deadline | None = None
+        self.failed_s = self._reloaded_s = -inf
+        self._list_backoff: Deadline | None = None
         self._client = client
         self._view = view
         self._stop = stop
@@ -90,7 +93,7 @@ class Quorum:
             logger.warning(
                 "cannot read roles for HTTP clients: %s", self.problem, extra=occurrence(self._failures)
             )
-            self._viewed_s = -inf  # this node may belong to another cluster by now
+            self._reloaded_s = -inf  # this node may belong to another cluster by now
         else:
             if self._failures:
                 logger.info("roles can be read for HTTP clients again")
@@ -110,7 +113,7 @@ class Quorum:
 
     def is_listing_quicker(self, count: int) -> bool:
         """Return whether listing all roles is probably faster than querying `count` of them."""
-        if count < 2 or (self._no_list and self._no_list.left_s()):
+        if count < 2 or (self._list_backoff and self._list_backoff.left_s()):
             return False
         with self._session() as session:
             roles = self._view.role_count
@@ -123,11 +126,11 @@ class Quorum:
         with self._session() as session:
             session.electorate(deadline=Deadline(TIMEOUT_S))
             with suppress(NoQuorum):  # a query for a single role will show whether there is a quorum
-                if listed := session.list_holders(Deadline(_LIST_S)):
+                if listed := session.list_holders(Deadline(_LIST_TIMEOUT_S)):
                     self._failed_lists = 0
                     return ListedTenures(*listed)
         self._failed_lists += 1
-        self._no_list = Deadline(backoff_s(self._failed_lists, *_NO_LIST_S))
+        self._list_backoff = Deadline(backoff_s(self._failed_lists, *_LIST_BACKOFF_S))
         return None
 
     def date(self, name: str, tenure: Tenure, deadline: Deadline) -> str | None:
@@ -137,9 +140,9 @@ class Quorum:
         return next((utc(entry.at) for entry in entries if entry.term == tenure.term), None)
 
     def _session(self) -> AbstractContextManager[Session]:
-        if boottime_s() >= self._viewed_s + _VIEW_S:
+        if boottime_s() >= self._reloaded_s + _VIEW_MAX_AGE_S:
             wait([self._view.reload()], _RELOAD_S)
-            self._viewed_s = boottime_s()
+            self._reloaded_s = boottime_s()
         electorate = self._view.electorate
         holding = electorate and HolderTerms(self._view.node, electorate, _SERF_FALLBACK_S)
         return self._client.session(self._stop, TIMEOUT_S, holding=holding)

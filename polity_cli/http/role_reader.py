@@ -3,6 +3,8 @@
 A role is read on demand, and about once a second at most, however many clients ask. An agent without clients
 sends the voters no queries. Only roles that exist get here (see `unknown_names.py`), so they all fit into the
 cache.
+
+A *tenure* is one term of a role, with its holder or its vacancy.
 """
 
 import asyncio
@@ -24,7 +26,7 @@ _PAUSE_S = 0.05
 """The pause after all pending reads, which batches the requests for many roles into a few listings."""
 _SWEEP_S = 10.0
 """How often unused roles are evicted from the cache, which requires a pass over every role."""
-_DATE_S = 0.5
+_START_TIME_TIMEOUT_S = 0.5
 """The timeout for reading when a tenure started. It is short because it delays the next read."""
 
 
@@ -89,7 +91,7 @@ class RoleReader:
         """Read until no requests are pending, and return whether there were any."""
         was_wanted = bool(self._wanted)
         while self._wanted:
-            if await self._read(self._demand()):
+            if await self._read(self._count_requested_roles()):
                 await self._read(demand=1)  # listings may omit a role for a long time; do not starve it
         return was_wanted
 
@@ -99,21 +101,21 @@ class RoleReader:
         self._changed.clear()
         tenures = await self.voters.ask(_query, wanted, self.readings.copy() if demand > 1 else {}, demand)
         if tenures is None:
-            for done in self._take(list(self._wanted)):
+            for done in self._pop_requests(list(self._wanted)):
                 done.set()
             return False
         self._store(tenures)
         read = [role for role in wanted if role in tenures.roles]
         asked = {role: tenures.roles[role] for role in read if self._wanted[role] is not ReadPriority.AHEAD}
-        finished = self._take(read)
+        finished = self._pop_requests(read)
         for role in self._changed.intersection(read):
             self.request(role, ReadPriority.AHEAD)
-        await self._read_dates(asked)
+        await self._read_start_times(asked)
         for done in finished:
             done.set()
         return tenures.is_list and len(read) < len(wanted)
 
-    def _take(self, roles: Collection[str]) -> list[asyncio.Event]:
+    def _pop_requests(self, roles: Collection[str]) -> list[asyncio.Event]:
         """Remove the requests for these roles, and return their events."""
         for role in roles:
             del self._wanted[role]
@@ -134,18 +136,18 @@ class RoleReader:
                     self.dates.pop(role, None)
         self.read_s = tenures.started_s
 
-    async def _read_dates(self, tenures: Mapping[str, tuple[str, Tenure]]) -> None:
+    async def _read_start_times(self, tenures: Mapping[str, tuple[str, Tenure]]) -> None:
         """Read the missing start dates of these tenures, for as long as no other client waits."""
-        deadline = Deadline(_DATE_S)
+        deadline = Deadline(_START_TIME_TIMEOUT_S)
         for role, (name, tenure) in tenures.items():
             if tenure.term and self.dates.get(role, (0, None))[0] != tenure.term:
-                if date := await self.voters.ask(_date, name, tenure, deadline):
+                if date := await self.voters.ask(_query_start_time, name, tenure, deadline):
                     self.dates[role] = date
                 is_awaited = ReadPriority.OWN in self._wanted.values()
-                if is_awaited or self.voters.quorum.problem or deadline.left_s() < _DATE_S / 2:
+                if is_awaited or self.voters.quorum.problem or deadline.left_s() < _START_TIME_TIMEOUT_S / 2:
                     return
 
-    def _demand(self) -> int:
+    def _count_requested_roles(self) -> int:
         """Return the number of roles with a pending or recent request."""
         since_s = boottime_s() - VALID_S
         self._recent_s = {role: at_s for role, at_s in self._recent_s.items() if at_s > since_s}
@@ -166,7 +168,9 @@ def _query(
     return _FoundTenures(started_s, {wanted[0]: quorum.role(wanted[0])}, is_list=False)
 
 
-def _date(quorum: Quorum, name: str, tenure: Tenure, deadline: Deadline) -> tuple[int, str | None] | None:
+def _query_start_time(
+    quorum: Quorum, name: str, tenure: Tenure, deadline: Deadline
+) -> tuple[int, str | None] | None:
     with suppress(NoQuorum):  # a missing date must not fail the read
         return tenure.term, quorum.date(name, tenure, deadline)
     return None

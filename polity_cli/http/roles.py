@@ -16,7 +16,7 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.loop import wait_for_event
 
 NOT_STARTED = "`polity agent` is still starting: it is waiting for the Serf agent or its ledger"
-_TOO_MANY = (
+_TOO_MANY_LOOKUPS = (
     "this node does not know the role, and has received too many requests for unknown roles to look it up"
 )
 _WAIT_S = 2 * TIMEOUT_S
@@ -42,12 +42,14 @@ class RoleRoute:
             except BadInput as error:
                 raise BadRequest(404, str(error)) from None
         if not await wait_for_event(self.started, TIMEOUT_S):
-            return _cannot_tell(role, NOT_STARTED)
+            return _unknown_holder_response(role, NOT_STARTED)
 
         if role not in self._reader.readings and role not in self._view.names:
             exists = await self._unknown.exists(role)
             if exists is None:
-                return _cannot_tell(role, self._unknown.voters.quorum.problem or _TOO_MANY)
+                return _unknown_holder_response(
+                    role, self._unknown.voters.quorum.problem or _TOO_MANY_LOOKUPS
+                )
             if not exists:
                 return _response(503, role, None, 0, None, "no node holds it")
 
@@ -61,7 +63,7 @@ class RoleRoute:
             self._request(role)
 
         if reading is None:
-            return _cannot_tell(
+            return _unknown_holder_response(
                 role, self._reader.voters.quorum.problem or "the voters did not respond in time"
             )
         return self._report(role, reading)
@@ -71,8 +73,10 @@ class RoleRoute:
         role = composed(role)
         self._view.names.add(role)
         reading = self._reader.readings.get(role)
-        is_news = tenure.holder == self._view.node if reading is None else tenure.term > reading.tenure.term
-        if is_news:
+        needs_read = (
+            tenure.holder == self._view.node if reading is None else tenure.term > reading.tenure.term
+        )
+        if needs_read:
             self._reader.request(role, ReadPriority.AHEAD)
 
     def _request(self, role: str) -> asyncio.Event:
@@ -102,7 +106,7 @@ class RoleRoute:
         return _response(200 if is_held else 503, role, tenure.holder, tenure.term, since, error)
 
 
-def _cannot_tell(role: str, why: str) -> HttpResponse:
+def _unknown_holder_response(role: str, why: str) -> HttpResponse:
     return _response(503, role, None, None, None, f"cannot determine who holds {role}: {why}")
 
 

@@ -42,11 +42,14 @@ _MIN_CLIENTS = 4
 _RESERVED_DESCRIPTORS = 64
 """The file descriptors reserved for the agent itself. Clients may use a quarter of the rest."""
 _BACKLOG = 1024
-_WORK_S = 0.002
-"""Short compared with the duration of a vote, and long enough that the server seldom has to sleep."""
+_CPU_SLICE_S = 0.002
+"""How much processor time passes between checks of the CPU share.
+
+It is short compared with the duration of a vote, and long enough that the server seldom has to sleep.
+"""
 _MAX_CPU_SHARE = 1 / 3
-"""After each _WORK_S of processor time the server sleeps if it has used more than this share of a core. The
-voter runs in the same interpreter."""
+"""After each _CPU_SLICE_S of processor time the server sleeps if it has used more than this share of a core.
+The voter runs in the same interpreter."""
 _CLIENT_TIMEOUT_S = 60.0
 """The time limit for a request and its response together."""
 _BIND_RETRY_S = 5.0
@@ -89,7 +92,7 @@ class Server:
         self._route_failures = count(1)
         self._clients: dict[asyncio.Task[None], Route | None] = {}
         """The open connections, oldest first, each with the route that it waits for."""
-        self._paced_s = self._paced_cpu_s = 0.0
+        self._throttled_s = self._throttled_cpu_s = 0.0
 
     async def serve(self) -> None:
         """Serve until cancelled. While the address is unavailable, log the error and retry."""
@@ -144,22 +147,22 @@ class Server:
         """Read until the request line and headers are complete, or too long. Raises EOFError and OSError."""
         head = b""
         while not _is_complete(head) and len(head) <= _MAX_HEAD_BYTES:
-            self._pace()
+            self._throttle()
             data = await asyncio.get_running_loop().sock_recv(connection, _MAX_HEAD_BYTES)
             if not data:
                 raise EOFError
             head += data
         return head
 
-    def _pace(self) -> None:
+    def _throttle(self) -> None:
         """Block the whole loop for as long as it takes to keep this thread to _MAX_CPU_SHARE."""
-        used_s = time.thread_time() - self._paced_cpu_s
-        if used_s >= _WORK_S:
+        used_s = time.thread_time() - self._throttled_cpu_s
+        if used_s >= _CPU_SLICE_S:
             # Capped, because one long step, such as a large response, must not delay the checks after it.
-            due_s = self._paced_s + min(used_s, 2 * _WORK_S) / _MAX_CPU_SHARE
+            due_s = self._throttled_s + min(used_s, 2 * _CPU_SLICE_S) / _MAX_CPU_SHARE
             if (sleep_s := due_s - time.monotonic()) > 0:
                 time.sleep(sleep_s)
-            self._paced_s, self._paced_cpu_s = time.monotonic(), time.thread_time()
+            self._throttled_s, self._throttled_cpu_s = time.monotonic(), time.thread_time()
 
     async def _respond(self, client: asyncio.Task[None], head: bytes) -> bytes:
         """Return the encoded response to a request."""

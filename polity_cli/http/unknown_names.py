@@ -64,8 +64,8 @@ class UnknownNames:
         listed_s, listed = self._list
         if listed is None or listed_s < answer[0]:
             return answer
-        found = listed.find(role)
-        return listed_s, found is None or found[1].term > 0
+        name_and_tenure = listed.find(role)
+        return listed_s, name_and_tenure is None or name_and_tenure[1].term > 0
 
     async def _ask(self, roles: set[str]) -> bool:
         """Ask for the list of all roles, or else about one role. Return False if the cache has them all."""
