@@ -20,29 +20,29 @@ _TICK_S = 1.0
 """How often the thread checks the stop flag."""
 _RETRY_S = 0.25, 4.0
 """The first and longest reconnect delays. An agent restarts within a second, but some nodes have none."""
-_ASK_EVERY_S = EVENTS_WANTED_S / 3
+_REQUEST_EVENTS_EVERY_S = EVENTS_WANTED_S / 3
 
 
 def follow_agent(settings: Settings, node: str, wake_up: WakeUp, poll_every_s: float, stop: Stop) -> None:
     """Receive the local agent's announcements until `stop` is set. Without an agent, request Serf events."""
     agent = Dialer().agent(settings, node)
-    next_request = Deadline(_ASK_EVERY_S)
+    next_request = Deadline(_REQUEST_EVENTS_EVERY_S)
     failures = 0
     while not stop.is_set():
         with closing(AgentLink(agent, is_optional=True)) as link:
             if link.is_open:
-                _follow(link, settings.namespace, node, wake_up, stop)
+                _receive_announcements(link, settings.namespace, node, wake_up, stop)
                 failures = 0
-                next_request = Deadline(_ASK_EVERY_S)
-        polls_request_events = poll_every_s <= _ASK_EVERY_S and not agent.was_reached
+                next_request = Deadline(_REQUEST_EVENTS_EVERY_S)
+        polls_request_events = poll_every_s <= _REQUEST_EVENTS_EVERY_S and not agent.was_reached
         if not polls_request_events and not next_request.left_s():
             _ask_for_events(settings)
-            next_request = Deadline(_ASK_EVERY_S)
+            next_request = Deadline(_REQUEST_EVENTS_EVERY_S)
         failures += 1
         stop.wait(backoff_s(failures, *_RETRY_S))
 
 
-def _follow(link: AgentLink, namespace: str, node: str, wake_up: WakeUp, stop: Stop) -> None:
+def _receive_announcements(link: AgentLink, namespace: str, node: str, wake_up: WakeUp, stop: Stop) -> None:
     link.ask(SUBSCRIBE_TO_ALL, [node])
     while link.is_open and not stop.is_set():
         reply = link.next()

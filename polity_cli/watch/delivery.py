@@ -20,7 +20,7 @@ from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped, Sink, SinkClosed
 
 FIRST_RETRY_S = 1.0
-"""A receiver that is only restarting is often back after this delay."""
+"""The first retry delay. A receiver that is only restarting is often back after this delay."""
 LONGEST_RETRY_S = 300.0
 """The maximum backoff. A receiver that is down for days is retried once every five minutes."""
 

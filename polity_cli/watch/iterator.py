@@ -22,7 +22,10 @@ from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.poller import LastTerm, Poller, Reading, ask_quorum
 
 CLOSE_TIMEOUT_S = 2.0
-"""The thread ends within 0.2 s, unless it is in a call to a Serf agent that hangs."""
+"""How long closing waits for the thread.
+
+The thread ends within 0.2 s, unless it is in a call to a Serf agent that hangs.
+"""
 _SINK = "library"
 
 
@@ -73,7 +76,7 @@ class Feed:
     def next(self) -> RoleChange:
         with self._outbox.updated:
             while not self._stop.is_set():
-                if change := self._take():
+                if change := self._pop_change():
                     return change
                 self._outbox.updated.wait()
         raise self._failure or StopIteration
@@ -85,7 +88,7 @@ class Feed:
         try:
             while not self._stop.is_set():
                 # There is no `await` after a change is dequeued, so cancellation cannot lose it.
-                if change := self._take():
+                if change := self._pop_change():
                     return change
                 await updated.wait()
                 updated.clear()
@@ -93,7 +96,7 @@ class Feed:
             self._async_waiters.discard(wake)
         raise self._failure or StopAsyncIteration
 
-    def _take(self) -> RoleChange | None:
+    def _pop_change(self) -> RoleChange | None:
         with self._outbox.updated:
             if not (pending := self._outbox.pending(_SINK)):
                 return None

@@ -12,6 +12,8 @@ a second watcher from using the same state file.
 
 Terms belong to one cluster. If the watcher finds a different cluster, after a rescue or a new bootstrap, it
 forgets the terms that it has delivered.
+
+A *sink* is a destination for changes, such as a webhook. `polity` is the cluster ID.
 """
 
 import json
@@ -124,14 +126,14 @@ class Outbox:
                 self._lock = _lock(self._path)
                 self._read(self._path)
             except OSError as error:
-                unusable = _unusable(self._path or path, error)
+                unusable = _unusable_file_error(self._path or path, error)
                 self.close()
                 raise unusable from error
             except BaseException:
                 self.close()
                 raise
         # The file may have changes for sinks that this watcher does not use. Keep them for a later watcher.
-        self._unused = dict(self._sinks)
+        self._unused_sinks = dict(self._sinks)
         self._sinks = {name: self._sinks.get(name, _SinkState({})) for name in sinks}
 
     def close(self) -> None:
@@ -159,7 +161,7 @@ class Outbox:
         """Switch to the terms of the cluster with this ID. The next update saves the switch."""
         with self.updated:
             if self.polity not in ("", polity):
-                for sinks in (self._sinks, self._unused):
+                for sinks in (self._sinks, self._unused_sinks):
                     sinks.update({name: _SinkState({}, state.pending) for name, state in sinks.items()})
                 self._since = {}
             self.polity = polity
@@ -218,7 +220,7 @@ class Outbox:
                     change = RoleChange(
                         polity, role, term, holder, last or 0, seen, node, address, dict(tags)
                     )
-                    pending, excess = _limit((*state.pending, change))
+                    pending, excess = _drop_superseded((*state.pending, change))
                     sinks[name] = state._replace(pending=pending)
                     dropped, is_new = dropped + excess, True
             self._update(sinks)
@@ -248,7 +250,7 @@ class Outbox:
         with self.updated:
             state = self._sinks.pop(sink, None)
             if state is not None:
-                self._unused[sink] = state
+                self._unused_sinks[sink] = state
 
     def _with_since(self, state: _SinkState, role: str) -> _SinkState:
         """Return the state with the term of `since` for a role that the sink does not know.
@@ -269,12 +271,12 @@ class Outbox:
     def _write(self, sinks: Mapping[str, _SinkState]) -> None:
         if self._path is None:
             return
-        parts = {name: _as_json(state) for name, state in {**self._unused, **sinks}.items()}
+        parts = {name: _as_json(state) for name, state in {**self._unused_sinks, **sinks}.items()}
         data = json.dumps({"version": _VERSION, "polity": self.polity, "sinks": parts}).encode()
         try:
             files.replace(self._path, data, 0o600)
         except OSError as error:
-            raise _unusable(self._path, error) from error
+            raise _unusable_file_error(self._path, error) from error
 
     def _read(self, path: str) -> None:
         try:
@@ -286,8 +288,10 @@ class Outbox:
             fields = json.loads(data)
             version = fields["version"]
             if version == _VERSION:
-                self.polity = _text(fields["polity"])
-                self._sinks = {_text(name): _from_json(part) for name, part in fields["sinks"].items()}
+                self.polity = _require_text(fields["polity"])
+                self._sinks = {
+                    _require_text(name): _from_json(part) for name, part in fields["sinks"].items()
+                }
                 return
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise BadConfiguration(
@@ -312,21 +316,23 @@ def pending_changes(path: str) -> dict[str, int]:
     except FileNotFoundError:
         return {}
     except OSError as error:
-        raise _unusable(path, error) from error
+        raise _unusable_file_error(path, error) from error
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise BadConfiguration(f"{path} is damaged, or not a watcher's file: {error}") from None
 
 
-def _limit(pending: tuple[RoleChange, ...]) -> tuple[tuple[RoleChange, ...], int]:
+def _drop_superseded(pending: tuple[RoleChange, ...]) -> tuple[tuple[RoleChange, ...], int]:
     """Return at most MAX_PENDING changes, and how many were dropped. Each role keeps its newest change."""
     kept = list(pending)
     while len(kept) > MAX_PENDING:
-        newest = {change.role: at for at, change in enumerate(kept)}
-        oldest = next((at for at, change in enumerate(kept) if newest[change.role] != at), None)
+        newest = {change.role: index for index, change in enumerate(kept)}
+        oldest = next((index for index, change in enumerate(kept) if newest[change.role] != index), None)
         if oldest is None:
             break
         dropped = kept.pop(oldest)
-        after = next(at for at, change in enumerate(kept) if at >= oldest and change.role == dropped.role)
+        after = next(
+            index for index, change in enumerate(kept) if index >= oldest and change.role == dropped.role
+        )
         # The gap between `previous_term` and `term` shows the receiver that a change is missing.
         kept[after] = kept[after]._replace(previous_term=dropped.previous_term)
     return tuple(kept), len(pending) - len(kept)
@@ -344,27 +350,29 @@ def _from_json(part: dict[str, object]) -> _SinkState:
     delivered, pending = part["delivered"], part["pending"]
     if not isinstance(delivered, dict) or not isinstance(pending, list):
         raise TypeError("a sink's part must have an object and a list")
-    terms = {_text(role): _term(term) for role, term in delivered.items()}
+    terms = {_require_text(role): _term(term) for role, term in delivered.items()}
     contacts = part.get("contacts", [{}] * len(pending))
     if not isinstance(contacts, list):
         raise TypeError("a sink's contacts must be a list")
-    changes = tuple(_change(fields | contact) for fields, contact in zip(pending, contacts, strict=True))
+    changes = tuple(
+        _parse_change(fields | contact) for fields, contact in zip(pending, contacts, strict=True)
+    )
     return _SinkState(terms, changes, part.get("knows_all") is True)
 
 
-def _change(fields: dict[str, object]) -> RoleChange:
+def _parse_change(fields: dict[str, object]) -> RoleChange:
     change = RoleChange(**fields)  # type: ignore[arg-type]
     for text in (change.polity, change.role, change.seen, change.node, *change.tags.values()):
-        _text(text)
+        _require_text(text)
     for optional in (change.holder, change.address):
         if optional is not None:
-            _text(optional)
+            _require_text(optional)
     for term in (change.term, change.previous_term):
         _term(term)
     return change
 
 
-def _text(value: object) -> str:
+def _require_text(value: object) -> str:
     if not isinstance(value, str):
         raise TypeError(f"expected a string, not {value!r}")
     return value
@@ -387,7 +395,7 @@ def _lock(path: str) -> int:
     return fd
 
 
-def _unusable(path: str, error: OSError) -> BadConfiguration:
+def _unusable_file_error(path: str, error: OSError) -> BadConfiguration:
     return BadConfiguration(
         f"cannot save pending changes in {path}: {error.strerror or error}",
         hint="free some disk space, or check the permissions of the file and its directory",

@@ -5,6 +5,9 @@
 Events may be lost, repeated, old or forged. So an event only triggers a query, and only a quorum's answer is
 reported. The poller also queries at regular intervals, so a lost event only causes a delay. If a role has
 advanced by several terms since the last answer, the poller reads the missing terms from the voters' history.
+
+A *tenure* is one term of a role, with its holder or its vacancy. A field called `polity` holds the cluster
+ID.
 """
 
 import logging
@@ -38,9 +41,12 @@ Ask = Callable[[frozenset[str] | None, LastTerm], Iterable["Reading"]]
 
 _MAX_NAMES = 1000
 _FIRST_RETRY_S = 1.0
-"""A Serf agent or a voter that restarts is back by then."""
+"""The first retry delay. A Serf agent or a voter that restarts is back by then."""
 _HISTORY_TIMEOUT_S = 60.0
-"""The history comes in pages of a dozen tenures, and each page takes a round of gossip."""
+"""The timeout for reading missed terms.
+
+The history comes in pages of a dozen tenures, and each page takes a round of gossip.
+"""
 
 
 class Reading(NamedTuple):
@@ -71,7 +77,7 @@ class WakeUp:
     def __init__(self) -> None:
         self._changed = threading.Condition()
         self._terms: dict[str, int] = {}
-        self._all = False
+        self._wants_all_roles = False
 
     def wake(self, role: str, term: int) -> None:
         """Make the poller ask about a role, for which an event has announced this term."""
@@ -80,13 +86,13 @@ class WakeUp:
             if len(self._terms) > _MAX_NAMES:
                 # Anyone can announce invented roles, and they must not fill the memory.
                 self._terms.clear()
-                self._all = True
+                self._wants_all_roles = True
             self._changed.notify_all()
 
     def wake_for_all(self) -> None:
         """Make the poller ask about all roles, as after lost events. Also makes it notice a stop request."""
         with self._changed:
-            self._all = True
+            self._wants_all_roles = True
             self._changed.notify_all()
 
     def wake_for_event(self, event: Event | None, namespace: str) -> None:
@@ -105,10 +111,10 @@ class WakeUp:
         deadline = monotonic() + timeout_s
         while True:
             with self._changed:
-                if not self._terms and not self._all:
+                if not self._terms and not self._wants_all_roles:
                     self._changed.wait(max(0.0, deadline - monotonic()))
                 terms, self._terms = self._terms, {}
-                is_all, self._all = self._all, False
+                is_all, self._wants_all_roles = self._wants_all_roles, False
             # Call `is_new` outside the lock: it may wait for the disk, which would block the voter's thread
             # in `wake`.
             roles = frozenset(role for role, term in terms.items() if is_new(role, term))
@@ -150,7 +156,7 @@ class Poller:
         self._failures = 0
         self._last_error = ""
         self._dropped = 0
-        self._unheld: set[str] = set()
+        self._never_held: set[str] = set()
 
     def run(self) -> None:
         """Poll until `stop` is set; log errors and retry."""
@@ -175,7 +181,7 @@ class Poller:
         """Ask once, about some roles or all, and save the changes; return False after an error."""
         try:
             for reading in self._ask(roles or self._roles or None, self._outbox.last_term):
-                self._set_polity(reading.polity)
+                self._set_cluster_id(reading.polity)
                 self._save(reading)
             if roles is None:
                 self._outbox.mark_complete(self._roles)
@@ -190,18 +196,18 @@ class Poller:
         self._failures, self._last_error = 0, ""
         return True
 
-    def _set_polity(self, polity: str) -> None:
+    def _set_cluster_id(self, cluster_id: str) -> None:
         before = self._outbox.polity
-        self._outbox.set_polity(polity)
-        if before not in ("", polity):
+        self._outbox.set_polity(cluster_id)
+        if before not in ("", cluster_id):
             self._log.warning(
-                "the cluster ID is now %s instead of %s, so all roles are reported again", polity, before
+                "the cluster ID is now %s instead of %s, so all roles are reported again", cluster_id, before
             )
 
     def _save(self, reading: Reading) -> None:
         if not reading.term:  # a candidate failed to win the role, or its name is mistyped
-            if self._roles and reading.role not in self._unheld:
-                self._unheld.add(reading.role)
+            if self._roles and reading.role not in self._never_held:
+                self._never_held.add(reading.role)
                 self._log.warning(
                     "no node has held %s yet; `polity roles` lists the existing roles", reading.role
                 )
@@ -253,23 +259,23 @@ def ask_quorum(
 def _read_roles(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
     known_contacts = cache(session.contacts)  # most polls find no change, and do not need the contacts
     electorate = session.electorate(deadline=Deadline(DEFAULT_TIMEOUT_S))
-    polity = electorate.polity.hex()
+    cluster_id = electorate.polity.hex()
     tenures = session.holders(roles, deadline=Deadline(DEFAULT_TIMEOUT_S))
     if roles is None:
         tenures = {role: tenure for role, tenure in tenures.items() if not is_reserved(role)}
     if not tenures:
-        yield Reading(polity, "", 0, None)
+        yield Reading(cluster_id, "", 0, None)
     for role, tenure in tenures.items():
-        last = last_term(polity, role)
+        last = last_term(cluster_id, role)
         if tenure.is_forgotten and not (last or 0) % 2:
             continue  # an even term is a vacancy: the role was already vacant before it was forgotten
         if last is not None and last < tenure.term - 1:
             for entry in _history_after(session, role, last, tenure.term):
                 if entry.term < tenure.term:
                     contact = known_contacts().get(entry.holder) if entry.holder else None
-                    yield Reading(polity, role, entry.term, entry.holder, is_past=True, contact=contact)
+                    yield Reading(cluster_id, role, entry.term, entry.holder, is_past=True, contact=contact)
         contact = known_contacts().get(tenure.holder) if tenure.holder and tenure.term != last else None
-        yield Reading(polity, role, tenure.term, tenure.holder, contact=contact)
+        yield Reading(cluster_id, role, tenure.term, tenure.holder, contact=contact)
 
 
 def _history_after(session: Session, role: str, last: int, current: int) -> list[HistoryEntry]:

@@ -35,7 +35,7 @@ _EXIT_CHECK_S = 0.02
 _KILL_GRACE_S = 5.0
 """The delay between TERM and KILL: enough for a script to clean up, and well within systemd's timeout."""
 _LOG_WAIT_AFTER_S = 1.0
-"""A shorter wait for the lock is normal after a restart."""
+"""When to log a wait for the lock. A shorter wait for the lock is normal after a restart."""
 
 
 class DeliveryFailed(Exception):

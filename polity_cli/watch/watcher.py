@@ -37,7 +37,10 @@ _FAILURE_CHECK_S = 1.0
 _RESTART_S = 10.0
 """An operator has to fix most causes, so an earlier restart would only fill the log."""
 _CLOSE_TIMEOUT_S = 8.0
-"""Longer than the five seconds between TERM and KILL that a running command gets to exit."""
+"""How long closing waits for the threads.
+
+It is longer than the five seconds between TERM and KILL that a running command gets to exit.
+"""
 
 
 class Watcher:
@@ -63,7 +66,7 @@ class Watcher:
         self.stopping = Stop()
         self.wake_up = wake_up or WakeUp()
         self._lines = lines
-        sinks = _sinks(plan, state, lines, self.stopping)
+        sinks = _create_sinks(plan, state, lines, self.stopping)
         self.outbox = Outbox(state, [sink.name for sink in sinks], since)
         self.workers = [
             DeliveryWorker(
@@ -219,7 +222,7 @@ def follow_events(settings: Settings, wake_up: WakeUp, *, stop: Stop) -> None:
         logger.error("cannot receive Serf events any more, so changes are found only by polling: %s", error)
 
 
-def _sinks(plan: WatchSettings, state: str | None, lines: LineSink | None, stop: Stop) -> list[Sink]:
+def _create_sinks(plan: WatchSettings, state: str | None, lines: LineSink | None, stop: Stop) -> list[Sink]:
     sinks: list[Sink] = [] if lines is None else [lines]
     if plan.exec is not None:
         sinks.append(

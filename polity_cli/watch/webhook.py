@@ -34,7 +34,7 @@ CONNECT_TIMEOUT_S = 5.0
 MIN_SECRET_BYTES = 16
 _TEMPORARY_REFUSALS = (408, 425, 429)
 _BAD_SIGNATURE = (400, 401, 403)
-_MAX_HANGING = 4
+_MAX_UNFINISHED_REQUESTS = 4
 
 T = TypeVar("T")
 
@@ -121,8 +121,10 @@ class BoundedRequests:
     def call(self, post: Callable[[], T]) -> T:
         """Return `post()`, subject to the timeout. Raises DeliveryFailed and DeliveryStopped."""
         self._unfinished = [request for request in self._unfinished if not request.done()]
-        if len(self._unfinished) >= _MAX_HANGING:
-            raise DeliveryFailed(f"{self._receiver}: {_MAX_HANGING} earlier requests have not finished yet")
+        if len(self._unfinished) >= _MAX_UNFINISHED_REQUESTS:
+            raise DeliveryFailed(
+                f"{self._receiver}: {_MAX_UNFINISHED_REQUESTS} earlier requests have not finished yet"
+            )
         # The time-outs of a socket limit neither the DNS lookup nor an answer that arrives byte by byte. So
         # the request runs in a thread, which can be abandoned.
         request = run_in_thread("webhook request", post)
