@@ -41,11 +41,11 @@ _LOCK_TIMEOUT_S = 10.0
 _LOCK_MODE = 0o660
 """Only the owner and the group may open the lock files, because opening is enough to lock them."""
 _ANNOUNCE_WAIT_S = 0.5
-"""A person does not notice a shorter wait, so it needs no message."""
+"""When to report a wait. A person does not notice a shorter wait, so it needs no message."""
 _POLL_CHILD_S = 0.5
 """Only a lost SIGCHLD makes the guard wait this long."""
 
-_FORWARDED = (
+_FORWARDED_SIGNALS = (
     signal.SIGHUP,
     signal.SIGINT,
     signal.SIGQUIT,
@@ -87,12 +87,12 @@ def check(
     GuardError; and BadInput for the wrong role.
     """
     path = _real_path(state)
-    before, now = _record(path, term, role)
+    before, current = _record(path, term, role)
     fd = _lock_running(path, term, role, wait_s, on_wait, may_share_term=True)
     if fd is not None:
         os.close(fd)
         _record(path, term, role)
-    return before, now
+    return before, current
 
 
 def run(
@@ -110,7 +110,7 @@ def run(
     Raises the errors of `check`, and NotStarted. After any of these errors the command has not run.
     """
     if os.getpid() == 1:  # the first process of a container gets only the signals that it handles
-        for number in _FORWARDED:
+        for number in _FORWARDED_SIGNALS:
             if signal.getsignal(number) is signal.SIG_DFL:
                 signal.signal(number, lambda received, _: os._exit(128 + received))
     path = _real_path(state)
@@ -120,8 +120,8 @@ def run(
     try:
         _replace_running(fd, path, term)
         # A higher term may have been recorded during the wait.
-        _, now = _record(path, term, role)
-        return _run(fd, term, now.role, command)
+        _, current = _record(path, term, role)
+        return _run(fd, term, current.role, command)
     finally:
         os.close(fd)
 
@@ -154,15 +154,15 @@ def _record(path: str, term: int, role: str | None) -> tuple[GuardState | None, 
         try:
             before = state_file.read(path)
             _check(before, path, term, role)
-            now = GuardState(
+            current = GuardState(
                 term, _stored_name(role) if before is None or before.role is None else before.role
             )
-            if now != before:
-                state_file.write(path, now)
+            if current != before:
+                state_file.write(path, current)
             else:
                 # The guard that wrote the file may have been killed before the data was on the disk.
                 files.sync(path)
-            return before, now
+            return before, current
         finally:
             os.close(lock)
     except OSError as error:
@@ -186,9 +186,9 @@ def _check(state: GuardState | None, path: str, term: int, role: str | None) -> 
             hint="terms of different roles cannot be compared: give each role a state file of its own",
         )
     if term < state.term:
-        of = "" if state.role is None else f" of {state.role}"
+        role_suffix = "" if state.role is None else f" of {state.role}"
         raise TermRefused(
-            f"term {term}{of} is refused: {path} has seen term {state.term}",
+            f"term {term}{role_suffix} is refused: {path} has seen term {state.term}",
             term=term,
             highest=state.term,
             hint=f"the holder of term {term} was replaced and must stop. To see the new holder: `polity who "
@@ -281,7 +281,7 @@ def _run(lock: int, term: int, role: str | None, command: Sequence[str]) -> int:
     # case the command closes all inherited descriptors.
     os.set_inheritable(lock, True)
     # Signals that were ignored before, for example by nohup, stay ignored by the command too.
-    forwarded = {number for number in _FORWARDED if signal.getsignal(number) is not signal.SIG_IGN}
+    forwarded = {number for number in _FORWARDED_SIGNALS if signal.getsignal(number) is not signal.SIG_IGN}
     sigchld_handler = signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, the exit code would be lost
     # Block the signals before starting the command. Each signal then either kills the guard before the
     # command exists, or stays pending until the guard forwards it.
