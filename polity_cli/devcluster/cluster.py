@@ -23,11 +23,11 @@ from polity_cli.transport.port import GOSSIP_TICK_S
 
 T = TypeVar("T")
 
-_ATTEMPTS = 3
+_MAX_START_ATTEMPTS = 3
 _JOIN_AGAIN_S = 5.0
 """How often to repeat a join. Otherwise missed gossip is repaired only by Serf's full sync every 30 s."""
 # How many nodes a new node joins. One seed is enough, unless that seed dies at the same moment.
-_SEEDS = 3
+_MAX_SEEDS = 3
 
 
 class DevCluster:
@@ -110,13 +110,13 @@ class DevCluster:
         """
         if self._children is not None:
             raise RuntimeError("the cluster is started already")
-        for attempt in range(1, _ATTEMPTS + 1):
+        for attempt in range(1, _MAX_START_ATTEMPTS + 1):
             try:
                 self._start(timeout_s)
             except PortTaken:
                 # Another program took a port between our check and the start of Serf.
                 self.stop()
-                if attempt == _ATTEMPTS:
+                if attempt == _MAX_START_ATTEMPTS:
                     raise
             except BaseException:
                 self.stop()
@@ -164,7 +164,7 @@ class DevCluster:
         def converged() -> bool:
             nonlocal join_at_s
             running = self.running
-            views = {node.name: _alive_for(node) for node in running}
+            views = {node.name: _nodes_seen_alive_by(node) for node in running}
             if all(view == views.keys() for view in views.values()):
                 return True
             if time.monotonic() >= join_at_s:
@@ -179,7 +179,7 @@ class DevCluster:
 
         def views() -> str:
             return ", ".join(
-                f"{node.name} sees {' '.join(sorted(_alive_for(node) or ['nothing']))}"
+                f"{node.name} sees {' '.join(sorted(_nodes_seen_alive_by(node) or ['nothing']))}"
                 for node in self.running
             )
 
@@ -237,10 +237,10 @@ class DevCluster:
         return node
 
     def _seeds_for(self, node: DevNode) -> list[str]:
-        return [other.bind_addr for other in self.running if other is not node][:_SEEDS]
+        return [other.bind_addr for other in self.running if other is not node][:_MAX_SEEDS]
 
 
-def _alive_for(node: DevNode) -> set[str] | None:
+def _nodes_seen_alive_by(node: DevNode) -> set[str] | None:
     """Return the names of the nodes that this node sees alive, or None if its agent does not answer."""
     with contextlib.suppress(SerfError):
         return {name for name, status in node.members().items() if status == MemberStatus.ALIVE}

@@ -10,9 +10,9 @@ T = TypeVar("T")
 
 # Poll quickly at first, then sleep for a twentieth of the time waited so far. Serf takes seconds to mark a
 # node as failed, and each poll is work for the agents.
-_SHORTEST_S = 0.01
-_LONGEST_S = 0.1
-_FRACTION = 0.05
+_MIN_PAUSE_S = 0.01
+_MAX_PAUSE_S = 0.1
+_PAUSE_FRACTION = 0.05
 
 
 def wait_for(
@@ -30,6 +30,6 @@ def wait_for(
         if now >= deadline:
             state = f"; {seen()}" if seen is not None else ""
             raise SerfTimeout(f"waited {timeout_s:g} s for {what}{state}")
-        pause_s = min(_LONGEST_S, max(_SHORTEST_S, (now - started) * _FRACTION))
+        pause_s = min(_MAX_PAUSE_S, max(_MIN_PAUSE_S, (now - started) * _PAUSE_FRACTION))
         time.sleep(min(pause_s, deadline - now))
     return value
