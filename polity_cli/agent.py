@@ -59,7 +59,7 @@ from polity_cli.system.signals import on_stop_signal
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.agent_lock import AgentLock
-from polity_cli.transport.announcements import asks_for_events, decode_news, is_epoch_notice
+from polity_cli.transport.announcements import asks_for_events, decode_announcement, is_epoch_notice
 from polity_cli.transport.departures import departure_topics
 from polity_cli.transport.direct import own_agent_unavailable
 from polity_cli.transport.endpoint import events_tag
@@ -395,7 +395,9 @@ class Agent:
     def _handle_announcement(self, message: bytes) -> None:
         """React to an announcement that has arrived directly. This must not block."""
         self._wake_readers(UserEvent(self._settings.namespace, 0, message, False))
-        if (not self._is_voter or is_epoch_notice(message)) and (announcement := decode_news(message)):
+        if (not self._is_voter or is_epoch_notice(message)) and (
+            announcement := decode_announcement(message)
+        ):
             self._announced_list = announcement.polity, announcement.epoch
 
     def _note_new_members(self) -> None:
@@ -492,7 +494,7 @@ class Agent:
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
         start_thread("members", watch_members, self._connect, self._members_changed, self._stopping)
         start_thread("orphans", self._release_abandoned_roles, node)
-        start_thread("rejoin", self._maintainer.call_absent_voters)
+        start_thread("rejoin", self._maintainer.reconnect_absent_voters)
         start_thread("record", self._voter_list_follower.run)
 
     def _start_notifying(self, node: str) -> None:
@@ -551,7 +553,7 @@ class Agent:
             topics=ChainMap(
                 self._notify_topics, self._report_store.topics, output_topics(self._settings), departures
             ),
-            listen_to_run=self._report_store.connection,
+            open_report_channel=self._report_store.connection,
         )
         start_thread(
             "keys",

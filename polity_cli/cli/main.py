@@ -12,7 +12,7 @@ import click
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import failure, report
-from polity_cli.cli.common.interruption import handle_stop_signals, keep_interruptions, stop_timer
+from polity_cli.cli.common.interruption import handle_stop_signals, reraise_dropped_interruptions, stop_timer
 from polity_cli.cli.group import COMMANDS, cli
 from polity_cli.cli.platforms import LINUX_COMMANDS, platform_error
 from polity_cli.cli.typography import typography_hint
@@ -35,7 +35,7 @@ def main() -> NoReturn:
         if stream is not None:
             stream.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
     _unset_coerced_locale()
-    keep_interruptions()
+    reraise_dropped_interruptions()
     try:
         code = _run_command()
     except (MemoryError, OSError, ImportError):  # too few resources even to print the first error

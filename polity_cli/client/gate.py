@@ -58,7 +58,7 @@ class Caller(Enum):
     CANDIDATE = "waits at the first gate, in random order"
     OTHER = "waits at the first gate, before most candidates"
     HOLDER = "waits at the holders' gate: first come, first served"
-    HURRIED = "neither waits nor keeps others waiting, because it asks nearly all the time"
+    BYPASS = "neither waits nor keeps others waiting, because it asks nearly all the time"
 
 
 @contextmanager
@@ -78,11 +78,11 @@ def admitted(
     """
     voters = session.voters
     had_agent = session.has_agent
-    if voters.backlog is not None or (had_agent and not _is_starved(limit_s)):
+    if voters.backlog is not None or (had_agent and not _is_cpu_overloaded(limit_s)):
         yield
         return
     if had_agent and caller is not Caller.CANDIDATE:
-        caller = Caller.HURRIED
+        caller = Caller.BYPASS
     main_gate, holders_gate = (_Gate(session.file_of(kind)) for kind in ("gate", "holders"))
     own_gate = holders_gate if caller is Caller.HOLDER else main_gate
     started_s = monotonic()
@@ -90,7 +90,7 @@ def admitted(
     rank_s: float | None = None
     try:
         with suppress(OSError):
-            while caller is not Caller.HURRIED:
+            while caller is not Caller.BYPASS:
                 is_yielding = caller is Caller.CANDIDATE and precedence.must_yield()
                 if not is_yielding and own_gate.enter():
                     break
@@ -127,7 +127,7 @@ def admitted(
         holders_gate.close()
 
 
-def _is_starved(limit_s: float) -> bool:
+def _is_cpu_overloaded(limit_s: float) -> bool:
     """Return whether runnable processes far outnumber the cores. Always False for a short timeout.
 
     As for monitoring tools, `HOST_PROC` names a folder to read in place of /proc.

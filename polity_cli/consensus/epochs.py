@@ -38,7 +38,7 @@ class FollowsEpochs(Running, Protocol):
 
 FollowerT = TypeVar("FollowerT", bound=FollowsEpochs)
 
-FETCHES = 4
+MAX_FETCH_ATTEMPTS = 4
 """How many times a page of a newer record is requested before the operation continues without it."""
 
 
@@ -152,7 +152,7 @@ def fetch_again(state: FollowerT, until_s: float) -> Step[FollowerT] | None:
     The operation waits for the page until `until_s`, because the nodes that are silent in its old epoch may
     no longer be voters.
     """
-    if state.record_fetch is None or state.fetches >= FETCHES:
+    if state.record_fetch is None or state.fetches >= MAX_FETCH_ATTEMPTS:
         return None
     state = state._replace(wake_at_s=until_s, fetches=state.fetches + 1)
     assert state.record_fetch is not None

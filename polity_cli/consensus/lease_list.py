@@ -15,7 +15,7 @@ from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.places import is_place
 from polity_cli.consensus.tenure import ELECTORATE, MAX_NODE_BYTES, MAX_ROLE_BYTES
 
-_MOST_LEASES = 500
+_MAX_LEASES = 500
 """The decoder refuses arrays of more than 512 short entries."""
 _ANY_NODE = "any"
 _LEASE_BYTES = 23
@@ -40,7 +40,7 @@ def fitting(leases: Iterable[RunningLease], message_bytes: int) -> tuple[Running
     room, rest_ms = message_bytes - _RESERVED_BYTES, 0
     for lease in sorted(leases, key=lambda lease: (is_place(lease.role), -lease.left_ms)):
         size = _size(lease)
-        if lease.role != ELECTORATE and size <= room and len(named) < _MOST_LEASES:
+        if lease.role != ELECTORATE and size <= room and len(named) < _MAX_LEASES:
             named.append(lease)
             room -= size
         elif not is_place(lease.role):
@@ -51,7 +51,7 @@ def fitting(leases: Iterable[RunningLease], message_bytes: int) -> tuple[Running
 def may_be_truncated(leases: Collection[RunningLease], message_bytes: int) -> bool:
     """Return whether `fitting` may have omitted places, due to this message size or the entry limit."""
     room = message_bytes - _RESERVED_BYTES - sum(_size(lease) for lease in leases if lease.role != ELECTORATE)
-    return len(leases) >= _MOST_LEASES or 0 <= room < _LEASE_BYTES + MAX_ROLE_BYTES + MAX_NODE_BYTES
+    return len(leases) >= _MAX_LEASES or 0 <= room < _LEASE_BYTES + MAX_ROLE_BYTES + MAX_NODE_BYTES
 
 
 def _size(lease: RunningLease) -> int:

@@ -200,7 +200,7 @@ def wake(
         if change.phase is Phase.LIST and change.message_bytes:
             return _list(change._replace(message_bytes=0), now_s, rng, codec)
         if change.phase is Phase.SURVEY or (change.phase is Phase.LEASE and change.roles.leases):
-            return _start_afresh(change, Phase.LEASE, now_s, rng, codec)
+            return _start_lease_phase(change, Phase.LEASE, now_s, rng, codec)
     if change.phase is Phase.ENTER and asks >= ENTER_ASKS and change.successor.is_quorum(done_by):
         return _after_entering(change, now_s, rng, codec)
     if change.phase in (Phase.PREPARE, Phase.LEARN, Phase.ACCEPT) and asks >= ASKS:
@@ -300,7 +300,7 @@ def _carry_next(change: Reconfiguration, now_s: float, rng: Randomness, codec: C
     if not change.roles.waiting and not change.carries and not change.roles.apart:
         if change.roles.leased_s:
             phase = Phase.SURVEY if change.message_bytes else Phase.LEASE
-            return _start_afresh(change, phase, now_s, rng, codec)
+            return _start_lease_phase(change, phase, now_s, rng, codec)
         return next_record.prepare(change, now_s, rng, codec)
     if change.phase is not Phase.CARRY:
         change = change._replace(phase=Phase.CARRY).with_asking(asks=1, has_offered=False)
@@ -322,7 +322,9 @@ def _after_carry(step: Next, now_s: float, rng: Randomness, codec: Codec) -> Nex
 # Passing the leases to the new voters.
 
 
-def _start_afresh(change: Reconfiguration, phase: Phase, now_s: float, rng: Randomness, codec: Codec) -> Next:
+def _start_lease_phase(
+    change: Reconfiguration, phase: Phase, now_s: float, rng: Randomness, codec: Codec
+) -> Next:
     """Start SURVEY or LEASE, and discard the leases found so far, because they may be incomplete."""
     return enter(change.with_roles(leases=()).with_asking(attempt=rng.id()), phase, now_s, codec)
 

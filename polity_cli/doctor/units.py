@@ -45,7 +45,7 @@ def _problems_of_resources(service: ManagedService) -> Iterator[Finding]:
         )
     if any(problem.effect == Effect.UNFIT for problem in problems):  # a missing unit has no related units
         return
-    for advice in neighbours.advice_on_what_stays(definition, states, service.options()):
+    for advice in neighbours.advice_on_unmanaged_neighbours(definition, states, service.options()):
         if all(advice.problem != problem.text for problem in problems):
             yield Finding("units", WARN, advice.problem, advice.hint)
     for advice in advice_on_pauses(definition):

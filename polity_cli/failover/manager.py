@@ -426,7 +426,7 @@ def _deadline(session: Session) -> Deadline:
 
 def _limiting_retransmissions(session: Session, *, is_fixed: bool = False) -> AbstractContextManager[None]:
     """Limit retransmissions, because all candidates query at once and would overload slow hooks."""
-    return admitted(session, Caller.HURRIED, DEFAULT_TIMEOUT_S, expects_backlog=True, is_fixed=is_fixed)
+    return admitted(session, Caller.BYPASS, DEFAULT_TIMEOUT_S, expects_backlog=True, is_fixed=is_fixed)
 
 
 def _previous_holder(session: Session, role: str, tenure: Tenure) -> str | None:

@@ -48,7 +48,9 @@ def rescheduling(old: JobDefinition | None, new: Schedule, now: datetime) -> Res
     return Rescheduling(now_at, effect, (_EFFECTS[effect], old_times))
 
 
-def about_other_nodes(job: JobDefinition, others: Mapping[str, WorkReport], now: datetime) -> Iterator[str]:
+def describe_job_on_other_nodes(
+    job: JobDefinition, others: Mapping[str, WorkReport], now: datetime
+) -> Iterator[str]:
     """Yield lines that say which other nodes have the job, and how theirs differs."""
     if not others:
         yield "no other node reports this job: run the same `polity job add` on each node"

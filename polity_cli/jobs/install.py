@@ -77,7 +77,7 @@ def add(units: JobUnits, changes: FileChanges) -> bool:
     A run in progress is not interrupted.
     """
     needrestart.exempt_units()
-    end_removal(units)
+    delete_removal_note(units)
     states = systemd.show([units.timer, units.service], ["NeedDaemonReload"])
     is_loaded = all(state["NeedDaemonReload"] == "no" for state in states)
     if not changes.paths and is_loaded and units.is_enabled() and units.is_active():
@@ -133,7 +133,7 @@ def remove(units: JobUnits, changes: FileChanges) -> None:
     systemd.systemctl("daemon-reload")
 
 
-def end_removal(units: JobUnits) -> None:
+def delete_removal_note(units: JobUnits) -> None:
     """Delete the note that `remove` has left. Raises Unfit."""
     if os.path.exists(units.removal_note):
         apply(FileChanges({}, [units.removal_note]))

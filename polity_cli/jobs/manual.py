@@ -54,7 +54,7 @@ def slot_for(session: Session, role: str, due: str, deadline: Deadline) -> str:
     return attempt_slot(slot, made + 1)
 
 
-def run_by_hand(job: Job, settings: Settings) -> Job:
+def as_manual_run(job: Job, settings: Settings) -> Job:
     """Convert a scheduled run into a single attempt that does not wait or retry. Raises PolityError."""
     with (
         suppress(NotFounded),

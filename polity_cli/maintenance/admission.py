@@ -42,16 +42,16 @@ class DrainAdmission:
         """Whether an earlier drain had marked the node already."""
         return self.own_term != self._created_term
 
-    def take_mark(self, session: Session) -> Obstacle | None:
+    def write_drain_mark(self, session: Session) -> Obstacle | None:
         """Write the mark in a new term, so that no other drain of this node can roll it back."""
         tenures = session.holders(deadline=soon())
         earlier = drained_in(tenures).get(self._node)
         check_no_pin_on(session, self._node, tenures)
         if earlier is None:
-            if not self._force and (obstacle := self._checks.to_marking(session, tenures)):
+            if not self._force and (obstacle := self._checks.obstacle_to_drain(session, tenures)):
                 return obstacle
         elif earlier.term == self._created_term:
-            return self._step_back_if_needed(session, tenures)
+            return self._undo_if_checks_fail(session, tenures)
         elif not self.reason:
             log = session.tenures(self._mark, current=earlier, limit=1, deadline=soon())
             self.reason = log[0].reason if log else ""
@@ -71,7 +71,7 @@ class DrainAdmission:
         self._created_term = tenure.term
         self.own_term = tenure.term
         self._undo_reason = None
-        return self._step_back_if_needed(session, session.holders(deadline=soon()))
+        return self._undo_if_checks_fail(session, session.holders(deadline=soon()))
 
     def _start_own_term(self, session: Session, earlier: Tenure) -> Obstacle | None:
         outcome = session.transfer(
@@ -82,13 +82,13 @@ class DrainAdmission:
             return Obstacle(f"somebody else is draining or undraining {self._node}")
         return None
 
-    def _step_back_if_needed(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+    def _undo_if_checks_fail(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Repeat the checks. If they fail, remove the new mark and return the obstacle.
 
         A removal with an unknown outcome is always completed, or it could still take effect later.
         """
         if not self._force and self._undo_reason is None:
-            self._undo_reason = self._checks.to_marking(session, tenures)
+            self._undo_reason = self._checks.obstacle_to_drain(session, tenures)
         if self._undo_reason is not None:
             remove_mark(session, self._node, "another node was drained at the same time", self._created_term)
         return self._undo_reason

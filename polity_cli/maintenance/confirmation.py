@@ -61,7 +61,7 @@ class StandbyConfirmation:
         """The latest reading for each role, queue entry and voter."""
         self._asked_s = -inf
 
-    def is_one_ready(self, session: Session, view: View) -> bool:
+    def poll_for_ready_standby(self, session: Session, view: View) -> bool:
         """Return whether a waiter has renewed its place since the last call. Raises NoQuorum, SerfError."""
         candidates = [
             eligibility

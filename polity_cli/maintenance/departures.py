@@ -58,7 +58,7 @@ class LeavingCommands:
         self, session: Session, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
     ) -> Obstacle | None:
         """Start waiting for a command that has lost its role but is not known to have exited."""
-        self._note_stopping(session, tenures)
+        self._find_stopping_commands(session, tenures)
         lingering = [command for command in self._seen - self._exited if command != kept]
         if not lingering:
             return None
@@ -66,7 +66,7 @@ class LeavingCommands:
         self.pending[role] = ReleasedRole(term)
         return self._still_moving_obstacle(role)
 
-    def _note_stopping(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
+    def _find_stopping_commands(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         """Find commands that lost their roles before this drain saw them, as after an earlier drain."""
         listed = []
         is_complete = False

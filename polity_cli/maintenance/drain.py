@@ -28,8 +28,8 @@ from polity_cli.maintenance.node_checks import (
     MUST_STAY_UP,
     NOT_DRAINED,
     NodeChecks,
-    check_dispensable,
     check_no_pin_on,
+    check_quorum_without_node,
 )
 from polity_cli.maintenance.retry_loop import RetryLoop, soon
 from polity_cli.maintenance.rollback import remove_mark, roll_back
@@ -65,7 +65,7 @@ class Drain:
         try:
             if not self._force:
                 retry_loop.until(self._check_movable)
-            retry_loop.until(admission.take_mark)
+            retry_loop.until(admission.write_drain_mark)
             self._evacuate(retry_loop, admission, checks)
         except Pinned as refusal:
             retry_loop.until(admission.withdraw)
@@ -102,7 +102,7 @@ class Drain:
         known |= {tenure.holder for tenure in tenures.values() if tenure.holder and not tenure.is_paused}
         self.node = _node_named(session, self.node, known)
         if not self._force:
-            check_dispensable(
+            check_quorum_without_node(
                 session,
                 self.node,
                 NOT_DRAINED,

@@ -96,7 +96,7 @@ class Evacuation:
             return obstacle
         if not is_second_pass:
             return self.step(session, is_second_pass=True)
-        return self._checks.to_switching_off(session, tenures)
+        return self._checks.obstacle_to_shutdown(session, tenures)
 
     def _update_held_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
         """Return the roles that must still leave the node. Raises PolityError if they cannot."""
@@ -196,7 +196,7 @@ class Evacuation:
         if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):
             return _why_waiting(wait)
         confirmation = self._confirmations.setdefault(role, StandbyConfirmation(role))
-        if not confirmation.is_one_ready(session, view):
+        if not confirmation.poll_for_ready_standby(session, view):
             return confirmation.obstacle
         del self._confirmations[role]
         if kind is Kind.SERVICE:

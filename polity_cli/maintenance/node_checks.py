@@ -33,7 +33,7 @@ NOT_DRAINED = "is not drained"
 MUST_STAY_UP = "is drained, but must stay up"
 
 
-def check_dispensable(session: Session, node: str, state: str, more_hint: str = "") -> None:
+def check_quorum_without_node(session: Session, node: str, state: str, more_hint: str = "") -> None:
     """Raise StillWorking if the other voters cannot form a quorum even when all of them respond."""
     electorate = session.electorate()
     others = {voter.voter for voter in electorate.voters if voter.node != node}
@@ -68,7 +68,7 @@ class NodeChecks:
         self._was_needed_as_standby = False
         """Whether this drain has waited for a service that needed a standby."""
 
-    def to_marking(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+    def obstacle_to_drain(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Return why the node must not be marked as drained now."""
         if obstacle := self._needed_for_quorum(session, tenures, NOT_DRAINED):
             return obstacle
@@ -79,9 +79,9 @@ class NodeChecks:
             or self._service_not_up_elsewhere(view)
         )
 
-    def to_switching_off(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+    def obstacle_to_shutdown(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Return why the empty node must stay up. Raises StillWorking if waiting would not help."""
-        check_dispensable(session, self._node, MUST_STAY_UP)
+        check_quorum_without_node(session, self._node, MUST_STAY_UP)
         if obstacle := self._needed_for_quorum(session, tenures, MUST_STAY_UP):
             return obstacle
         # A mirror may have become degraded during the drain.

@@ -58,7 +58,7 @@ class Pause:
     def run(self, retry_loop: RetryLoop) -> None:
         """Return when no command of the role runs or can start. Raises PolityError."""
         retry_loop.until(self._prepare)
-        retry_loop.until(self._take_seats)
+        retry_loop.until(self._pause_seats)
         try:
             retry_loop.until(self._await_commands)
         except Pinned:
@@ -107,7 +107,7 @@ class Pause:
             return kind is Kind.SERVICE
         return bool(waiting(read_queue_view(session, self.role, Deadline(ANSWER_S)), self.role))
 
-    def _take_seats(self, session: Session) -> Obstacle | None:
+    def _pause_seats(self, session: Session) -> Obstacle | None:
         if obstacle := self._take(session, self.role):
             return obstacle
         others = _additional_seats(session, self.role, self._seats, soon())

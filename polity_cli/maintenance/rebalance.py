@@ -151,7 +151,7 @@ class Rebalance:
     def _start_move(self, session: Session, layout: Layout, move: Move) -> Obstacle | None:
         seat = layout.seat_of(move)
         confirmation = self._confirmations.setdefault(move, StandbyConfirmation(seat, only=move.target))
-        if not confirmation.is_one_ready(session, layout.view):
+        if not confirmation.poll_for_ready_standby(session, layout.view):
             return Obstacle(f"{seat} {confirmation.obstacle}", hint=_WAIT_OR_REPEAT_HINT)
         term = layout.view.tenure(seat).term
         self._pending_move = _PendingMove(_seat_move(layout, move), term, layout.view)

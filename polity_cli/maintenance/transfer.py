@@ -20,7 +20,7 @@ from polity_cli.maintenance.move import move_service
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.refusals import enforce
 from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, decided, soon
-from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_wait_unseen, read_target
+from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_be_unqueued_standby, read_target
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.view.objections import Concern, Objection, objections
@@ -194,7 +194,7 @@ def _recheck_target(
         ]
     if target.is_waiting:
         return others  # It is normal for a node that votes by a hook to send no report.
-    if target.state is Eligibility.NOT_QUEUED and may_wait_unseen(session, view, seat, to, deadline):
+    if target.state is Eligibility.NOT_QUEUED and may_be_unqueued_standby(session, view, seat, to, deadline):
         text = f"{to} may not be a standby for {seat}; check with `polity status` that it starts there"
         return [Objection(Concern.TARGET_UNKNOWN, to, text), *others]
     return all_objections

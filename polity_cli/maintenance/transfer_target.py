@@ -52,7 +52,7 @@ def _await_queue_entry(session: Session, seat: str, node: str, deadline: Deadlin
         view = read_queue_view(session, seat, deadline.within(_QUERY_TIMEOUT_S))
 
 
-def may_wait_unseen(session: Session, view: View, seat: str, node: str, deadline: Deadline) -> bool:
+def may_be_unqueued_standby(session: Session, view: View, seat: str, node: str, deadline: Deadline) -> bool:
     """Return whether a node that is not in the view's queue may still be a standby. Raises SerfError."""
     try:
         for name in view.names_of(seat):

@@ -45,7 +45,7 @@ def rejoin_until_quorum(settings: Settings, wait: Callable[[float], bool]) -> No
             while rejoiner.try_lock():
                 had_quorum = rejoiner.view().has_quorum
                 # The round that finds a quorum also saves its addresses in the address book.
-                if not rejoiner.call_absent() or had_quorum or wait(RETRY_S):
+                if not rejoiner.reconnect_absent() or had_quorum or wait(RETRY_S):
                     break
             return
         if wait(RETRY_S):

@@ -82,7 +82,7 @@ class MembershipMaintainer:
             reloaded.wait()
         return False
 
-    def call_absent_voters(self) -> None:
+    def reconnect_absent_voters(self) -> None:
         """Reconnect to absent voters whenever Serf's members change.
 
         This also runs periodically, because the voter list can change too.
@@ -97,7 +97,7 @@ class MembershipMaintainer:
                 ):
                     while not self._stopping.is_set() and (every_s := self._reconcile_every_s):
                         self._members_changed.clear()
-                        is_waiting = not rejoiner.try_lock() or rejoiner.call_absent()
+                        is_waiting = not rejoiner.try_lock() or rejoiner.reconnect_absent()
                         self._members_changed.wait(RETRY_S if is_waiting else every_s)
             except (PolityError, OSError) as error:
                 if not isinstance(error, SerfUnreachable):  # the voter logs that Serf is unreachable

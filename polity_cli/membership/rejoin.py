@@ -157,7 +157,7 @@ class Rejoiner:
         electorate = stored_electorate(self._ledger_path, self._node)
         return SerfView(self._node, self._serf.members(), self._namespace, electorate)
 
-    def call_absent(self) -> bool:
+    def reconnect_absent(self) -> bool:
         """Update the address book, and try once to reach absent nodes. Returns whether there were any.
 
         Raises SerfError if Serf itself does not answer.

@@ -112,7 +112,7 @@ class Tracker:
         self._pending = {
             subject: pending
             for subject, pending in self._pending.items()
-            if self._stays_suspect(subject, now, may_be_present=subject in present or not is_known)
+            if self._stays_pending(subject, now, may_be_present=subject in present or not is_known)
         }
         for subject in present:
             pending = self._pending.get(subject, _PendingProblem(now.at, now.s))
@@ -122,7 +122,7 @@ class Tracker:
             self._pending[subject] = _PendingProblem(pending.first_at, now.s, pending.lasted_s + more_s)
         self._previous = set(present)
 
-    def _stays_suspect(self, subject: str, now: Moment, *, may_be_present: bool) -> bool:
+    def _stays_pending(self, subject: str, now: Moment, *, may_be_present: bool) -> bool:
         if subject not in self._previous and now.s - self._pending[subject].seen_s > _GAP_S:
             return False
         # In a rolling reboot each node causes the same warnings again, so their durations must not add up.

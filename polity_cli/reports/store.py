@@ -38,7 +38,7 @@ _MAX_LOST_QUORUMS = 10
 """This limit applies per role, and covers the terms that `polity log` shows by default."""
 _NOTICE_S = 10.0
 """How long a `ShutdownNotice` lasts. A waiting voter repeats it sooner, even if its questions time out."""
-_RUNS_RETURN_S = 10.0
+_RECONNECT_GRACE_S = 10.0
 """Runs connect to a restarted agent within this time. Until then their absence proves nothing."""
 
 Reply = Callable[[Body], object]
@@ -252,7 +252,7 @@ class ReportStore:
                 retry_delay_s=reported.retry_delay_s,
                 failure=timer_job.failure or reported.failure,
             )
-        is_certain = now_s >= self._started_s + _RUNS_RETURN_S
+        is_certain = now_s >= self._started_s + _RECONNECT_GRACE_S
         for work in rest.values():
             yield work._replace(phase=Phase.ENDED) if is_certain and work.kind == Kind.SERVICE else work
 

@@ -20,11 +20,11 @@ from polity_cli.hints import Hint
 from polity_cli.membership import founding  # noqa: F401
 from polity_cli.membership.first_election import RETRY_S, elect_or_found
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.handover import is_run_here
+from polity_cli.run.handover import has_other_local_run
 from polity_cli.run.job import Job
 from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS, Cause, ending_of, lease_over
 from polity_cli.run.run_locks import RunLock
-from polity_cli.run.slots.runs import finished_slot_error, not_run, slot_paused_error
+from polity_cli.run.slots.runs import finished_slot_error, slot_not_run_error, slot_paused_error
 from polity_cli.run.slots.slot_user import noted
 from polity_cli.run.takeover import HolderWatch, LeaseVerdict, seems_alive
 from polity_cli.system.clock import Deadline
@@ -79,7 +79,7 @@ class Candidacy:
         if isinstance(error, LostElection):
             return self._take_over_or_lose(session, job, lock, outcome)
         if isinstance(error, SlotTaken):
-            error = not_run(session, job, tenure) or error
+            error = slot_not_run_error(session, job, tenure) or error
         if error is not None:
             raise error
         assert tenure is not None
@@ -119,7 +119,7 @@ class Candidacy:
         No other node can win the role in between. Raises Busy if another run on this node uses the role.
         """
         lock.clear()  # if the next query fails, the agent must not release a role that another run is using
-        if is_run_here(session, job.role, held, Deadline(job.query_timeout_s)):
+        if has_other_local_run(session, job.role, held, Deadline(job.query_timeout_s)):
             raise _invisible_run_error(job.role, session.node)
         self._frontend.before_own_term(session, job.role, held)
         lock.write(job.role, 0)

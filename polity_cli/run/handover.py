@@ -30,8 +30,8 @@ The next holder does not have to wait in these cases:
 
 Each run starts a new tenure (`candidacy.py`), so runs never share one. Runs in two containers on one node
 have no common lock, so both can find that their node holds the role. If the first run has a lease, the second
-sees it (`is_run_here`) and backs off. Otherwise the second run starts a new tenure, and the first learns at
-its next confirmation that it has lost the role.
+sees it (`has_other_local_run`) and backs off. Otherwise the second run starts a new tenure, and the first
+learns at its next confirmation that it has lost the role.
 
 When the voter list changes, active leases are copied to the new voters (`consensus/reconfiguration.py`). If
 they cannot all be listed, the rest share one expiry time, `older_s`. The next holder waits for that too,
@@ -87,7 +87,7 @@ def wait_for_runs(
     return Wait() if is_of_preceding_tenure else Wait(older_s)
 
 
-def is_run_here(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
+def has_other_local_run(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
     """Return whether another run may be running a command in `tenure`, which this node already holds.
 
     Raises NoQuorum, SerfError.
@@ -105,7 +105,7 @@ def is_held_by_run(session: Session, role: str, tenure: Tenure, deadline: Deadli
     return any(lease.term == tenure.term or lease.older_s for lease in leases)
 
 
-def is_outlived(session: Session, role: str, term: int, deadline: Deadline) -> bool:
+def is_lease_expired_or_replaced(session: Session, role: str, term: int, deadline: Deadline) -> bool:
     """Return whether this term's lease has expired or a later term has one. Raises NoQuorum, SerfError."""
     latest = _latest_lease(session.leases(role, deadline=deadline))
     return latest.term > term or (latest.term == term and not latest.left_s)

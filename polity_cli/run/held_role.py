@@ -56,7 +56,7 @@ class HeldRole(NamedTuple):
 
     def admitted(self, session: Session, limit_s: float, wait_s: float) -> AbstractContextManager[None]:
         """Queue behind the other holders on this node, for at most `wait_s`."""
-        caller = Caller.HOLDER if self.job.bounds.slack_s else Caller.HURRIED
+        caller = Caller.HOLDER if self.job.bounds.slack_s else Caller.BYPASS
         return admitted(session, caller, limit_s, wait_s=wait_s, expects_backlog=True)
 
     def confirm(self, session: Session, deadline: Deadline) -> Tenure:

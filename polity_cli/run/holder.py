@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.run.job import CLOCKS_DIFFER, Job
+from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, Job
 
 TOO_OLD = "its last confirmation is too old"
 """The reason that is recorded if the role is lost before the work has started."""
@@ -102,7 +102,7 @@ class Holder:
     def lease_ends_s(self) -> float:
         """When the confirmed lease expires on a voter whose clock runs as fast as Linux allows."""
         bounds = self._job.bounds
-        return self.deadline_s - bounds.grace_s + bounds.lease_s / CLOCKS_DIFFER
+        return self.deadline_s - bounds.grace_s + bounds.lease_s / MAX_CLOCK_RATE_RATIO
 
     @property
     def is_stopping(self) -> bool:

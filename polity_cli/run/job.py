@@ -24,7 +24,7 @@ LINGER_S = 30.0
 It is long enough to send mail, and short enough that a job that runs every minute and leaves a daemon behind
 does not overrun.
 """
-CLOCKS_DIFFER = 1.1 / 0.9
+MAX_CLOCK_RATE_RATIO = 1.1 / 0.9
 """The largest ratio between two clocks' rates. Linux may slew each by up to 10% (adjtimex(2))."""
 
 
@@ -92,7 +92,7 @@ class Bounds(NamedTuple):
         """How long other nodes wait for the command. Their clocks may run faster than this one."""
         if self.given_lease_s:
             return self.given_lease_s + self.added_lease_s
-        return ceil(self.longest_s * CLOCKS_DIFFER) + 2 + self.added_lease_s
+        return ceil(self.longest_s * MAX_CLOCK_RATE_RATIO) + 2 + self.added_lease_s
 
     def check(self) -> None:
         """Raise BadInput if these bounds would stop a healthy command."""

@@ -266,7 +266,7 @@ class Run:
                 held = self._win(session, lock)
                 if held is None:
                     return None
-                self._release_if_barred(session, held)
+                self._release_if_drained_or_paused(session, held)
                 if not self._is_earlier_running(session, held):
                     # Confirm before leaving the local gate (`client/gate.py`), because the runs that lost are
                     # waiting for the slot to be marked as used.
@@ -277,7 +277,7 @@ class Run:
         """Perform the steps that follow the election, without blocking other commands on this node."""
         if not self._has_passed_drain_check:
             with self._admitted_as_holder(session, held):
-                self._release_if_barred(session, held)
+                self._release_if_drained_or_paused(session, held)
         has_waited = self._wait_for_earlier_commands(session, held)
         if has_waited:
             self._release_if_unfit(session, settings, held)
@@ -464,7 +464,7 @@ class Run:
         record_use(session, self._role, self.job, tenure, first_lease_s(self.job.bounds) / 2)
         return self.held
 
-    def _release_if_barred(self, session: Session, held: HeldRole) -> None:
+    def _release_if_drained_or_paused(self, session: Session, held: HeldRole) -> None:
         """Release the role and raise an error if the node is drained or the role is paused.
 
         The check follows the win, so that either the drain or pause sees this run, or this run sees it. It

@@ -15,11 +15,11 @@ from polity_cli.errors import (
 )
 from polity_cli.run.candidacy import already_running_error
 from polity_cli.run.frontend import Frontend, not_started
-from polity_cli.run.handover import is_outlived
+from polity_cli.run.handover import is_lease_expired_or_replaced
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import RunLock, has_runner, lock_run, term_of_block
-from polity_cli.run.slots.runs import not_run
+from polity_cli.run.slots.runs import slot_not_run_error
 from polity_cli.run.waiter import Waiter
 from polity_cli.system.clock import Deadline
 from polity_cli.system.forks import no_fork
@@ -91,10 +91,10 @@ class LocalLock:
             lender=session.lender(),
         )
         deadline = Deadline(self._waiter.limited(QUERY_TIMEOUT_S))
-        return term > 0 and is_outlived(session, job.role, term, deadline)
+        return term > 0 and is_lease_expired_or_replaced(session, job.role, term, deadline)
 
     def _lock_busy_error(self, session: Session, job: Job) -> PolityError:
         """Return the error for a lock that is in use. For a job, it describes the state of the slot."""
-        if job.slot and (error := not_run(session, job)):
+        if job.slot and (error := slot_not_run_error(session, job)):
             return error
         return already_running_error(job.role, session.node)

@@ -151,7 +151,9 @@ def contenders(session: Session, seat: str, deadline: Deadline, *, confirm: bool
     return alive & {holder, *standbys}
 
 
-def lock_ignorers(session: Session, seat: str, nodes: Collection[str], deadline: Deadline) -> list[str]:
+def nodes_ignoring_work_lock(
+    session: Session, seat: str, nodes: Collection[str], deadline: Deadline
+) -> list[str]:
     """Return the `nodes` that might start the service without its work lock. Raises PolityError.
 
     `polity run` never takes the lock. Every supervisor version that sends reports does take it.

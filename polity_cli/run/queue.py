@@ -20,7 +20,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
-PLACE_S = 90
+QUEUE_ENTRY_TTL_S = 90
 """The lifetime of a queue entry.
 
 Each renewal costs a commit on every voter, and happens more than 30 s before the entry expires.
@@ -99,7 +99,7 @@ class QueueView:
 
     def drop_expired_entries(self) -> None:
         """Drop entries that must have expired. Call this when a quorum replies but no queue is returned."""
-        if monotonic() > self._last_read_s + PLACE_S:
+        if monotonic() > self._last_read_s + QUEUE_ENTRY_TTL_S:
             self._ahead = []
             self._skipped = 0
             self._last_read_s = -inf
@@ -129,7 +129,7 @@ class OwnPlace:
 
     def renew(self, session: Session, queue: RoleQueue | None, deadline: Deadline) -> None:
         """Record the entry with a quorum. It keeps its ticket even if it had expired. Raises PolityError."""
-        session.renew_place(self._role, self.place, PLACE_S, deadline=deadline)
+        session.renew_place(self._role, self.place, QUEUE_ENTRY_TTL_S, deadline=deadline)
         self._renewed_s = monotonic()
         if queue is not None:
             self._answered_request = queue.question

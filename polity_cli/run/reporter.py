@@ -237,7 +237,7 @@ class Reporter:
         if link is None:
             self._is_unfit = False  # there has never been an agent, whose reply could clear it
             return False
-        link.notice_hang_up()  # so that no send waits for an agent that hangs
+        link.close_if_broken()  # so that no send waits for an agent that hangs
         while reply := link.next():
             self._handle_reply(decode(reply[2]) or {})
         return link.is_open
@@ -254,9 +254,9 @@ class Reporter:
             )
             logger.debug("%s: %s failed start or fault on this node", self._work.role, verdict)
         self._is_unfit = is_unfit
-        self._take_shutdown_notice(answer)
+        self._update_shutdown_notice(answer)
 
-    def _take_shutdown_notice(self, answer: Body) -> None:
+    def _update_shutdown_notice(self, answer: Body) -> None:
         previous, _ = self.shutdown_notice()
         notice = next((known for known in ShutdownNotice if known == answer.get("shutdown")), None)
         lasts_s = answer.get("shutdown_s")

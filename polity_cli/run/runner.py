@@ -49,7 +49,7 @@ _WATCHDOG_LATE_SHARE = 0.05
 """The same limit as a fraction of the lease. With clock drift, the shortest leases have only 10% to spare."""
 _WATCHDOG_READS_S = 1.0
 """How long the watchdog may take to read `stop` on a busy machine. The kill grace starts after that."""
-_OBEYS_S = 5.0
+_EXIT_AFTER_SIGNAL_S = 5.0
 """HUP and QUIT count as stop requests only if the command exits within this time.
 
 Servers reload on HUP, and Java dumps its threads on QUIT.
@@ -197,7 +197,7 @@ class Runner:
 
     def _sleep_s(self, orphans: Orphans, *, has_confirmer: bool) -> float:
         """Return how long the runner can sleep if no event occurs."""
-        wake_s = self._latest_end_s() if self._holder.is_stopping else self._holder.wake_s
+        wake_s = self._kill_deadline_s() if self._holder.is_stopping else self._holder.wake_s
         left_s = wake_s - boottime_s()
         if left_s <= 0:
             return POLL_S
@@ -365,7 +365,7 @@ class Runner:
             return ended._replace(unhealthy=self._holder.unhealthy)
         if self._is_ending:
             return ended._replace(code=TIMED_OUT_CODE, timed_out_s=self._held.job.max_runtime_s)
-        exited_after_signal = boottime_s() < self._unclear_signal_s + _OBEYS_S
+        exited_after_signal = boottime_s() < self._unclear_signal_s + _EXIT_AFTER_SIGNAL_S
         if exited_after_signal and not self._stopped_by and not self._holder.lost:
             return ended._replace(stopped_by=self._unclear_signal)
         return ended
@@ -392,7 +392,7 @@ class Runner:
             consequence,
         )
 
-    def _latest_end_s(self) -> float:
+    def _kill_deadline_s(self) -> float:
         """Return the time by which a working watchdog must have killed the command."""
         late_s = min(_WATCHDOG_LATE_S, _WATCHDOG_LATE_SHARE * self._bounds.lease_s)
         return self._holder.kill_at_s + late_s
@@ -400,7 +400,7 @@ class Runner:
     def _check_watchdog(self, orphans: Orphans) -> None:
         """Kill the command if the watchdog has missed the deadline, and the watchdog too if it is frozen."""
         pid = self._watchdog.pid
-        late_s = boottime_s() - self._latest_end_s()
+        late_s = boottime_s() - self._kill_deadline_s()
         if late_s < 0:
             return
         # A working watchdog may still wait for killed processes to disappear.

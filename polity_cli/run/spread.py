@@ -35,7 +35,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger
 
-_BY_LEDGER_S = 30.0
+_LOCAL_RECOMPUTE_S = 30.0
 """How often to recompute the load, because a standby is not notified when other services move."""
 _QUORUM_RECOMPUTE_S = 120.0
 """The interval on a node that has to query the voters."""
@@ -150,7 +150,7 @@ class StandbyBalancer:
         delay_s = (
             _QUORUM_RECOMPUTE_S
             if tenures is None
-            else backoff_s(self._computations, MIN_LEASE_QUERY_INTERVAL_S, _BY_LEDGER_S)
+            else backoff_s(self._computations, MIN_LEASE_QUERY_INTERVAL_S, _LOCAL_RECOMPUTE_S)
         )
         self._compute_at_s = monotonic() + delay_s
         self.wake_at_s = self._compute_at_s if delay_s < LONGEST_SLEEP_S else inf

@@ -34,7 +34,7 @@ from typing import NamedTuple
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.tenure import Tenure, is_joint_epoch
-from polity_cli.run.job import CLOCKS_DIFFER, Bounds
+from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, Bounds
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, boottime_s
 
@@ -146,7 +146,7 @@ class HolderWatch:
         reading = _LeaseReading(lease.left_s, boottime_s())
         earlier = self._readings.setdefault(key, reading)
         # At least this much time has passed on the voter's clock.
-        passed_s = int(max(0.0, asked_s - earlier.at_s) / CLOCKS_DIFFER)
+        passed_s = int(max(0.0, asked_s - earlier.at_s) / MAX_CLOCK_RATE_RATIO)
         if lease.left_s <= max(0, earlier.left_s - passed_s):
             return False
         self._readings[key] = reading

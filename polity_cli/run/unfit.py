@@ -19,16 +19,16 @@ from polity_cli.consensus.tenure import LEASED, Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError
 from polity_cli.run import disk_pins
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.handover import is_run_here
+from polity_cli.run.handover import has_other_local_run
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
-from polity_cli.run.queue import PLACE_S
+from polity_cli.run.queue import QUEUE_ENTRY_TTL_S
 from polity_cli.run.reasons import DRAINED, is_requested_move
 from polity_cli.run.seats import LONGEST_SLEEP_S
 from polity_cli.run.use import is_service
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
-_RENEW_S = PLACE_S / 2
+_RENEW_S = QUEUE_ENTRY_TTL_S / 2
 """The renewal interval of the note.
 
 It is close to that of a queue entry, however often the output of `only_if` changes.
@@ -68,7 +68,7 @@ class UnfitStandby:
             self._vacate_transferred_seats(session, job, why)
             if is_service(job) and monotonic() >= self._renew_at_s:
                 note = self._new_note(session, job.role, why)
-                session.renew_place(job.role, note, PLACE_S, deadline=Deadline(ANSWER_S))
+                session.renew_place(job.role, note, QUEUE_ENTRY_TTL_S, deadline=Deadline(ANSWER_S))
                 self._renew_at_s = monotonic() + _RENEW_S
 
     def withdraw(self, session: Session) -> None:
@@ -151,7 +151,7 @@ def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_
     was_held_by_run = tenure.after[ID_BYTES:].startswith(LEASED)
     if not (needs_run or was_held_by_run):
         return None
-    if is_run_here(session, seat, tenure, deadline):
+    if has_other_local_run(session, seat, tenure, deadline):
         return None
     if tenure.is_leased:  # Another run on this node may have won it, and still be waiting for its lease.
         log = session.tenures(seat, current=tenure, limit=2, deadline=deadline)

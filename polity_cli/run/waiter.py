@@ -145,7 +145,7 @@ class Waiter:
     def admitted(self, session: Session, caller: Caller) -> AbstractContextManager[None]:
         """Queue at the local gate (`client/gate.py`) until admitted, or until the wait times out."""
         if session.has_agent and self._job.wait:
-            caller = Caller.HURRIED  # a failover must not wait
+            caller = Caller.BYPASS  # a failover must not wait
         return admitted(
             session,
             caller,

@@ -54,7 +54,7 @@ class WorkLock:
     def __init__(self, job: Job, client: Client, bounds: Bounds, *, lapses: bool) -> None:
         self._job = job._replace(bounds=bounds, health=None)
         self._client = client
-        self._dead_run_detector = lapses
+        self._lock_can_expire = lapses
         self._names = [lock_of(seat_name(job.role, number + 1)) for number in range(job.seats)]
         self._watch = HolderWatch(0, bounds)
 
@@ -183,14 +183,14 @@ class WorkLock:
         if tenure.ends_pin and session.tenure_of(self._job.role, deadline=_query_deadline()).is_paused:
             return _LockAttempt()  # the role is paused again, but this node has not been notified yet
         if tenure.is_vacant:
-            outcome = session.elect(name, leased=self._dead_run_detector, deadline=_query_deadline())
+            outcome = session.elect(name, leased=self._lock_can_expire, deadline=_query_deadline())
         elif tenure.holder == session.node or self._has_lapsed(session, name, tenure):
             outcome = session.transfer(
                 name,
                 session.node,
                 term=tenure.term,
                 anew=True,
-                leased=self._dead_run_detector,
+                leased=self._lock_can_expire,
                 deadline=_query_deadline(),
             )
         else:

@@ -91,12 +91,12 @@ def _choose_name(machine: LocalMachine, given: str | None) -> str:
 def _choose_address(
     machine: LocalMachine, given: str | None, current: GossipAddress | None, seed: GossipAddress | None
 ) -> GossipAddress:
-    wanted = None if given is None else own_address.by_option(given, current, seed)
+    wanted = None if given is None else own_address.choose_by_option(given, current, seed)
     if machine.is_foreign and current is not None:
         if wanted not in (None, current):
             raise _conflict_error("--address", f"has the address {current}")
         return current
-    address = wanted or current or GossipAddress(own_address.by_routes(seed))
+    address = wanted or current or GossipAddress(own_address.choose_by_routes(seed))
     if not is_local(address.host):
         raise BadInput(f"this machine does not have the address {address.host}", hint=own_address.choices())
     if (original := machine.original) and original.address and original.address[0] == address.host:
@@ -117,7 +117,9 @@ def _current_address(machine: LocalMachine) -> GossipAddress | None:
         if address.host not in ALL_ADDRESSES:
             return address
         hosts = (own.host for own in own_addresses() if own.interface.partition(":")[0] == interface)
-        return address._replace(host=next(hosts, "") or own_address.by_routes(None))  # Serf takes the first
+        return address._replace(
+            host=next(hosts, "") or own_address.choose_by_routes(None)
+        )  # Serf takes the first
     return None
 
 

@@ -18,7 +18,7 @@ _ADDRESS_FORMS_HINT = (
 )
 
 
-def by_routes(seed: GossipAddress | None) -> str:
+def choose_by_routes(seed: GossipAddress | None) -> str:
     """Return the address that leads to `seed`, else that of the default route, else the only one.
 
     Raises BadInput.
@@ -44,7 +44,7 @@ def by_routes(seed: GossipAddress | None) -> str:
     return candidates[0].host
 
 
-def by_option(text: str, current: GossipAddress | None, seed: GossipAddress | None) -> GossipAddress:
+def choose_by_option(text: str, current: GossipAddress | None, seed: GossipAddress | None) -> GossipAddress:
     """Resolve the value of --address. If several addresses match, prefer the `current` one.
 
     Raises BadInput.

@@ -132,7 +132,7 @@ class NodeReadiness:
 
         self._retry("this node's voter", check, Unfit, deadline=self._deadline)
 
-    def await_polity(self) -> BootstrapProgress:
+    def await_bootstrap(self) -> BootstrapProgress:
         """Bootstrap the cluster once its voters have joined, or add this node's voter to an existing one."""
 
         def attempt() -> BootstrapProgress:

@@ -122,7 +122,7 @@ def _enable_and_stop_commands(name: str, unit: systemd.Unit, *, stops: bool) -> 
         yield ("stop", name)
 
 
-def give_state_to_serf(machine: LocalMachine) -> None:
+def chown_state_to_serf(machine: LocalMachine) -> None:
     """Let the hook, which runs as Serf's user, write to the state directory. Raises Unfit.
 
     A directory that the operator has already given to another user or to a group stays as it is.

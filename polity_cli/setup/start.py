@@ -42,7 +42,7 @@ def start_node(
                 systemctl(*args)
         if node.votes:
             ready.await_voter(serf)
-        progress = ready.await_polity()
+        progress = ready.await_bootstrap()
         return progress, ready.warnings(serf) if node.has_agent else []
 
 

@@ -47,7 +47,7 @@ A ledger also has rows for tenures that were accepted but never chosen.
 """
 _ALL_ROWS = 2_000
 """The row limit for reading a whole log. This is more rows than a ledger keeps for one role."""
-_ASK_FOR_S = 0.02
+_QUERY_BUDGET_S = 0.02
 """An update starts no new query after this time, because a browser or a metrics scrape is waiting."""
 _ONE_SHOT_QUERY_S = 10.0
 """The time limit for a one-shot command, which has no later update that could fill the gaps."""
@@ -199,7 +199,7 @@ class RecentChanges:
                 while self._unexplained and deadline.left_s():
                     self._check_newest_change(session)
             elif self._log_gaps:
-                self._fill_gaps(session, Deadline(_ASK_FOR_S))
+                self._fill_gaps(session, Deadline(_QUERY_BUDGET_S))
             elif self._unexplained:
                 # Check only one change. Most changes have no reason, so other voters seldom know more.
                 self._check_newest_change(session)

@@ -42,7 +42,7 @@ def is_epoch_notice(data: bytes) -> bool:
     return codec.is_kind(data, m.Read) and codec.with_attempt(data, _NO_ATTEMPT) == data
 
 
-def decode_news(data: bytes) -> Announcement | None:
+def decode_announcement(data: bytes) -> Announcement | None:
     """Return the announcement in `data`, or None if it is anything else."""
     with suppress(codec.Garbled):
         message = codec.decode_message(data)

@@ -151,7 +151,7 @@ class AgentLink:
         with suppress(OSError):
             self._connect()
 
-    def notice_hang_up(self) -> None:
+    def close_if_broken(self) -> None:
         """Close the connection if the agent has exited, or is hung and has let the buffer fill up.
 
         The kernel withholds POLLOUT from a socket that is a quarter full, long before a send has to wait.
@@ -329,7 +329,7 @@ class DirectNetwork:
         A holder needs only the agent, and tolerates Serf failures. Its queries are never throttled, so that
         load from other processes cannot make it lose its role.
         """
-        self._link.notice_hang_up()
+        self._link.close_if_broken()
         self._by_serf.is_for_holder = bool(voters)
         self.own_voter = ""
         self.undecodable = 0

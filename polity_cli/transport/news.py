@@ -33,7 +33,7 @@ SUBSCRIBE_TO_ALL = SUBSCRIBE + _ALL_ROLES
 _NOTIFICATION_PREFIX = b"!"
 _WITH_TENURE = "+"
 """A suffix on a waiter's rank that requests the tenure in notifications. Older waiters cannot parse that."""
-_MOST_SUBSCRIPTIONS = 4096
+_MAX_SUBSCRIPTIONS_PER_CONNECTION = 4096
 """The limit per connection."""
 _RETRY_S = 1.0, 10.0
 """The first and longest reconnect delays.
@@ -67,7 +67,7 @@ class Subscribers:
             cleanups.pop(name, ExitStack()).close()
             if is_cancel:
                 return
-            if len(cleanups) < _MOST_SUBSCRIPTIONS:
+            if len(cleanups) < _MAX_SUBSCRIPTIONS_PER_CONNECTION:
                 cleanups.setdefault(name, ExitStack()).enter_context(self.subscribed(request, reply))
             else:
                 reply(b"")
@@ -183,7 +183,7 @@ class News:
 
     def _cancel(self, numbers: Iterable[int]) -> None:
         if self._link is not None:
-            self._link.notice_hang_up()  # a send that waits under this lock would delay all holders
+            self._link.close_if_broken()  # a send that waits under this lock would delay all holders
         for number in numbers:
             if self._requests.pop(number, None) and self._link is not None and self._subscriptions:
                 self._last_cancel = self._link.ask(_CANCEL + b"%d" % number, [self._node])

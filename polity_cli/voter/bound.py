@@ -102,7 +102,7 @@ def lowered(rows: Leases) -> RunningLease | None:
     return RunningLease(ELECTORATE, node, 0, real_ms(rows)) if node and term == TERM else None
 
 
-def seen_through(rows: Leases, kept: Mapping[str, KeptLease], now_ms: int) -> Leases:
+def resolve_notes(rows: Leases, kept: Mapping[str, KeptLease], now_ms: int) -> Leases:
     """Return the actual leases, with the notes and the bound resolved.
 
     `rows` must have been read in one statement, and include the row of ELECTORATE.

@@ -287,7 +287,7 @@ def _load_resolved(db: LedgerDb, memory: LeaseMemory, condition: str, *values: s
     """Like `_load`, but with ELECTORATE, and with the leases that the notes and the bound stand for."""
     kept = memory.kept
     rows = _load(db, f"{condition} OR role = ''", *values)
-    return bound.seen_through(rows, kept, _now_ms())
+    return bound.resolve_notes(rows, kept, _now_ms())
 
 
 def _load(db: LedgerDb, condition: str, *values: str) -> Leases:

@@ -177,7 +177,7 @@ class Ledger:
 
     def has_promised(self, ballot: Ballot) -> bool:
         """Return whether some role has accepted less than `ballot`, and promised `ballot` or more."""
-        return register_table.has_between(self._db, ballot)
+        return register_table.has_open_promise(self._db, ballot)
 
     def transaction(self, role: str) -> "Transaction":
         """Take the write lock and read the register of a role, for a `with` block.

@@ -180,7 +180,7 @@ def history(db: LedgerDb, role: str, before: int, limit: int) -> list[HistoryEnt
     return [HistoryEntry(*row)._replace(is_chosen=bool(row[6])) for row in rows]
 
 
-def has_between(db: LedgerDb, ballot: Ballot) -> bool:
+def has_open_promise(db: LedgerDb, ballot: Ballot) -> bool:
     """Return whether some role has accepted less than `ballot`, and promised `ballot` or more."""
     return bool(db.execute(_HAS_BETWEEN, (*ballot, *ballot)))
 

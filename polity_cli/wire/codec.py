@@ -217,7 +217,7 @@ _ROLE_HEAD = (_id, _id_or_none, _epoch, _role)
 _REPLY_HEAD = (_id, _id, _id_or_none, _epoch)
 
 # Maps the number of each kind of message to its class, and to the check for each of its fields.
-_SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
+_MESSAGE_FORMATS: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     1: (m.Read, _ROLE_HEAD),
     2: (m.Prepare, (*_ROLE_HEAD, _ballot)),
     3: (m.Accept, (*_ROLE_HEAD, _ballot, _tenure, _reason)),
@@ -255,7 +255,7 @@ _SHAPES: dict[int, tuple[type, tuple[Callable[[object], object], ...]]] = {
     45: (m.BeatReply, (*_REPLY_HEAD, _verdicts, _serial)),
     48: (m.Excerpt, (*_REPLY_HEAD, _queue, _term, _serial)),
 }
-_KINDS = {shape: kind for kind, (shape, _) in _SHAPES.items()}
+_KINDS = {shape: kind for kind, (shape, _) in _MESSAGE_FORMATS.items()}
 _FIRST_REPLY = 33
 # Version and kind, as the second and third byte of an encoded message.
 _LONG_LIST_KINDS = (bytes([VERSION, 41]), bytes([VERSION, 42]))
@@ -359,9 +359,9 @@ def _decode(data: bytes, most: int) -> tuple[int, object, bytes]:
         raise Garbled("not a polity message")
     version, kind, *values = fields
     check_version(version, VERSION, "a message")
-    if type(kind) is not int or kind not in _SHAPES:
+    if type(kind) is not int or kind not in _MESSAGE_FORMATS:
         raise Garbled("a message of an unknown kind")
-    shape, checks = _SHAPES[kind]
+    shape, checks = _MESSAGE_FORMATS[kind]
     serial_entries = b""
     if len(values) == len(checks) + 1 and kind < _FIRST_REPLY:
         serial_entries = _serial_entries(values.pop())

@@ -3,7 +3,14 @@
 import click
 import pytest
 
-from polity_cli.cli.common.options import Location, Percent, Seconds, from_home, reason_option, with_location
+from polity_cli.cli.common.options import (
+    Location,
+    Percent,
+    Seconds,
+    expand_home_option,
+    reason_option,
+    with_location,
+)
 from tests.support.commands import shell
 
 
@@ -22,10 +29,10 @@ def test_a_path_may_start_with_a_tilde(monkeypatch, tmp_path):
     """No shell expands the `~` in `--state=~/FILE`."""
     monkeypatch.setenv("HOME", "/home/me")
     monkeypatch.chdir(tmp_path)
-    assert from_home(None, None, "~/backup.term") == "/home/me/backup.term"
+    assert expand_home_option(None, None, "~/backup.term") == "/home/me/backup.term"
     (tmp_path / "~").mkdir()
     (tmp_path / "~" / "backup.term").touch()  # by an earlier version
-    assert from_home(None, None, "~/backup.term") == "~/backup.term"
+    assert expand_home_option(None, None, "~/backup.term") == "~/backup.term"
 
 
 def test_a_reason_that_is_shortened_is_reported(capsys):

@@ -109,7 +109,7 @@ def test_a_stalled_command_at_the_gate_is_replaced_by_exactly_one_waiter(tmp_pat
 
 def test_a_command_waits_while_the_one_holding_the_gate_is_active(node):
     node.keep_busy("gate", 1000, until_s=100)
-    assert node.wait_of(Caller.HOLDER) == node.wait_of(Caller.HURRIED) == 0
+    assert node.wait_of(Caller.HOLDER) == node.wait_of(Caller.BYPASS) == 0
     assert node.wait_of(Caller.CANDIDATE) == 100
 
 
@@ -225,6 +225,6 @@ def test_with_an_agent_only_candidates_on_an_overloaded_machine_wait(
 
 def test_the_load_is_that_of_the_real_machine_except_in_tests(monkeypatch):
     monkeypatch.setattr(gate, "_RUNNABLE_PER_CORE", 0)
-    assert not gate._is_starved(15)
+    assert not gate._is_cpu_overloaded(15)
     monkeypatch.delenv("HOST_PROC")
-    assert gate._is_starved(15), "this process is runnable"
+    assert gate._is_cpu_overloaded(15), "this process is runnable"

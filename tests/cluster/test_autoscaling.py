@@ -139,10 +139,10 @@ def test_a_departed_voter_is_contacted_only_after_the_quorum_is_lost(group):
     n1.kill_voter()
     with n1.serf() as serf, closing(Rejoiner(serf, str(n1.state_dir), "polity")) as rejoiner:
         assert rejoiner.try_lock()
-        assert not rejoiner.call_absent()
+        assert not rejoiner.reconnect_absent()
         n2.leave()
         wait_for(lambda: n1.members()["n2"] == "left", TIMEOUT_S, "n2 to leave")
-        assert rejoiner.call_absent()
+        assert rejoiner.reconnect_absent()
     lost = ask(n1, "who", "report")
     assert lost.code == NO_QUORUM
     assert "n2 has left Serf, n3 has left Serf" in lost.data["hint"]

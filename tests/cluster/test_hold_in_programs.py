@@ -354,7 +354,7 @@ def test_a_waiter_replaces_a_frozen_holder_on_its_own_node(nodes, polities, role
 
 
 def test_the_lease_protects_a_live_holder_that_is_mistaken_for_frozen(polities, role, monkeypatch):
-    monkeypatch.setattr(local_lock, "is_outlived", lambda *_: True)
+    monkeypatch.setattr(local_lock, "is_lease_expired_or_replaced", lambda *_: True)
     held = polities[0].hold(role).acquire()
     with ThreadPoolExecutor() as pool:
         with pytest.raises(Busy, match="not visible from here"):

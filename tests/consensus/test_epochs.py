@@ -71,7 +71,7 @@ def test_an_operation_continues_only_with_a_newer_record_of_its_own_cluster(poli
 
 def test_a_page_is_requested_only_a_few_times():
     op = standing().c._replace(record_fetch=epochs.RecordFetch(b"fetching", b"d" * 16))
-    for _ in range(epochs.FETCHES):
+    for _ in range(epochs.MAX_FETCH_ATTEMPTS):
         op, sent, again = epochs.fetch_again(op, 200.0)
         assert (sent, again, op.wake_at_s) == ((op.record_fetch.message,), True, 200.0)
     assert epochs.fetch_again(op, 200.0) is None

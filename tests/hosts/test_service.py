@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.units.guards.layout import LASTING_FOLDER
+from polity_cli.units.guards.layout import FALLBACK_UNIT_FOLDER
 from tests.hosts import floating
 from tests.hosts.fixtures import Sites
 from tests.hosts.floating import Witness, steady_holder
@@ -216,7 +216,10 @@ def test_a_socket_listens_only_on_the_holder(site: Site) -> None:
     assert [running(site, "echo", not_on=holder)] == active(site, "echo.socket")
     assert "refused" in holder.run(connect).stderr
     assert not holder.runs("echo.service", "sleep infinity")
-    assert "echo" not in on_all(site, f"polity service remove echo >&2; find {LASTING_FOLDER} -name '*.d'")[0]
+    assert (
+        "echo"
+        not in on_all(site, f"polity service remove echo >&2; find {FALLBACK_UNIT_FOLDER} -name '*.d'")[0]
+    )
 
 
 def test_a_unit_that_does_not_start_or_is_unhealthy_fails_over(site: Site) -> None:
@@ -271,7 +274,7 @@ def test_seats_work_with_a_unit_that_has_no_processes(site: Site) -> None:
     assert "already" in str(answer(third, "service add cron --role mark")["error"])
     assert "mark.service may run only" in third.run("polity doctor").stdout
     third.do("systemctl stop polity-service@mark")  # it would repair the files
-    third.do(f"rm {LASTING_FOLDER}/mark.service.d/*; systemctl revert mark")
+    third.do(f"rm {FALLBACK_UNIT_FOLDER}/mark.service.d/*; systemctl revert mark")
     assert "can start even when this node does not hold the role" in third.run("polity doctor").stdout
     on_all(site, "polity service remove mark")
 
@@ -331,7 +334,7 @@ def test_a_refusal_and_a_dry_run_change_nothing(site: Site) -> None:
     }.items():
         host.install(f"{UNITS}/{name}", text)
     host.do("systemctl mask hidden; systemctl start plain part early")
-    before = host.do(f"mkdir -p {LASTING_FOLDER}; find {UNITS} {LASTING_FOLDER}")
+    before = host.do(f"mkdir -p {FALLBACK_UNIT_FOLDER}; find {UNITS} {FALLBACK_UNIT_FOLDER}")
     for words, code, complaint in [
         ("missing", 2, "there is no unit file missing.service"),
         ("hidden", 2, "is masked"),
@@ -347,4 +350,4 @@ def test_a_refusal_and_a_dry_run_change_nothing(site: Site) -> None:
         done = host.run(f"polity service add {words}")
         assert (done.returncode, complaint in done.stdout + done.stderr) == (code, True), done
     assert answer(host, "service remove plain")["outcome"] == "not_tied"
-    assert (host.do(f"find {UNITS} {LASTING_FOLDER}"), active(site, "plain")) == (before, [host])
+    assert (host.do(f"find {UNITS} {FALLBACK_UNIT_FOLDER}"), active(site, "plain")) == (before, [host])

@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from polity_cli.units.guards.layout import LASTING_FOLDER
+from polity_cli.units.guards.layout import FALLBACK_UNIT_FOLDER
 from tests.hosts.hosts import set_up
 from tests.hosts.services import SLEEPS, UNITS, answer, install, pid, running
 
@@ -46,7 +46,7 @@ def disturbed(host, words, moment, action):
 
 
 def traces(host, name):
-    files = f"find {UNITS} {LASTING_FOLDER} /run/polity-service -path '*{name}*' -path '*polity*'"
+    files = f"find {UNITS} {FALLBACK_UNIT_FOLDER} /run/polity-service -path '*{name}*' -path '*polity*'"
     return host.run(f"{files}; systemctl list-units --no-legend 'polity-service@{name}*'").stdout
 
 

@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from polity_cli.units.guards.layout import LASTING_FOLDER
+from polity_cli.units.guards.layout import FALLBACK_UNIT_FOLDER
 from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.services import ONESHOT, SLEEPS, UNITS, answer, install, wait_for_problem
 from tests.support.releases import BEFORE_PINS, exported
@@ -40,8 +40,8 @@ def site(new_site):
     install(made, "systemd-fsck@.service", check)
     for host in made.hosts:
         host.do(f"cp /run/shared/image /run/shared/{host.name}.img")  # with the same UUID
-        host.install(f"{LASTING_FOLDER}/pg.service", PG)
-        host.install(f"{LASTING_FOLDER}/helper.service", SLEEPS)
+        host.install(f"{FALLBACK_UNIT_FOLDER}/pg.service", PG)
+        host.install(f"{FALLBACK_UNIT_FOLDER}/helper.service", SLEEPS)
         write_mount(host, "dev-sdb")
     for host in made.hosts[:2]:
         host.do(f"systemctl enable pg; polity {LINE} --role db --ip 10.0.0.120/24")
@@ -75,13 +75,13 @@ def test_add_refuses_what_another_role_or_a_job_already_uses(site):
     db3.do("mkfs.ext4 -qF /run/shared/db3.img")
     assert answer(db3, LINE)["outcome"] == "running", "a separate disk with the same mount point"
     db3.do("polity service remove pg")
-    assert db3.do(f"find {UNITS} {LASTING_FOLDER} -name 'zz-polity*'") == ""
+    assert db3.do(f"find {UNITS} {FALLBACK_UNIT_FOLDER} -name 'zz-polity*'") == ""
 
 
 def test_the_supervisor_repairs_its_files(site):
     for host in site.hosts[:2]:
         write_mount(host, "dev-sdc")
-        host.do(f"rm -r {LASTING_FOLDER}/pg.service.d; systemctl revert pg")
+        host.do(f"rm -r {FALLBACK_UNIT_FOLDER}/pg.service.d; systemctl revert pg")
         wait_for_guard(host, "pg.service")
         wait_for_guard(host, "systemd-fsck@dev-sdc.service")
     site["db2"].do(
@@ -112,7 +112,7 @@ def test_problems_that_the_supervisor_cannot_repair_show_in_the_status(site):
 
 def test_a_standby_boots_without_usr_local_and_with_a_new_device_name_for_the_disk(site):
     db1, db2, _ = site.hosts
-    db2.do(f"systemctl stop polity-service@pg; rm -r {LASTING_FOLDER}/*.d")
+    db2.do(f"systemctl stop polity-service@pg; rm -r {FALLBACK_UNIT_FOLDER}/*.d")
     write_mount(db2, r"dev-disk-by\x2dlabel-data")
     site.pull_plug(db2)
     site.plug_in(db2)

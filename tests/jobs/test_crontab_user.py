@@ -37,5 +37,5 @@ def test_the_cron_line_runs_as_the_user_who_can_replace_a_program(monkeypatch, t
         patch.setattr(crontab, "__file__", "/bin/true")
         patch.setattr(crontab.sys, "executable", "/bin/true")
         patch.setattr(add, "own_program", lambda: [polity.format(home=tmp_path)])
-        answer = add._for_cron(job, Settings("", None, "", "polity", None), dry_run=True)
+        answer = add._crontab_answer(job, Settings("", None, "", "polity", None), dry_run=True)
     assert answer.data["crontab"].split()[5] == user

@@ -60,7 +60,7 @@ def drain(session):
 
 def mark(session):
     checks = NodeChecks("n1", DeadRunDetector())
-    return checks.to_marking(session, session.holders()), checks.warnings
+    return checks.obstacle_to_drain(session, session.holders()), checks.warnings
 
 
 def handling_of_job(step, session):

@@ -9,7 +9,7 @@ from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.rescue import rescue
 from polity_cli.maintenance import transfer_target
-from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_wait_unseen, read_target
+from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_be_unqueued_standby, read_target
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import electorate_codec
 from tests.simulator.calls import alter
@@ -28,7 +28,7 @@ def standby_on(session, seat, node):
     view = read_target(session, seat, node, deadline, wait_s=STANDBY_WAIT_S)
     if node in view.places(seat):
         return "present"
-    return "unknown" if may_wait_unseen(session, view, seat, node, deadline) else "absent"
+    return "unknown" if may_be_unqueued_standby(session, view, seat, node, deadline) else "absent"
 
 
 def standby(cluster, node):

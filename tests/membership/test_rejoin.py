@@ -83,7 +83,7 @@ class Serf:
         self.joined = []
         with closing(rejoin.Rejoiner(self, str(self.folder), "polity")) as rejoiner:
             assert rejoiner.try_lock()
-            rejoiner.call_absent()
+            rejoiner.reconnect_absent()
         return " ".join(sorted(self.joined))
 
 
@@ -173,7 +173,7 @@ def test_an_address_that_nobody_knows_is_not_asked_for_in_each_round(serf):
     serf.show("n1 n2")
     with closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as rejoiner:
         rejoiner.try_lock()
-        assert [rejoiner.call_absent() for _ in range(3)] == [False] * 3
+        assert [rejoiner.reconnect_absent() for _ in range(3)] == [False] * 3
     assert len(serf.asked) == 1
 
 
@@ -201,10 +201,10 @@ def test_a_slow_name_lookup_delays_no_other_join_and_is_used_in_a_later_round(se
     serf.show("n1")
     with closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as rejoiner:
         rejoiner.try_lock()
-        rejoiner.call_absent()
+        rejoiner.reconnect_absent()
         assert sorted(serf.joined) == ["n2", "n3"]
         answered.set()
-        rejoiner.call_absent()
+        rejoiner.reconnect_absent()
     assert ("n4" in serf.joined, len(lookups)) == (True, 1)
 
 

@@ -14,7 +14,7 @@ from polity_cli.consensus.tenure import Tenure, marked_claim
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.units.definition import Definition
 from polity_cli.units.setup import disk_fence
-from polity_cli.units.setup.mirrors import check_name, check_new_replica, forget_former
+from polity_cli.units.setup.mirrors import check_name, check_new_replica, forget_former_mirror
 from polity_cli.units.storage import devices, registry
 from polity_cli.units.storage.mirror import drbd, handler, identity, keeper, marks
 from polity_cli.units.storage.mirror.rules import DiskState, MirrorLink, ReplicaState
@@ -121,7 +121,9 @@ def test_dropping_the_mount_clears_the_verified_flag_of_its_replica(
     monkeypatch.setattr(handler, "FOLDER", str(tmp_path))
     monkeypatch.setattr(registry, "storage_of", lambda line: mirror() if "srv.mount" in line.mounts else None)
     handler.Note("r0", 0, "A", "db", was_proven=True).save()
-    forget_former(Definition("db", ("srv.mount",), fence="disk"), Definition("db", mounts, fence="disk"))
+    forget_former_mirror(
+        Definition("db", ("srv.mount",), fence="disk"), Definition("db", mounts, fence="disk")
+    )
     assert handler.was_proven("r0") == stays
 
 

@@ -128,9 +128,9 @@ def test_data_loss_cannot_be_accepted_while_the_current_copy_is_up(monkeypatch):
 def test_a_drain_notices_a_mirror_that_has_degraded_meanwhile(monkeypatch):
     current = NodeReport(work=(report("standby", ALONE, Current.OWN),))
     monkeypatch.setattr(node_checks, "read_view", lambda *_, **__: View(reports={"db1": current}))
-    monkeypatch.setattr(node_checks, "check_dispensable", lambda *_: None)
+    monkeypatch.setattr(node_checks, "check_quorum_without_node", lambda *_: None)
     monkeypatch.setattr(node_checks.NodeChecks, "_needed_for_quorum", lambda *_: None)
-    assert "only up-to-date copy" in str(node_checks.NodeChecks("db1", None).to_switching_off(None, {}))
+    assert "only up-to-date copy" in str(node_checks.NodeChecks("db1", None).obstacle_to_shutdown(None, {}))
 
 
 def test_a_rescue_makes_the_mark_unknown():

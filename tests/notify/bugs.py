@@ -86,7 +86,7 @@ def an_old_take_over_is_news(patch):
 
 @found_by("rolling_reboot")
 def warnings_add_up(patch):
-    _wrap(patch, Tracker, "_stays_suspect", lambda shipped, *args, **_: shipped(*args, may_be_present=True))
+    _wrap(patch, Tracker, "_stays_pending", lambda shipped, *args, **_: shipped(*args, may_be_present=True))
 
 
 @found_by("a_brief_handover_is_not_notified_but_rapid_flapping_is")
@@ -94,7 +94,7 @@ def errors_do_not_add_up(patch):
     def stays_suspect(shipped, *args, may_be_present):
         return may_be_present and shipped(*args, may_be_present=True)
 
-    _wrap(patch, Tracker, "_stays_suspect", stays_suspect)
+    _wrap(patch, Tracker, "_stays_pending", stays_suspect)
 
 
 @found_by("rolling_reboot")

@@ -206,9 +206,9 @@ def _read_fields(
     """Replace the function that reads one kind of field."""
     shapes = {
         kind: (shape, tuple(other if check is shipped else check for check in checks))
-        for kind, (shape, checks) in codec._SHAPES.items()
+        for kind, (shape, checks) in codec._MESSAGE_FORMATS.items()
     }
-    patch.setattr(codec, "_SHAPES", shapes)
+    patch.setattr(codec, "_MESSAGE_FORMATS", shapes)
 
 
 @bug(RandomSchedules("4"))

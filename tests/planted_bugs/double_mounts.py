@@ -35,5 +35,5 @@ def a_double_mount_shows_only_after_the_stop(patch):
 @bug(_finds(Incident(6.0, "n2", Kind.RECALL), Incident(22.0, "n0", Act.UNBLOCK), stop_s=20.0))
 def a_successor_that_still_waits_counts_as_a_double_mount(patch):
     patch.setattr(
-        double_mounts, "_other_node_at_work", lambda session, name, _: session.tenure_of(name).holder
+        double_mounts, "_other_active_node", lambda session, name, _: session.tenure_of(name).holder
     )

@@ -210,23 +210,23 @@ def a_note_goes_without_its_rest(patch):
 
 @bug(_cut_off_at(9.0, *at_all(9.0, THREE, Kind.KILL_AGENT)), TROUBLE)
 def a_process_without_the_memory_ignores_notes(patch):
-    shipped = bound.seen_through
+    shipped = bound.resolve_notes
 
-    def seen_through(rows, kept, now_ms):
+    def resolve_notes(rows, kept, now_ms):
         return shipped(rows, {it.role: KeptLease(it, 0) for it in bound.notes(rows)} | dict(kept), now_ms)
 
-    patch.setattr(bound, "seen_through", seen_through)
+    patch.setattr(bound, "resolve_notes", resolve_notes)
 
 
 @bug(Runs(with_agents(_HOLDER, Lag(6.0, 30.0, (m.Beat,), THREE)), "B1"), TROUBLE)
 def a_note_hides_later_renewals(patch):
-    shipped = bound.seen_through
+    shipped = bound.resolve_notes
 
-    def seen_through(rows, kept, now_ms):
+    def resolve_notes(rows, kept, now_ms):
         noted = {(it.role, it.term) for it in bound.notes(rows)}
         return shipped({name: it for name, it in rows.items() if (name, it[1]) not in noted}, kept, now_ms)
 
-    patch.setattr(bound, "seen_through", seen_through)
+    patch.setattr(bound, "resolve_notes", resolve_notes)
 
 
 @bug(

@@ -82,8 +82,8 @@ def the_owner_feeds_an_overdue_claim(patch):
 
 @bug(_finds("G1", CUT, kills_owners=True, rates=(0.9, 1.1, 1.1)))
 def the_lease_covers_one_timeout_of_the_device(patch):
-    shipped = watchdog.fed_for_s
-    patch.setattr(watchdog, "fed_for_s", lambda bounds, timeout_s: shipped(bounds, timeout_s) + timeout_s)
+    shipped = watchdog.feed_window_s
+    patch.setattr(watchdog, "feed_window_s", lambda bounds, timeout_s: shipped(bounds, timeout_s) + timeout_s)
 
 
 @bug(_finds("G1", CUT, kills_owners=True))
@@ -119,7 +119,7 @@ def disarming_needs_a_quorum(patch):
 
 @bug(_finds("G1", CUT, **MANUAL))
 def a_manual_lock_lapses(patch):
-    _before(patch, WorkLock, "take", lambda it, *_: setattr(it, "_dead_run_detector", True))
+    _before(patch, WorkLock, "take", lambda it, *_: setattr(it, "_lock_can_expire", True))
 
 
 @bug(_finds("G4", Incident(6.0, "n0", Kind.CRASH, ("15",)), **MANUAL))

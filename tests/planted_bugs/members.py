@@ -25,7 +25,7 @@ from tests.simulation.runs.rollbacks import draw_early_failure, draw_late_failur
 
 @bug(RandomServices("M1"))
 def a_service_is_not_bound_to_its_mounts(patch):
-    patch.setattr(service, "_need_of", lambda mount: "")
+    patch.setattr(service, "_mount_dependency_settings", lambda mount: "")
 
 
 @bug(RandomServices("M2", first=56))
@@ -45,7 +45,7 @@ def a_unit_with_a_job_counts_as_up(patch):
 
 @bug(RandomServices("M4", first=86))
 def a_blocked_role_makes_its_supervisors_deaf(patch):
-    patch.setattr(request_rules, "answered_in_time", lambda decision, facts: decision)
+    patch.setattr(request_rules, "refuse_overdue_request", lambda decision, facts: decision)
     for mode in (Mode.BLOCKED, Mode.AWAITING_LOCK):
         alter_facts(patch, mode, lambda facts: facts._replace(pending=None))
 

@@ -203,11 +203,11 @@ def a_disk_pin_waits_for_no_earlier_work(patch):
 
 @bug(_finds("G6", PIN, Incident(12.0, "n0", Removal.STEP_DOWN)))
 def a_pinned_supervisor_steps_down(patch):
-    shipped = working._obeying
+    shipped = working._handle_pending_request
 
     def obeying(decision, facts):
         if facts.pending:
             decision = decision._replace(state=decision.state._replace(mode=Mode.RUNNING))
         return shipped(decision, facts)
 
-    patch.setattr(working, "_obeying", obeying)
+    patch.setattr(working, "_handle_pending_request", obeying)

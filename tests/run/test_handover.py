@@ -10,7 +10,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import NoQuorum
-from polity_cli.run.handover import Wait, is_run_here, wait_for_runs
+from polity_cli.run.handover import Wait, has_other_local_run, wait_for_runs
 from polity_cli.system.clock import Deadline
 
 FIRST = VACANT.filled_by("n1", b"claim--1")
@@ -96,7 +96,7 @@ def test_a_lease_of_a_later_term_shows_that_the_role_was_lost() -> None:
 )
 def test_another_run_on_this_node_is_found_by_its_lease(latest: Lease, ended: int, is_run: bool) -> None:
     session = cast(Session, Quorum(latest, lease(), ended=ended))
-    assert is_run_here(session, "job", MINE, deadline=Deadline(1.0)) is is_run
+    assert has_other_local_run(session, "job", MINE, deadline=Deadline(1.0)) is is_run
 
 
 def test_without_a_lease_there_is_no_wait() -> None:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.errors import BadInput
-from polity_cli.run.job import CLOCKS_DIFFER, Bounds
+from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, Bounds
 
 
 @pytest.mark.parametrize("lease_s", [1, 2, 3, 10, 86_400])
 def test_a_command_ends_within_its_lease_on_the_worst_clocks(lease_s):
     bounds = Bounds.of_lease(lease_s)
     bounds.check()
-    assert bounds.longest_s * CLOCKS_DIFFER < bounds.lease_s == lease_s
+    assert bounds.longest_s * MAX_CLOCK_RATE_RATIO < bounds.lease_s == lease_s
 
 
 def test_a_grace_too_short_for_two_confirmations_is_refused() -> None:

@@ -144,7 +144,7 @@ def test_a_stopped_watchdog_cannot_keep_the_command_running(tmp_path: Path) -> N
     began_s = boottime_s()
     helper.start()
     ended = run(runner)
-    assert runner._latest_end_s() <= began_s + 3.5 + 0.25, "it is due a moment after the deadline"
+    assert runner._kill_deadline_s() <= began_s + 3.5 + 0.25, "it is due a moment after the deadline"
     assert helper.is_alive(), "the runner has not waited for the stopped watchdog"
     is_over.set()
     helper.join()
@@ -359,7 +359,7 @@ def test_a_watchdog_that_hangs_does_not_let_the_command_outlive_a_short_lease(tm
         "order",
         lambda line: order("until 1e9" if line.startswith(("until", "stop")) else line),
     )
-    assert runner._latest_end_s() - runner._held.confirmed_s < 2 * 0.9 / 1.1
+    assert runner._kill_deadline_s() - runner._held.confirmed_s < 2 * 0.9 / 1.1
     ended = run(runner)
     assert ended == Ended(128 + signal.SIGKILL, "no quorum has confirmed it for 1.2 s")
 

@@ -101,7 +101,7 @@ def paper_node(root: Path):
         patch.setenv("PATH", os.environ["PATH"])  # `job add` changes it
         patch.setattr(systemd, "FOLDER", str(node.folder))
         patch.setattr(managed_service, "FOLDER", str(node.folder))
-        patch.setattr(layout, "LASTING_FOLDER", str(root / "lasting"))
+        patch.setattr(layout, "FALLBACK_UNIT_FOLDER", str(root / "lasting"))
         patch.setattr(systemd, "run", node.run)
         patch.setattr(systemd, "is_running", lambda: True)
         patch.setattr(cgroup, "mount", lambda: "/sys/fs/cgroup")
@@ -112,7 +112,7 @@ def paper_node(root: Path):
         patch.setattr(os, "fsync", lambda _: None)
         patch.setattr(Invocation, "connect", refuse)
         patch.setattr(supervisor_state, "session_for", refuse)
-        patch.setattr(Interruption, "end_at_once", lambda _: None)  # the signals stay with pytest
+        patch.setattr(Interruption, "abort_on_signal", lambda _: None)  # the signals stay with pytest
         patch.setattr(layout, "plan", noting(layout.plan))
         patch.setattr(install, "plan", noting(install.plan))
         yield node

@@ -90,7 +90,7 @@ def test_routes_select_a_stable_address_and_an_uncertain_choice_is_reported(
     machine, addresses, routed, chosen, words
 ):
     machine(addresses, routed)
-    assert own_address.by_routes(None) == chosen.host
+    assert own_address.choose_by_routes(None) == chosen.host
     note = own_address.note(chosen.host, is_guess=True)
     assert words in note
     assert ("--address" in note) == bool(words)
@@ -99,7 +99,7 @@ def test_routes_select_a_stable_address_and_an_uncertain_choice_is_reported(
 def test_two_interfaces_without_a_default_route_need_the_address_option(machine):
     machine([NAT, INTERFACE, FLOATING])
     with pytest.raises(BadInput, match=r"addresses are: 10.0.2.15 \(nat0\), 10.0.0.1 \(card0\)$"):
-        own_address.by_routes(None)
+        own_address.choose_by_routes(None)
 
 
 @pytest.mark.parametrize(
@@ -122,22 +122,24 @@ def test_two_interfaces_without_a_default_route_need_the_address_option(machine)
 )
 def test_the_option_takes_an_address_an_interface_or_a_subnet(machine, text, address):
     machine(ALL)
-    assert str(own_address.by_option(text, None, None)) == address
+    assert str(own_address.choose_by_option(text, None, None)) == address
 
 
 def test_of_several_addresses_the_current_one_is_kept_or_else_the_seed_decides(machine):
     machine(ALL)
     assert (
-        own_address.by_option("10.0.0.0/16", GossipAddress(ALIAS.host), GossipAddress("10.0.0.2")).host
+        own_address.choose_by_option("10.0.0.0/16", GossipAddress(ALIAS.host), GossipAddress("10.0.0.2")).host
         == ALIAS.host
     )
-    assert own_address.by_option("10.0.0.0/16", None, GossipAddress("10.0.2.1")).host == NAT.host
-    assert own_address.by_option("card0", GossipAddress(TEMPORARY.host), None).host == STABLE.host
+    assert own_address.choose_by_option("10.0.0.0/16", None, GossipAddress("10.0.2.1")).host == NAT.host
+    assert own_address.choose_by_option("card0", GossipAddress(TEMPORARY.host), None).host == STABLE.host
     assert (
-        own_address.by_option("card0", GossipAddress("10.9.9.9"), GossipAddress("fd00::2")).host
+        own_address.choose_by_option("card0", GossipAddress("10.9.9.9"), GossipAddress("fd00::2")).host
         == STABLE.host
     )
-    assert own_address.by_option("10.0.0.0/24", GossipAddress(FLOATING.host), None).host == INTERFACE.host
+    assert (
+        own_address.choose_by_option("10.0.0.0/24", GossipAddress(FLOATING.host), None).host == INTERFACE.host
+    )
 
 
 @pytest.mark.parametrize(
@@ -154,7 +156,7 @@ def test_of_several_addresses_the_current_one_is_kept_or_else_the_seed_decides(m
 def test_an_address_option_that_matches_nothing_is_refused(machine, text, words):
     machine(ALL)
     with pytest.raises(BadInput, match=words):
-        own_address.by_option(text, None, None)
+        own_address.choose_by_option(text, None, None)
 
 
 def findings(address, *, file="polity-node.json", is_alone=False, **settings):

@@ -23,7 +23,7 @@ def test_join_and_status_agree_on_how_many_may_fail(simulated, voters, dead, spa
     cluster.kill(*dead)
     node = SimpleNamespace(name=f"n{voters + 1}", votes=True)
     settings = cluster.settings(node.name)
-    standing = NodeReadiness(settings, node, Deadline(60), print, is_sole_voter=False).await_polity()
+    standing = NodeReadiness(settings, node, Deadline(60), print, is_sole_voter=False).await_bootstrap()
     assert Status(settings).read().data["electorate"]["may_fail"] == spare
     assert node_setup._state(standing).endswith(words)
     machine = SimpleNamespace(config=SimpleNamespace(text=lambda key: node.name))

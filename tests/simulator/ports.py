@@ -136,7 +136,7 @@ class SimLink:
         if self._reconnects:
             self._agent = self._net.agent(self._home)
 
-    def notice_hang_up(self) -> None:
+    def close_if_broken(self) -> None:
         pass
 
     def ask(self, data: bytes, nodes: list[str] | None) -> int:

@@ -142,7 +142,7 @@ def twenty_roles_that_n1_missed(cluster, **options):
 
 def test_many_unknown_roles_are_queried_in_batches(cluster, monkeypatch):
     twenty_roles_that_n1_missed(cluster, reason="start")
-    monkeypatch.setattr(changes, "_ASK_FOR_S", 3.5 * ROUND_TRIP_S)
+    monkeypatch.setattr(changes, "_QUERY_BUDGET_S", 3.5 * ROUND_TRIP_S)
     found = RecentChanges()
     asked = [update(cluster, found) for _ in range(3)]
     assert [len(roles) for roles in asked] == [4, 4, 4]
@@ -157,7 +157,7 @@ def test_a_single_update_asks_about_all_unknown_roles(cluster):
 
 
 def test_few_reasons_are_asked_for_at_once_and_those_of_slots_first(cluster, monkeypatch):
-    monkeypatch.setattr(changes, "_ASK_FOR_S", 100)
+    monkeypatch.setattr(changes, "_QUERY_BUDGET_S", 100)
     for number in range(3):
         History(cluster, f"r{number}").fill("n1", number - 90)
     History(cluster, "job").fill("n1", -900, slot="1").empty(-800)

@@ -117,7 +117,7 @@ def test_a_run_without_a_state_directory_survives_a_restart_but_needs_an_agent(s
 
 
 def test_subscriptions_are_capped(serf, address, tmp_path, monkeypatch):
-    monkeypatch.setattr(news, "_MOST_SUBSCRIPTIONS", 1)
+    monkeypatch.setattr(news, "_MAX_SUBSCRIPTIONS_PER_CONNECTION", 1)
     with agents(serf, tmp_path, "n1"), closing(AgentLink(address)) as connection:
         replies = [answers(connection, 1, connection.ask(SUBSCRIBE + b"key", ["n1"])) for _ in range(2)]
     assert replies == [{"n1": b"!"}, {"n1": b""}]

@@ -9,7 +9,7 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.guards import layout, repair, unit_texts
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import disks
-from polity_cli.units.members.kinds.mount import is_mounted_with_all
+from polity_cli.units.members.kinds.mount import is_auto_mounted
 
 SERVICE = ManagedService.of("web")
 
@@ -32,7 +32,7 @@ def test_the_maximum_restart_delay_is_lifted_if_systemd_supports_one(shown, is_l
     ],
 )
 def test_fstab_entries_that_mount_all_would_mount_are_detected(fstab, expected):
-    assert is_mounted_with_all("/srv/a b", fstab) == expected
+    assert is_auto_mounted("/srv/a b", fstab) == expected
 
 
 @pytest.mark.parametrize(

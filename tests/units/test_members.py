@@ -12,10 +12,10 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
 from polity_cli.run.job import Bounds
 from polity_cli.system.unit_files import args_of, command_line
-from polity_cli.units.fences.watchdog import fed_for_s, fenced_bounds
+from polity_cli.units.fences.watchdog import feed_window_s, fenced_bounds
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.containers import Container, ContainerState, ContainerWatch
-from polity_cli.units.members.mounts import is_of_the_system
+from polity_cli.units.members.mounts import is_system_mount_point
 from polity_cli.units.members.restarts import Restarts
 from polity_cli.units.members.stop_commands import pending_commands_of
 
@@ -29,7 +29,7 @@ def command(line, ending="(null) ; status=0/0", ignores="no"):
 @given(st.integers(2, 86400), st.integers(1, 120))
 def test_on_the_worst_clocks_the_reset_comes_after_the_kill_and_within_the_lease(lease_s, timeout_s):
     lock = fenced_bounds(Bounds.of_lease(lease_s), timeout_s)
-    reset_s = fed_for_s(lock, timeout_s) + timeout_s
+    reset_s = feed_window_s(lock, timeout_s) + timeout_s
     assert lock.longest_s < reset_s
     assert (reset_s + timeout_s) / 0.9 <= lock.lease_s / 1.1 + 1e-6
 
@@ -65,8 +65,8 @@ def test_the_container_engine_confirms_only_the_stop_of_its_container(stop, coun
 
 
 def test_system_mount_points_are_recognised():
-    assert all(map(is_of_the_system, ("/", "/var", "/usr", "/boot/efi", "/dev/shm")))
-    assert not any(map(is_of_the_system, ("", "/srv", "/var/lib/postgresql", "/development")))
+    assert all(map(is_system_mount_point, ("/", "/var", "/usr", "/boot/efi", "/dev/shm")))
+    assert not any(map(is_system_mount_point, ("", "/srv", "/var/lib/postgresql", "/development")))
 
 
 @pytest.mark.parametrize(

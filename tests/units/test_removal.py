@@ -20,9 +20,9 @@ def test_a_long_stop_is_still_in_progress_between_two_resources(monkeypatch):
     }
 
     clock.return_value = 20.0
-    stop._sweep(states)
+    stop._advance_stop(states)
     assert stop.is_stopping
 
     clock.return_value = 25.0
-    stop._sweep(states)
+    stop._advance_stop(states)
     assert not stop.is_stopping

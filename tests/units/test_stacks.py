@@ -87,10 +87,10 @@ def docker(monkeypatch, tmp_path):
     engine.leave_trace()
     monkeypatch.setattr(systemd, "run", engine.run)
     monkeypatch.setattr(systemd, "show", lambda *_: [unit()])
-    monkeypatch.setattr(engines, "_TRACES", (str(tmp_path),))
+    monkeypatch.setattr(engines, "_RUNTIME_PATHS", (str(tmp_path),))
     monkeypatch.setattr(stack_watch, "_REPLACEMENT_S", 0)
     monkeypatch.setattr("shutil.which", lambda name: name)
-    monkeypatch.setattr(stacks, "_VERDICTS", {})
+    monkeypatch.setattr(stacks, "_STACK_MEMBERSHIP_CACHE", {})
     return engine
 
 
@@ -129,7 +129,7 @@ def test_the_stack_is_identified_from_its_unit(state, found):
 )
 def test_a_missing_stack_is_reported_by_add_and_by_the_status(line):
     kind = kind_of(SHOP, unit(line))
-    (problem,) = kind.blind_spots(ALONE, unit(line))
+    (problem,) = kind.monitoring_gaps(ALONE, unit(line))
     assert next(kind.caveats(ALONE, unit(line))).startswith(problem.text)
 
 
@@ -137,7 +137,7 @@ def test_a_missing_stack_is_reported_by_add_and_by_the_status(line):
 def test_the_name_of_a_unit_does_not_hide_its_containers(line):
     mark = login_sessions.mark_setting("git-ssh.service", unit())
     state = unit(line, Environment=mark.removeprefix("Environment="))
-    assert not list(kind_of(SHOP, state).blind_spots(ALONE, state))
+    assert not list(kind_of(SHOP, state).monitoring_gaps(ALONE, state))
 
 
 CONFIG = """services:
@@ -175,7 +175,7 @@ def test_a_stack_has_only_what_its_unit_starts(docker, words, config, own):
     docker.put("copy", labels={f"{LABEL}project": "staging", f"{LABEL}service": "web"})
     state = unit(f"docker compose {words}")
     assert [it.name for it in stacks.Stack(ComposeCommand.of(state)).containers()] == own.split()
-    assert bool(list(kind_of(SHOP, state).blind_spots(ALONE, state))) == (not config)
+    assert bool(list(kind_of(SHOP, state).monitoring_gaps(ALONE, state))) == (not config)
 
 
 def test_compose_is_told_the_named_services_because_they_activate_their_profiles(monkeypatch):
@@ -186,7 +186,7 @@ def test_compose_is_told_the_named_services_because_they_activate_their_profiles
     monkeypatch.setattr(systemd, "run", lambda *words, **_: answers[" ".join(words[2:])])
     state = unit("docker compose up -d db", ActiveState="inactive")
     with pytest.raises(BadInput, match="restart policy"):
-        kind_of(SHOP, state).check_in_definition(ALONE, state)
+        kind_of(SHOP, state).check_against_group(ALONE, state)
 
 
 def test_roots_engine_is_not_asked_about_the_stack_of_another_engine(tmp_path):
@@ -262,9 +262,9 @@ def test_a_restart_policy_is_unguarded_unless_the_engine_moves_too(docker):
 
 def test_add_finds_a_restart_policy_before_any_container_has_it(docker):
     docker.config = "services:\n  db:\n    restart: 'no'\n  web:\n    image: a\n    restart: always\n"
-    kind_of(SHOP, STOPPED).check_in_definition(WITH_ENGINE, STOPPED)
+    kind_of(SHOP, STOPPED).check_against_group(WITH_ENGINE, STOPPED)
     with pytest.raises(BadInput) as caught:
-        kind_of(SHOP, STOPPED).check_in_definition(ALONE, STOPPED)
+        kind_of(SHOP, STOPPED).check_against_group(ALONE, STOPPED)
     assert " for web in " in caught.value.hint
 
 
@@ -321,4 +321,4 @@ def test_a_supervisor_does_not_wait_for_its_own_resource():
 @pytest.mark.parametrize("units", [(SHOP, DOCKER), (DOCKER, "srv.mount", SHOP)])
 def test_the_engine_comes_between_the_mounts_and_the_stack(units):
     with pytest.raises(BadInput):
-        kind_of(SHOP, STOPPED).check_in_definition(Definition("shop", units), STOPPED)
+        kind_of(SHOP, STOPPED).check_against_group(Definition("shop", units), STOPPED)

@@ -8,7 +8,7 @@ def counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def size_of(voter_set: VoterSet, answering: int | None = None) -> str:
+def describe_voter_set(voter_set: VoterSet, answering: int | None = None) -> str:
     """Describe a set of voters: how many there are, the quorum, and how many may fail.
 
     `answering` is the number of voters that currently answer and can write. It defaults to all of them.

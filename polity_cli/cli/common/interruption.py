@@ -67,7 +67,7 @@ class Interruption(Stop):
         self._has_sent_request = True
         self._ignores_signals = False
 
-    def end_at_once(self) -> None:
+    def abort_on_signal(self) -> None:
         """Make a signal abort the command immediately. This is for commands that are safe to repeat.
 
         Ctrl-C also kills a child such as `systemctl`, which the command must not mistake for a failed step.
@@ -106,7 +106,7 @@ class Interruption(Stop):
             self._on_slow()
 
 
-def keep_interruptions() -> None:
+def reraise_dropped_interruptions() -> None:
     """Raise a signal's exception again if it has hit a destructor, where Python would print and drop it."""
     usual_hook = sys.unraisablehook
 

@@ -151,7 +151,7 @@ def above_zero(_: click.Context, __: click.Parameter, value: float | None) -> fl
     return value
 
 
-def from_home(_: click.Context, __: click.Parameter, path: str | None) -> str | None:
+def expand_home_option(_: click.Context, __: click.Parameter, path: str | None) -> str | None:
     """Expand a leading `~`, which no shell does in `--option=~/FILE`."""
     return None if path is None else expanded(path)
 

@@ -15,7 +15,7 @@ from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.jobs import admission, install
 from polity_cli.jobs.crontab import crontab_line, replaceable_file
 from polity_cli.jobs.definition import JobDefinition
-from polity_cli.jobs.effects import about_other_nodes, rescheduling
+from polity_cli.jobs.effects import describe_job_on_other_nodes, rescheduling
 from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.program import account_of
 from polity_cli.jobs.unit_files import JobUnits
@@ -34,7 +34,7 @@ def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> A
     for warning in environment_warnings(invocation.settings, "the job"):
         _warn(warning)
     if not systemd.is_running():
-        return _for_cron(job, invocation.settings, dry_run=dry_run)
+        return _crontab_answer(job, invocation.settings, dry_run=dry_run)
     if not dry_run:
         install.check_root()
     managed = {service.definition().role for service in ManagedService.all()}
@@ -55,7 +55,7 @@ def _add(
     data = _job_data(job, now) | {"change": times.effect, "files": changes.paths}
     lines = [_stored_command(job), *times.lines, *_next_times(job, now)]
     if others is not None:
-        lines += about_other_nodes(job, others, now)
+        lines += describe_job_on_other_nodes(job, others, now)
 
     if dry_run:
         heading = f"would enable and start {units.timer} with this definition:"
@@ -106,7 +106,7 @@ def _job_data(job: JobDefinition, now: datetime) -> dict[str, object]:
     }
 
 
-def _for_cron(job: JobDefinition, settings: Settings, *, dry_run: bool) -> Answer:
+def _crontab_answer(job: JobDefinition, settings: Settings, *, dry_run: bool) -> Answer:
     """Answer with a line for a crontab, on a machine without systemd."""
     if settings.config and settings.config != SYSTEM_CONFIG:
         # The job's user would not find a file in this user's home, and with it Serf's address and token.

@@ -89,8 +89,8 @@ def add(timeout: float, dry_run: bool, as_json: bool, location: Location, **give
             return invocation.report(job_add.carry_out(invocation, definition, dry_run=dry_run))
         except PolityError as error:
             if not as_json:
-                redirection.say_past_stderr(f"polity: {error}")
-                redirection.say_past_stderr(f"  {error.hint}")
+                redirection.say_on_terminal(f"polity: {error}")
+                redirection.say_on_terminal(f"  {error.hint}")
             raise
 
 

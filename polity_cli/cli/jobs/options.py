@@ -16,7 +16,7 @@ from click.core import ParameterSource
 
 from polity_cli.cli.common.options import Location
 from polity_cli.cli.runs.run import RunCommand, bounds_of, run, with_attempts
-from polity_cli.cli.services.add import lasting_location
+from polity_cli.cli.services.add import location_to_store
 from polity_cli.client.drains import check_unreserved
 from polity_cli.client.seats import check_seats
 from polity_cli.consensus.names import composed
@@ -129,7 +129,7 @@ def definition_of(given: Mapping[str, Any], location: Location) -> JobDefinition
         role,
         _argv_of(given, folder),
         _schedule_of(given["at"], given["time_zone"]),
-        _run_options_in(given) | lasting_location(location),
+        _run_options_in(given) | location_to_store(location),
         given["user"],
         given["private_output"],
         env=given["env"],

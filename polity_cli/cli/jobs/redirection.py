@@ -27,7 +27,7 @@ def is_redirected() -> bool:
 def say(text: str) -> None:
     """Write a line to stderr, and also to the terminal if stderr is redirected."""
     terminal.say(text)
-    say_past_stderr(text)
+    say_on_terminal(text)
 
 
 def repeat_for_user(text: str) -> None:
@@ -37,10 +37,10 @@ def repeat_for_user(text: str) -> None:
     with suppress(OSError):
         if not os.path.sameopenfile(_STDOUT, _STDERR):
             terminal.say(text)
-    say_past_stderr(text)
+    say_on_terminal(text)
 
 
-def say_past_stderr(text: str) -> None:
+def say_on_terminal(text: str) -> None:
     """Write a line to the terminal, if there is one and stderr is redirected."""
     if not os.isatty(_STDERR):
         with suppress(OSError), open(_TERMINAL, "w", opener=_open_existing, errors="backslashreplace") as tty:

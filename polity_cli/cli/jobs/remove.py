@@ -34,7 +34,7 @@ def carry_out(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:
                 )
             data["retired"] = is_retired
             sentences.append(sentence)
-        install.end_removal(units)
+        install.delete_removal_note(units)
     if units.has_drop_ins():
         sentences.append(f"Your drop-ins remain in {path_of(units.service)}.d.")
     return Answer({"outcome": "removed", **data}, " ".join(sentences))

@@ -41,7 +41,7 @@ def carry_out(definition: JobDefinition, job: Job, location: Location, *, is_man
 def _run(definition: JobDefinition, job: Job, options: Options, capture: Capture, *, is_manual: bool) -> int:
     report = manual.report_path(job.role) if is_manual else None
     terminal.log_to_terminal()
-    with run_report.of_failure(report, job.role):
+    with run_report.report_start_failure(report, job.role):
         if not definition.with_service:
             program.check_startable(definition)
         job = job._replace(argv=program.command_of(definition))
@@ -49,7 +49,7 @@ def _run(definition: JobDefinition, job: Job, options: Options, capture: Capture
         # Scripts write to /dev/stderr, which only the owner of a pipe can open.
         os.fchown(capture.input, program.account_of(definition.user).pw_uid, -1)
         if is_manual:
-            job = manual.run_by_hand(job, options.location.settings())
+            job = manual.as_manual_run(job, options.location.settings())
     state_dir = options.location.settings().state_dir
     terminal.never_wait_for_stderr()
     return run_command.execute(

@@ -68,7 +68,7 @@ def pin(
     If the node dies, no other node takes over until you run `polity service unblock`. A pin survives a
     reboot, after which the services stay stopped until you start them or run `polity unpin`.
     """
-    check_choice(roles, is_all=is_all)
+    check_roles_or_all(roles, is_all=is_all)
     if is_all and on is not None:
         raise BadInput(
             "--all and --on cannot be used together", hint="with --on, specify a role instead of --all"
@@ -100,7 +100,7 @@ def pin(
         )
 
 
-def check_choice(roles: tuple[str, ...], *, is_all: bool) -> None:
+def check_roles_or_all(roles: tuple[str, ...], *, is_all: bool) -> None:
     if bool(roles) == is_all:
         raise BadInput("specify either roles or --all", hint="run `polity service list` to see the roles")
 

@@ -6,7 +6,7 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
-from polity_cli.cli.maintenance.pin import TIMEOUT_S, check_choice, pins_data
+from polity_cli.cli.maintenance.pin import TIMEOUT_S, check_roles_or_all, pins_data
 from polity_cli.maintenance.pin import Unpinning
 
 
@@ -38,7 +38,7 @@ def unpin(roles: tuple[str, ...], is_all: bool, options: Options) -> int:
     The command exits with status 0 once the health checks, the lease and the fence apply again. After any
     other result, do not assume that the service is still pinned.
     """
-    check_choice(roles, is_all=is_all)
+    check_roles_or_all(roles, is_all=is_all)
     operation = Unpinning(roles)
     with open_invocation("unpin", options) as invocation:
         operation.run(invocation.retry_loop())

@@ -28,7 +28,7 @@ def upgrade() -> int:
     `polity agent`.
     """
     with open_invocation("upgrade", Options()) as invocation:
-        invocation.interruption.end_at_once()
+        invocation.interruption.abort_on_signal()
         inspection.check_systemd(as_root=True)
         # Reload the supervisors first, so that their extended leases also cover the agent's restart.
         done = list(reloading.reload_all())

@@ -9,7 +9,7 @@ from typing import TypeVar
 import click
 
 from polity_cli.cli.common.answer import Answer
-from polity_cli.cli.common.electorate_text import counted, size_of
+from polity_cli.cli.common.electorate_text import counted, describe_voter_set
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, Percent, with_options
 from polity_cli.consensus.electorate import Electorate, VoterSet
@@ -209,8 +209,8 @@ def _data(
 
 def _describe_plan(plan: VoterSetPlan) -> str:
     lines = [
-        f"now:  {size_of(plan.electorate.current, plan.answer_before)}",
-        f"then: {size_of(plan.target, plan.answer_after)}",
+        f"now:  {describe_voter_set(plan.electorate.current, plan.answer_before)}",
+        f"then: {describe_voter_set(plan.target, plan.answer_after)}",
         f"adds {', '.join(plan.additions) or 'no node'}, removes {', '.join(plan.removals) or 'no node'}",
     ]
     if plan.is_empty:
@@ -232,4 +232,5 @@ def _describe_change(
         done = f"changed, {counted(len(carried), 'role')} carried over"
     # Another node may have changed the voter list at the same time.
     answering = plan.answer_after if electorate.current == plan.target else None
-    return f"{done}: voter list version {electorate.epoch}, {size_of(electorate.current, answering)}: {names}"
+    size = describe_voter_set(electorate.current, answering)
+    return f"{done}: voter list version {electorate.epoch}, {size}: {names}"

@@ -37,7 +37,7 @@ def reconcile(options: Options) -> int:
         wait = partial(_sleep, invocation.interruption)
         try:
             # A single query starts this command on all nodes, so their own queries queue up at the hooks.
-            with admitted(session, Caller.HURRIED, DEFAULT_TIMEOUT_S, expects_backlog=True):
+            with admitted(session, Caller.BYPASS, DEFAULT_TIMEOUT_S, expects_backlog=True):
                 is_changed = reconcile_until_settled(
                     session, settings.reconcile, state_dir=settings.state_dir, wait=wait
                 )

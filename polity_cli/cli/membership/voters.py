@@ -7,7 +7,7 @@ import click
 from click.core import ParameterSource
 
 from polity_cli.cli.common.answer import Answer
-from polity_cli.cli.common.electorate_text import counted, size_of
+from polity_cli.cli.common.electorate_text import counted, describe_voter_set
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import CommandGroup, Options, with_options
 from polity_cli.cli.common.repeat import print_changes
@@ -153,8 +153,8 @@ def voter_table(status: VoterList) -> str:
     )
     if electorate.is_joint:
         head += (
-            f"\nCHANGING to {size_of(electorate.goal)}; until then, decisions need both the old and the new "
-            "voters"
+            f"\nCHANGING to {describe_voter_set(electorate.goal)}; until then, decisions need both the old "
+            "and the new voters"
         )
     width = max(len(printable(row.node)) for row in status.voters)
     state_width = max(len(_state(row)) for row in status.voters)

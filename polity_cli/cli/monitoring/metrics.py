@@ -2,7 +2,7 @@
 
 import click
 
-from polity_cli.cli.common.options import Command, Location, from_home, with_location
+from polity_cli.cli.common.options import Command, Location, expand_home_option, with_location
 from polity_cli.cli.common.terminal import write_answer
 from polity_cli.client.client import Client
 from polity_cli.errors import BadInput
@@ -18,7 +18,9 @@ from polity_cli.system.disks import HUNG_S
     exits=(2, 8),
     example="polity metrics --output /var/lib/prometheus/node-exporter/polity.prom",
 )
-@click.option("--output", callback=from_home, metavar="FILE", help="Write to FILE, replacing it atomically.")
+@click.option(
+    "--output", callback=expand_home_option, metavar="FILE", help="Write to FILE, replacing it atomically."
+)
 @with_location
 def metrics(output: str | None, location: Location) -> int:
     """Print the Prometheus metrics that `polity agent` serves at /metrics. Use this on nodes that do not run

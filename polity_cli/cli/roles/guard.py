@@ -4,7 +4,7 @@ import click
 
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
-from polity_cli.cli.common.options import Command, Options, Seconds, from_home
+from polity_cli.cli.common.options import Command, Options, Seconds, expand_home_option
 from polity_cli.cli.common.terminal import say
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import GuardBusy, TermRefused
@@ -40,7 +40,7 @@ def _check_wait(_: click.Context, __: click.Parameter, value: float) -> float:
 )
 @click.option(
     "--state",
-    callback=from_home,
+    callback=expand_home_option,
     metavar="FILE",
     required=True,
     help="The file that stores the highest term.",

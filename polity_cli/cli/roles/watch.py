@@ -7,7 +7,7 @@ import sys
 
 import click
 
-from polity_cli.cli.common.options import Command, Location, from_home, seconds_option, with_location
+from polity_cli.cli.common.options import Command, Location, expand_home_option, seconds_option, with_location
 from polity_cli.cli.common.results import sentence
 from polity_cli.cli.common.terminal import log_to_terminal
 from polity_cli.client.connect import connect_to_serf
@@ -40,7 +40,7 @@ from polity_cli.watch.webhook import read_secrets
 @click.option("--json", "as_json", is_flag=True, help="Print each change as one line of JSON.")
 @click.option(
     "--state",
-    callback=from_home,
+    callback=expand_home_option,
     metavar="FILE",
     help="Save progress in FILE, and continue from it after a restart.",
 )
@@ -56,7 +56,7 @@ from polity_cli.watch.webhook import read_secrets
 @click.option("--webhook", metavar="URL", help="Post each change to URL.")
 @click.option(
     "--webhook-secret-file",
-    callback=from_home,
+    callback=expand_home_option,
     metavar="FILE",
     help="Sign webhook requests with the secret in FILE.",
 )

@@ -9,7 +9,7 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.options import Function, SecondsRange, add_options, seconds_option
 from polity_cli.errors import BadInput
 from polity_cli.run.job import HealthCheck
-from polity_cli.run.process.checker import finds_itself
+from polity_cli.run.process.checker import matches_own_command_line
 
 _DEFAULTS = HealthCheck("")
 
@@ -69,7 +69,7 @@ def health_of(
     if command is not None:
         if not command.strip():
             raise BadInput("--health-cmd is empty, so it would never fail", hint=hint)
-        if finds_itself(command):
+        if matches_own_command_line(command):
             terminal.say(
                 "polity: --health-cmd may never fail: its pattern also matches polity's command line"
             )

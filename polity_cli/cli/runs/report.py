@@ -58,7 +58,7 @@ def content(
 
 
 @contextmanager
-def of_failure(path: str | None, role: str) -> Iterator[None]:
+def report_start_failure(path: str | None, role: str) -> Iterator[None]:
     """Report a PolityError that prevents the run from starting, and raise it again."""
     try:
         yield

@@ -14,7 +14,7 @@ from polity_cli.cli.common.options import (
     Seconds,
     SecondsRange,
     above_zero,
-    from_home,
+    expand_home_option,
     max_option,
     reason_option,
     seconds_option,
@@ -27,7 +27,7 @@ from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.errors import BadInput
 from polity_cli.run.job import LINGER_S, Bounds, Job
 from polity_cli.run.process.privileges import renounce
-from polity_cli.run.slots.attempts import MOST_RETRIES, check_id_for_attempts
+from polity_cli.run.slots.attempts import MAX_JOB_RETRIES, check_id_for_attempts
 from polity_cli.run.slots.cron import slot_of
 
 
@@ -102,7 +102,10 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     "is gone or no node performs the scheduled run.",
 )
 @click.option(
-    "--report", callback=from_home, metavar="FILE", help="Write the result to FILE, as one JSON object."
+    "--report",
+    callback=expand_home_option,
+    metavar="FILE",
+    help="Write the result to FILE, as one JSON object.",
 )
 @click.option(
     "--slot",
@@ -118,7 +121,7 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
 )
 @click.option(
     "--retries",
-    type=click.IntRange(0, MOST_RETRIES),
+    type=click.IntRange(0, MAX_JOB_RETRIES),
     metavar="N",
     default=0,
     show_default=True,
@@ -257,7 +260,7 @@ def run(
     The settings `only_if` and `priority` in this node's [roles.ROLE] table apply. The command never takes
     over a role that another node holds through `polity elect` or --keep.
     """
-    with run_report.of_failure(report, role):
+    with run_report.report_start_failure(report, role):
         terminal.log_to_terminal()
         bounds = Bounds(check, grace, kill_grace) if lease is None else bounds_of(lease)
         slot = _slot(line, slot_id, keep)

@@ -70,7 +70,7 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
         say(f"polity: {warning}")
 
     def counts(run: SlotRun) -> bool:
-        return run.attempt == 1 and (line is None or run.slot in due or not run.is_of_another(line))
+        return run.attempt == 1 and (line is None or run.slot in due or not run.has_other_schedule(line))
 
     with open_invocation("slots", options) as invocation:
         session = invocation.connect()

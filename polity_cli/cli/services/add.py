@@ -155,14 +155,14 @@ def _add_service(
     verbose: bool,
 ) -> Answer:
     """Add the service, or show what that would do. Raises PolityError."""
-    invocation.interruption.end_at_once()
+    invocation.interruption.abort_on_signal()
     inspection.check_systemd(as_root=not dry_run)
     state_dir = invocation.settings.state_dir
     with nullcontext() if dry_run else layout.changing():
         service, definition, states = admission.admit(definition, job.seats, dropped, state_dir)
         job = job._replace(role=definition.role)
         command = SupervisorCommand.for_add(
-            own_program(), job, definition, lasting_location(invocation.options.location)
+            own_program(), job, definition, location_to_store(invocation.options.location)
         )
         _warn(definition, states, command.options)
         for warning in environment_warnings(invocation.settings, "the service"):
@@ -197,12 +197,12 @@ def _add_service(
         if plan.running or plan.cause:
             for effect in _describe_effects(plan, service, definition, "polity will"):
                 terminal.say(effect)
-        known_resources = role_conflicts.members_so_far(service)
+        known_resources = role_conflicts.current_resources(service)
         timeout_s = invocation.options.timeout
         watcher = OutcomeWatcher(service, definition, session.node, timeout_s, invocation.interruption)
         change = _install(service, command, definition, changes, plan)
     outcome, text = _await_result(watcher, service, change)
-    if outcome is not AddOutcome.STANDING_BY and role_conflicts.has_new_exclusive(
+    if outcome is not AddOutcome.STANDING_BY and role_conflicts.has_new_disk_or_address(
         definition, known_resources
     ):
         invocation.restart_clock()
@@ -275,7 +275,7 @@ def _install(
     else:  # written first, so that an interrupted command leaves no new definition without it
         files = files._replace(written={**pending_change.as_file(service, change), **files.written})
     install.add(service, definition, files, plan)
-    mirrors.forget_former(before, definition)
+    mirrors.forget_former_mirror(before, definition)
     had_fence = before.fence == Fence.DISK
     if definition.fence != Fence.DISK and (
         message := disk_fence.leave(command, definition, had_fence=had_fence)
@@ -292,7 +292,7 @@ def _warn(definition: Definition, states: dict[str, State], options: list[str]) 
             terminal.say(f"warning: {caveat}")
     for warning in starters.warnings(definition):
         terminal.say(f"warning: {warning}")
-    what_stays = neighbours.advice_on_what_stays(definition, states, options)
+    what_stays = neighbours.advice_on_unmanaged_neighbours(definition, states, options)
     upgrades = [(risk.text, risk.hint) for risk in upgrade_risks(states)]
     for problem, hint in (*what_stays, *upgrades, *advice_on_pauses(definition)):
         terminal.say(f"warning: {problem}")
@@ -356,7 +356,7 @@ def own_program() -> list[str]:
     return [script] if os.path.basename(script) == "polity" else [sys.executable, "-P", "-m", "polity_cli"]
 
 
-def lasting_location(location: Location) -> dict[str, str]:
+def location_to_store(location: Location) -> dict[str, str]:
     """Return the location options to store in a unit.
 
     Variables and relative paths are resolved, because the unit inherits neither the environment nor the

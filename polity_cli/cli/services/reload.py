@@ -36,7 +36,7 @@ def reload_services(role: str | None, as_json: bool) -> int:
     standby.
     """
     with open_invocation("service reload", Options(as_json=as_json)) as invocation:
-        invocation.interruption.end_at_once()
+        invocation.interruption.abort_on_signal()
         inspection.check_systemd(as_root=True)
         if role is None:
             return invocation.report(answer_of(list(reloading.reload_all())))

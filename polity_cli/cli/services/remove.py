@@ -52,7 +52,7 @@ def remove(unit: str, keep_running: bool, dry_run: bool, as_json: bool) -> int:
     forget`.
     """
     with open_invocation("service remove", Options(as_json=as_json)) as invocation:
-        invocation.interruption.end_at_once()
+        invocation.interruption.abort_on_signal()
         uninstall.find(unit, as_root=not dry_run)  # its errors are clearer than the lock's
         with nullcontext() if dry_run else layout.changing():
             answer = _remove_service(invocation, unit, keeps_running=keep_running, dry_run=dry_run)
@@ -71,7 +71,7 @@ def _remove_service(invocation: Invocation, name: str, *, keeps_running: bool, d
     data = {**service_add.facts_of(definition), "files": changes.paths, "retired": False}
     state_of(target.service).check_unpinned()
     if keeps_running:
-        uninstall.check_can_let_go(target)
+        uninstall.check_can_unmanage(target)
         invocation.settings = Location(*map(options.get, Location._fields)).settings()
         invocation.restart_clock()
         uninstall.check_last_node(invocation.connect(), definition.role, invocation.deadline)

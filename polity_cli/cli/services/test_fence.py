@@ -48,7 +48,7 @@ def try_fence(fence: str | None, yes: bool, location: Location) -> int:
         inspection.check_systemd(as_root=True)
         if (fence or _fence_in_use()) == Fence.WATCHDOG:
             _try_watchdog(invocation, is_confirmed=yes)
-        invocation.interruption.end_at_once()
+        invocation.interruption.abort_on_signal()
         seen = disk_fence.prove_refusal(invocation.connect().node)
         return invocation.report(Answer({}, "\n".join(seen)))
 

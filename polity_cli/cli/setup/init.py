@@ -6,7 +6,7 @@ import click
 
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
-from polity_cli.cli.common.options import Command, Options, from_home
+from polity_cli.cli.common.options import Command, Options, expand_home_option
 from polity_cli.cli.setup.node_setup import SetupOptions, set_up, this_machine, with_setup_options
 from polity_cli.client.setup_hints import JOIN_HINT
 from polity_cli.consensus.shell import shell_line
@@ -42,7 +42,7 @@ _NO_KEY = (
 @click.option(
     "--key-file",
     metavar="FILE",
-    callback=from_home,
+    callback=expand_home_option,
     help="Read the cluster's encryption key from FILE [default: a new key].",
 )
 @with_setup_options

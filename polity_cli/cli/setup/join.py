@@ -10,7 +10,7 @@ from functools import cache, partial
 import click
 
 from polity_cli.cli.common.invocation import open_invocation
-from polity_cli.cli.common.options import Command, Options, from_home
+from polity_cli.cli.common.options import Command, Options, expand_home_option
 from polity_cli.cli.common.terminal import say
 from polity_cli.cli.setup.node_setup import SetupOptions, set_up, this_machine, with_setup_options
 from polity_cli.errors import BadInput, NotFounded
@@ -40,7 +40,10 @@ _RETRY_S = 1.0
 )
 @click.argument("seed", metavar="ADDRESS")
 @click.option(
-    "--key-file", metavar="FILE", callback=from_home, help="Read the cluster's encryption key from FILE."
+    "--key-file",
+    metavar="FILE",
+    callback=expand_home_option,
+    help="Read the cluster's encryption key from FILE.",
 )
 @click.option("--no-key", is_flag=True, help="Join a Serf cluster that has no encryption key.")
 @click.option(

@@ -9,7 +9,7 @@ import click
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
-from polity_cli.cli.common.electorate_text import size_of
+from polity_cli.cli.common.electorate_text import describe_voter_set
 from polity_cli.cli.common.options import Function, add_options, json_option, seconds_option
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
@@ -150,7 +150,7 @@ def set_up(
         terminal.say(f"moved the files of {original.name} to {clone.move_inherited_files(machine, original)}")
     services.write_files(machine, changes)
     if not node.has_agent:
-        services.give_state_to_serf(machine)
+        services.chown_state_to_serf(machine)
     services.claim_machine(machine, node)
     for path in [*ordering, *(file.path for file in changes.files)]:
         terminal.say(f"wrote {path}")
@@ -198,7 +198,9 @@ def _describe_node(node: NodeSetup) -> str:
 def _state(progress: BootstrapProgress) -> str:
     if (voter_list := progress.found) is not None:
         names = ", ".join(voter.node for voter in voter_list.electorate.voters)
-        size = size_of(voter_list.electorate.current, answering=voter_list.quorum + voter_list.quorum_margin)
+        size = describe_voter_set(
+            voter_list.electorate.current, answering=voter_list.quorum + voter_list.quorum_margin
+        )
         return f"The cluster is ready: {names}; {size}."
     if not progress.expected:
         return (

@@ -35,7 +35,7 @@ PROBE_PREFIX = "probe:"
 """Marks the result of a *probe*: an extra check that notices early when a starting service is ready."""
 PROBE_INTERVAL_S = 1.0
 _LONG_FLAGS = {"--full": "f", "--exact": "x"}
-"""The options of pgrep(1) that `finds_itself` knows."""
+"""The options of pgrep(1) that `matches_own_command_line` knows."""
 
 
 class Checker:
@@ -165,11 +165,11 @@ def _wait_for_check(command: RunningCommand, output: int, results: int, until_s:
     text = b""
     ready = select.poll()
     ready.register(results, 0)
-    for fd in (output, command.end_fd):
+    for fd in (output, command.exit_pidfd):
         if fd is not None:
             ready.register(fd, select.POLLIN)
     while not command.has_ended() and (left_s := until_s - boottime_s()) > 0:
-        delay_s = min(left_s, POLL_S) if command.end_fd is None else left_s
+        delay_s = min(left_s, POLL_S) if command.exit_pidfd is None else left_s
         events = dict(ready.poll(ceil(1000 * delay_s)))
         if results in events:
             break
@@ -196,7 +196,7 @@ def _redirect(source: int, *targets: int) -> None:
 # Checks that never fail
 
 
-def finds_itself(command: str) -> bool:
+def matches_own_command_line(command: str) -> bool:
     """Return whether a check searches command lines for a pattern that its own text matches."""
     if "grep -v grep" in command:
         return False

@@ -32,10 +32,10 @@ class RunningCommand:
         self.pid = pid
         self._stop_signal = stop_signal
         self._parent_death = parent_death  # if it were dropped, the kernel would kill the command
-        self.end_fd: int | None = None
+        self.exit_pidfd: int | None = None
         """Becomes readable when the first process has ended. None where a container forbids this."""
         with suppress(OSError, AttributeError):  # some builds of Python, like conda's, lack it
-            self.end_fd = os.pidfd_open(pid)
+            self.exit_pidfd = os.pidfd_open(pid)
         self._stop_sent_s = -inf
         """When the group last got the stop signal."""
         self.got_stop_signal = False
@@ -73,7 +73,7 @@ class RunningCommand:
             processes.signal_group(self.pid, signal.SIGCONT)  # a stopped process would not handle it
         return is_allowed
 
-    def ask_to_end(self, grace_s: float) -> None:
+    def send_stop_signal(self, grace_s: float) -> None:
         """Send the stop signal to all processes, except those that got it within the last `grace_s`.
 
         Some programs abort their clean-up at a second signal.
@@ -108,9 +108,9 @@ class RunningCommand:
         """
         pid, status = os.waitpid(self.pid, os.WNOHANG)
         self.reap_orphans()
-        if self.end_fd is not None:
-            os.close(self.end_fd)
-            self.end_fd = None
+        if self.exit_pidfd is not None:
+            os.close(self.exit_pidfd)
+            self.exit_pidfd = None
         return status if pid else signal.SIGKILL
 
 

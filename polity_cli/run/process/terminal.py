@@ -23,11 +23,11 @@ def continue_if_stopped(command_pid: int, polity_group: int) -> None:
     if number == signal.SIGSTOP:  # su(1) stops itself like this when its child was stopped
         others = set(processes.members(command_pid)) - {command_pid}
         wants_terminal = any(processes.state_of(pid) == "T" for pid in others)
-    if number == signal.SIGTSTP or (wants_terminal and hand_terminal(polity_group, command_pid)):
+    if number == signal.SIGTSTP or (wants_terminal and pass_terminal(polity_group, command_pid)):
         processes.signal_group(command_pid, signal.SIGCONT)
 
 
-def hand_terminal(owner: int, group: int) -> bool:
+def pass_terminal(owner: int, group: int) -> bool:
     """Pass the terminal from process group `owner` to `group`. Return whether `group` now has it."""
     try:
         terminal = os.open("/dev/tty", os.O_RDWR | os.O_CLOEXEC)

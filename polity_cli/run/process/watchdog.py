@@ -41,7 +41,7 @@ from typing import NamedTuple, NoReturn
 
 from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand
 from polity_cli.run.process.launch import launch, restore_signals
-from polity_cli.run.process.terminal import continue_if_stopped, hand_terminal
+from polity_cli.run.process.terminal import continue_if_stopped, pass_terminal
 from polity_cli.run.run_locks import showing_command
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
@@ -181,7 +181,7 @@ class _CommandWatchdog:
         command = self._start()
         if command is None:
             return None
-        self._let_run(command)
+        self._wait_while_running(command)
         ended_by_itself = command.has_ended() and not command.got_stop_signal
         if ended_by_itself and self._assignment.linger_s:
             self._let_children_finish(command)
@@ -220,7 +220,7 @@ class _CommandWatchdog:
         self._report(WatchdogEvent.STARTED, command.pid)
         return command
 
-    def _let_run(self, command: RunningCommand) -> None:
+    def _wait_while_running(self, command: RunningCommand) -> None:
         """Wait until the command exits or has to be stopped."""
         while not (command.has_ended() or self._must_stop or self._is_done):
             left_s = self._deadline_s - boottime_s()
@@ -229,8 +229,8 @@ class _CommandWatchdog:
                 return
             command.reap_orphans()
             continue_if_stopped(command.pid, self._runner_group)
-            delay_s = POLL_S if command.end_fd is None else _CHECK_STOPPED_S
-            self._follow_orders(command, min(left_s, delay_s), command.end_fd)
+            delay_s = POLL_S if command.exit_pidfd is None else _CHECK_STOPPED_S
+            self._follow_orders(command, min(left_s, delay_s), command.exit_pidfd)
 
     def _let_children_finish(self, command: RunningCommand) -> None:
         """Wait until the command's background processes exit or have to be stopped."""
@@ -281,10 +281,10 @@ class _CommandWatchdog:
             elif not was_signalled:
                 if report_leftovers:
                     self._report(WatchdogEvent.LEFT, processes.describe(running[:_MAX_LISTED_PROCESSES]))
-                command.ask_to_end(self._assignment.kill_grace_s)
+                command.send_stop_signal(self._assignment.kill_grace_s)
                 was_signalled = True
             self._wait_for_end(command, delay_s)
-        hand_terminal(command.pid, self._runner_group)
+        pass_terminal(command.pid, self._runner_group)
 
     def _kill(self, command: RunningCommand, running: list[int], search_s: float) -> None:
         """Send SIGKILL until none of the command's processes are left, and report any that survive."""
@@ -302,14 +302,17 @@ class _CommandWatchdog:
 
     def _wait_for_end(self, command: RunningCommand, limit_s: float) -> None:
         """Process orders for up to `limit_s`, returning early if the command's first process exits."""
-        end_fd = None if command.has_ended() else command.end_fd
-        self._follow_orders(command, limit_s, end_fd)
+        exit_pidfd = None if command.has_ended() else command.exit_pidfd
+        self._follow_orders(command, limit_s, exit_pidfd)
 
     def _follow_orders(
-        self, command: RunningCommand | None = None, limit_s: float | None = None, end_fd: int | None = None
+        self,
+        command: RunningCommand | None = None,
+        limit_s: float | None = None,
+        exit_pidfd: int | None = None,
     ) -> None:
-        """Carry out the next orders. Waits for them for `limit_s` at most, or until `end_fd` is readable."""
-        for order, *rest in self._next_orders(limit_s, end_fd):
+        """Carry out the next orders. Waits for `limit_s` at most, or until `exit_pidfd` is readable."""
+        for order, *rest in self._next_orders(limit_s, exit_pidfd):
             if order == WatchdogOrder.STOP:
                 self._must_stop = True
             elif order == WatchdogOrder.END and command is not None:
@@ -321,14 +324,16 @@ class _CommandWatchdog:
                 if not is_allowed:
                     self._report(WatchdogEvent.REFUSED, rest[0])
 
-    def _next_orders(self, limit_s: float | None = None, end_fd: int | None = None) -> Iterator[list[str]]:
+    def _next_orders(
+        self, limit_s: float | None = None, exit_pidfd: int | None = None
+    ) -> Iterator[list[str]]:
         """Wait for orders, and yield each as a list of words.
 
         This method also handles `until`, `done` and the death of the runner.
         """
         wake = [] if self.is_runner_dead else [self._orders]
-        if end_fd is not None:
-            wake.append(end_fd)
+        if exit_pidfd is not None:
+            wake.append(exit_pidfd)
         if self._orders not in _wait_for(wake, limit_s):
             return
         data = os.read(self._orders, 4096)

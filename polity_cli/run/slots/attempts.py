@@ -9,7 +9,7 @@ import re
 from polity_cli.consensus.slot import MAX_SLOT_BYTES
 from polity_cli.errors import BadInput
 
-MOST_RETRIES = 9
+MAX_JOB_RETRIES = 9
 _LATER_ATTEMPT = re.compile(r"(.+)\+try([2-9]|[1-9][0-9]+)")
 
 
@@ -28,7 +28,7 @@ def split_attempt(recorded: str) -> tuple[str, int]:
 
 def check_id_for_attempts(slot_id: str, option: str) -> None:
     """Raise BadInput unless the ID can have the several attempts that `option` asks for."""
-    max_len = MAX_SLOT_BYTES - len(attempt_slot("", 1 + MOST_RETRIES))
+    max_len = MAX_SLOT_BYTES - len(attempt_slot("", 1 + MAX_JOB_RETRIES))
     _, attempt = split_attempt(slot_id)
     # If the ID ended in a letter, its retries could sort after the next ID.
     if not slot_id[-1].isdigit() or len(slot_id) > max_len or attempt > 1:

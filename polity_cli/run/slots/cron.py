@@ -31,7 +31,7 @@ _DAY = timedelta(days=1)
 _SEARCHED_YEARS = 50
 """The search limit, as in CronSim. A schedule might match only times that a clock change skips."""
 _ZONE_FILE = "/etc/localtime"
-_CRONIE = "/usr/sbin/crond"
+_CRONIE_PATH = "/usr/sbin/crond"
 """The path of cronie's daemon. Debian's cron is /usr/sbin/cron instead."""
 _DUE_WINDOW = timedelta(minutes=5)
 _SLOT_FORMAT = "%Y-%m-%dT%H:%MZ"
@@ -127,7 +127,7 @@ def warnings_about(line: str, now: datetime | None = None) -> list[str]:
     """Return warnings if Debian's cron would not run the valid schedule `line` at the expected times."""
     result = []
     days = line.split()[-1]
-    if _RANGE_TO_SUNDAY.search(days) and not os.path.exists(_CRONIE):
+    if _RANGE_TO_SUNDAY.search(days) and not os.path.exists(_CRONIE_PATH):
         fixed = _RANGE_TO_SUNDAY.sub(r"\1-7", days)
         result.append(
             f"Debian's cron ignores a range of days that ends with Sunday: write {fixed} instead of {days}"

@@ -234,7 +234,7 @@ class Attempts:
         why = self._why_superseded()
         if runs and (runs[0].exit_code == 0 or runs[0].fate is SlotOutcome.RUNNING):
             why = described(job.role, runs[0])
-        elif runs and job.line and runs[0].is_of_another(job.line):
+        elif runs and job.line and runs[0].has_other_schedule(job.line):
             why = f"{runs[0].user} has used the slot"
         if why:
             raise SlotTaken(f"nothing was started: {why}", is_news=True)

@@ -146,7 +146,7 @@ class SlotRun(NamedTuple):
             return self._replace(fate=SlotOutcome.ENDED, exit_code=ending.code, ended_at=at)
         return self._replace(fate=SlotOutcome.CUT_OFF, ended_at=at, reason=split_note(reason)[0])
 
-    def is_of_another(self, line: str) -> bool:
+    def has_other_schedule(self, line: str) -> bool:
         """Return whether the slot is known to have been used by a job with a different schedule."""
         return self.user is not None and bool(self.user.line) and not self.user.has_times_of(line)
 
@@ -331,10 +331,10 @@ def refusal(session: Session, job: Job) -> SlotTaken | None:
     current = session.tenure_of(job.role, deadline=Deadline(job.query_timeout_s))
     if not current.has_had(job.slot):
         return slot_paused_error(job) if job.is_skipped_in(current) else None
-    return not_run(session, job, current) or slot_taken(job.role, current)
+    return slot_not_run_error(session, job, current) or slot_taken(job.role, current)
 
 
-def not_run(session: Session, job: Job, current: Tenure | None = None) -> SlotTaken | None:
+def slot_not_run_error(session: Session, job: Job, current: Tenure | None = None) -> SlotTaken | None:
     """Return the error for a used slot in which the job's command did not run, or may not have.
 
     `current` is the role's tenure, if a quorum has just reported it.
@@ -476,7 +476,7 @@ def with_missed(runs: Sequence[SlotRun], due: Sequence[str], line: str | None = 
     """
     by_slot = {run.slot: run for run in runs}
     oldest = runs[-1].slot if runs else NO_SLOT
-    result = [run for run in runs if line is None or not run.is_of_another(line)]
+    result = [run for run in runs if line is None or not run.has_other_schedule(line)]
     for slot in due:
         run = by_slot.get(slot)
         if run is None and is_after(slot, oldest):

@@ -12,7 +12,7 @@ from functools import partial
 from math import inf
 from time import monotonic
 
-from polity_cli.transport.announcements import EVENTS_WANTED_S, Announcement, decode_news
+from polity_cli.transport.announcements import EVENTS_WANTED_S, Announcement, decode_announcement
 from polity_cli.transport.exchange.directory import ASK_STATUS
 from polity_cli.transport.exchange.gossip import Gossip
 from polity_cli.transport.exchange.link import Link
@@ -83,7 +83,7 @@ class AnnouncementRouter:
     def relay(self, request: bytes) -> None:
         """Pass a non-voter's announcement on to the other non-voters."""
         sender, _, message = request.partition(b"\0")
-        if announcement := decode_news(message):
+        if announcement := decode_announcement(message):
             delivery = _AnnouncementDelivery(announcement, message, self._events)
             self._recent.append(delivery)
             delivery.reached.add(sender.decode(errors="replace"))
@@ -110,7 +110,7 @@ class AnnouncementRouter:
             self._rate_limited.add(delivery.announcement, delivery.message)
 
     async def _send_rate_limited(self, message: bytes) -> None:
-        announcement = decode_news(message)
+        announcement = decode_announcement(message)
         assert announcement is not None
         delivery = _AnnouncementDelivery(announcement, message, self._events)
         for node in self._non_voters():

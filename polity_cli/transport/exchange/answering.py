@@ -23,7 +23,7 @@ from polity_cli.transport.exchange.silence import HUNG_S
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
 
-_NEWS_DELAY_S = 0.01
+_ANNOUNCEMENT_DELAY_S = 0.01
 """Nobody waits for an announcement, so it may wait this long to share the commit of a later message."""
 
 _BATCH_DELAY_S, _MAX_BATCH_DELAY_S = 0.0007, 0.015
@@ -37,7 +37,7 @@ _Reply = Callable[[bytes], object]
 _READ_REQUESTS = (m.Read, m.AskLease, m.AskQueue, m.AskExcerpt, m.AskEnd, m.ListRegisters)
 
 
-def is_question(message: bytes) -> bool:
+def is_read_request(message: bytes) -> bool:
     """Return whether this is a common read request, which is useless once its sender has timed out."""
     return any(codec.is_kind(message, kind) for kind in _READ_REQUESTS)
 
@@ -49,7 +49,7 @@ class _ReceivedRequest(NamedTuple):
     arrived_s: float
 
     def is_abandoned(self, now_s: float) -> bool:
-        return now_s > self.arrived_s + HUNG_S and is_question(self.message)
+        return now_s > self.arrived_s + HUNG_S and is_read_request(self.message)
 
 
 class BatchVoter(Protocol):
@@ -102,7 +102,7 @@ class VoterThread:
             )
         ) is not None:
             if not announcements:
-                announcements_due_s = monotonic() + _NEWS_DELAY_S
+                announcements_due_s = monotonic() + _ANNOUNCEMENT_DELAY_S
             announcements += [request for request in requests if request.reply is None]
             asked = _drop_abandoned([request for request in requests if request.reply is not None], loop)
             needs_commit = any(not codec.is_read(request.message) for request in asked)

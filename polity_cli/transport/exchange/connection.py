@@ -160,7 +160,7 @@ async def connect_to_peer(
         with ExitStack() as on_error:
             sock = on_error.enter_context(socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET))
             _configure(sock)
-            resend_soon(sock)
+            enable_quick_retransmission(sock)
             on_socket(sock)
             await loop.sock_connect(sock, (host, endpoint.port))
             await loop.sock_sendall(sock, preamble(endpoint.token))
@@ -233,7 +233,7 @@ def _configure(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, IDLE_S)
 
 
-def resend_soon(sock: socket.socket) -> None:
+def enable_quick_retransmission(sock: socket.socket) -> None:
     """Enable quick TCP retransmission on an unconnected socket, or on all connections of a listener.
 
     By default TCP doubles its wait after each loss, so three losses in a row outlast a short lease. Linear

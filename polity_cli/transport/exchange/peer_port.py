@@ -19,7 +19,7 @@ from polity_cli.transport.exchange.connection import (
     MessageStream,
     authenticate_peer,
     check_preamble,
-    resend_soon,
+    enable_quick_retransmission,
 )
 from polity_cli.transport.exchange.limits import PortLimit, claim_descriptors
 from polity_cli.transport.exchange.listener import accept, listen
@@ -109,7 +109,7 @@ class PeerPort:
                 extra=occurrence(self._failures),
             )
             return False
-        resend_soon(listener)
+        enable_quick_retransmission(listener)
         self._address, self._failures = (address, bound), 0
         host, port = listener.getsockname()[:2]
         instead = "" if port == self._listen_on[1] else f" instead of {self._listen_on[1]}"

@@ -35,11 +35,11 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.loop import EventLoop, Worker, contain_errors, wait_for_event
 from polity_cli.system.shortage import shortage
-from polity_cli.transport.announcements import decode_news, is_epoch_notice
+from polity_cli.transport.announcements import decode_announcement, is_epoch_notice
 from polity_cli.transport.direct import ABSENT, NOTICE, is_served
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.announcements import DELIVERED, FEW_NON_VOTERS, RELAY, AnnouncementRouter
-from polity_cli.transport.exchange.answering import BatchVoter, VoterThread, is_question
+from polity_cli.transport.exchange.answering import BatchVoter, VoterThread, is_read_request
 from polity_cli.transport.exchange.connection import MessageStream
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.exchange.dispatcher import TopicDispatcher
@@ -114,7 +114,7 @@ class Exchange:
     messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
     `listed_voters` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
     directly. Neither it nor `answer_heartbeat` may block. `lender` handles the calls of `../lending.py`.
-    `listen_to_run` opens a channel for the status reports of one local process.
+    `open_report_channel` opens a channel for the status reports of one local process.
 
     `topics` are the handlers for the requests of `../questions.py`. `publish` is called with the
     endpoint for the node's tag after each poll, or None if the agent does not listen. It must not block.
@@ -136,11 +136,11 @@ class Exchange:
         lender: RunFileProvider | None = None,
         answer_heartbeat: Callable[[bytes], bytes] = lambda message: b"",
         topics: Mapping[str, Topic] | None = None,
-        listen_to_run: Callable[[], AbstractContextManager[_ReportHandler]] = lambda: nullcontext(
+        open_report_channel: Callable[[], AbstractContextManager[_ReportHandler]] = lambda: nullcontext(
             lambda *_: None
         ),
     ) -> None:
-        self._open_report_channel = listen_to_run
+        self._open_report_channel = open_report_channel
         self._answer_heartbeat = answer_heartbeat
         self._run_file_provider = lender
         self._publish = publish
@@ -436,7 +436,7 @@ class Exchange:
 
     def _announce(self, message: bytes) -> None:
         """Deliver the announcement of a local process to this node and to all others."""
-        if announcement := decode_news(message):
+        if announcement := decode_announcement(message):
             self._router.announce(announcement, message)
             self._answer(message, lambda answer: None)
 
@@ -547,7 +547,7 @@ class Exchange:
         link = self._links.get(node)
         if node == self._node:
             self._answer(message, self._own_reply_timer.timed(on_answer))
-        elif link is None or (link.is_clogged and is_question(message)):
+        elif link is None or (link.is_clogged and is_read_request(message)):
             on_answer(None)
         else:
             if link.seems_lost:

@@ -14,7 +14,7 @@ from math import ceil
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
-from polity_cli.run.job import CLOCKS_DIFFER, Bounds
+from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, Bounds
 from polity_cli.system import files, systemd
 from polity_cli.system.log import logger
 from polity_cli.system.unit_files import command_line
@@ -97,7 +97,7 @@ class WatchdogFence(Fencing):
     def stop_without_quorum(self, role: Bounds) -> str:
         timeout_s = watchdog_devices.TIMEOUTS_S[0]
         lock = fenced_bounds(role, timeout_s)
-        reset_s = int(fed_for_s(lock, timeout_s) + timeout_s - lock.grace_s)
+        reset_s = int(feed_window_s(lock, timeout_s) + timeout_s - lock.grace_s)
         kill = f"the service has {lock.kill_grace_s:.3g} s to stop before it is killed"
         return f"{kill}; if that fails, this machine is reset after about {reset_s} s"
 
@@ -132,17 +132,17 @@ def fenced_bounds(role: Bounds, timeout_s: int) -> Bounds:
     owner is killed.
     """
     stop_s = max(timeout_s, 0.3 * role.lease_s)
-    lease_s = ceil(CLOCKS_DIFFER * (role.grace_s + stop_s + timeout_s))
+    lease_s = ceil(MAX_CLOCK_RATE_RATIO * (role.grace_s + stop_s + timeout_s))
     return role._replace(kill_grace_s=2 * stop_s / 3, added_lease_s=max(0, lease_s - role.lease_s))
 
 
-def fed_for_s(lock: Bounds, timeout_s: int) -> float:
+def feed_window_s(lock: Bounds, timeout_s: int) -> float:
     """Return how long after a confirmation of the lock the device may be fed."""
-    return lock.lease_s / CLOCKS_DIFFER - 2 * timeout_s
+    return lock.lease_s / MAX_CLOCK_RATE_RATIO - 2 * timeout_s
 
 
 def _claim_for(timing: FenceTiming) -> Claim:
-    return Claim(timing.confirmed_s + fed_for_s(timing.bounds, timing.timeout_s), timing.timeout_s)
+    return Claim(timing.confirmed_s + feed_window_s(timing.bounds, timing.timeout_s), timing.timeout_s)
 
 
 class _OwnerAnswer(NamedTuple):

@@ -101,7 +101,7 @@ def inspect(
             for problem in kind_of(unit, state).auto_start_problems(definition, state):
                 yield problem._replace(effect=Effect.DOUBTFUL)
     for unit, state in states.items():
-        yield from kind_of(unit, state).blind_spots(definition, state)
+        yield from kind_of(unit, state).monitoring_gaps(definition, state)
     yield from _missing_files(definition, states)
     yield from upgrade_risks(states)
     yield from _problems_of_supervisor(service, definition)

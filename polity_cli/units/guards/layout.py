@@ -25,7 +25,7 @@ from polity_cli.units.guards import inspection, unit_texts
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.members.kinds.registry import kind_of
 
-LASTING_FOLDER = "/usr/local/lib/systemd/system"
+FALLBACK_UNIT_FOLDER = "/usr/local/lib/systemd/system"
 _LOCK = "/run/polity-service.lock"
 
 
@@ -77,9 +77,9 @@ def wanted_files(
 
 
 def _drop_in_folders() -> list[str]:
-    if _is_read_only("/usr/local") or systemd.unit_folder(LASTING_FOLDER) != LASTING_FOLDER:
+    if _is_read_only("/usr/local") or systemd.unit_folder(FALLBACK_UNIT_FOLDER) != FALLBACK_UNIT_FOLDER:
         return [systemd.FOLDER]
-    return [systemd.FOLDER, LASTING_FOLDER]
+    return [systemd.FOLDER, FALLBACK_UNIT_FOLDER]
 
 
 def _is_read_only(path: str) -> bool:
@@ -101,7 +101,7 @@ def plan(service: ManagedService, wanted: Mapping[str, str]) -> FileChanges:
 def drop_ins_of(service: ManagedService) -> list[str]:
     """Return the paths of the drop-ins that this machine has for the service."""
     paths = []
-    for folder in (LASTING_FOLDER, systemd.FOLDER):
+    for folder in (FALLBACK_UNIT_FOLDER, systemd.FOLDER):
         drop_ins = sorted(glob(f"{folder}/*.d/zz-polity*.conf"))
         paths += [path for path in drop_ins if service.permit in read(path)]
     return paths

@@ -17,7 +17,7 @@ from polity_cli.units.guards.ordering import Ordering
 from polity_cli.units.members import disks
 from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.members.mounts import Mount, is_of_the_system
+from polity_cli.units.members.mounts import Mount, is_system_mount_point
 from polity_cli.units.members.parts import parts_of
 from polity_cli.units.members.states import is_task
 
@@ -47,7 +47,7 @@ class _RelatedUnit(NamedTuple):
     member: str
 
 
-def advice_on_what_stays(
+def advice_on_unmanaged_neighbours(
     definition: Definition, states: Mapping[str, State], options: Sequence[str]
 ) -> Iterator[Advice]:
     """Yield advice on each unit, disk layer and container that does not move with the role. Raises Unfit.
@@ -183,7 +183,7 @@ def _reachable_units(members: Mapping[str, State], relations: Sequence[str]) -> 
         new = sorted({name for name in _related(state, relations) if _should_traverse(name)} - seen)
         seen.update(new)
         for name, other in zip(new, systemd.show(new, _PROPERTIES), strict=True):
-            if other["LoadState"] == LoadState.LOADED and not is_of_the_system(other["Where"]):
+            if other["LoadState"] == LoadState.LOADED and not is_system_mount_point(other["Where"]):
                 pending.append((member, other))
                 yield _RelatedUnit(name, other, member)
 

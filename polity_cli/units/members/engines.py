@@ -18,7 +18,7 @@ from polity_cli.units.members import cgroup
 DOCKER = "docker.service"
 _DOCKER_FOLDERS = ("/run/docker/runtime-runc/moby", "/run/containerd/io.containerd.runtime.v2.task/moby")
 """runc and containerd have an entry here for each container that Docker has started, named by its ID."""
-_TRACES = (*_DOCKER_FOLDERS, "/run/crun", "/run/runc", "/run/docker.pid")
+_RUNTIME_PATHS = (*_DOCKER_FOLDERS, "/run/crun", "/run/runc", "/run/docker.pid")
 """One of these changes whenever a container or Docker's daemon starts or exits."""
 _CONTAINER_ID = re.compile("[0-9a-f]{64}")
 _MAX_CACHE_AGE_S = 120.0
@@ -69,7 +69,7 @@ class Throttle:
 
 def _modification_times() -> dict[str, float]:
     times = {}
-    for path in _TRACES:
+    for path in _RUNTIME_PATHS:
         with suppress(OSError):
             times[path] = os.stat(path).st_mtime
     return times

@@ -49,7 +49,9 @@ class Mount:
             is_bind = not {"bind", "rbind"}.isdisjoint(settings.get("Options", "").split(","))
             return Mount(point) if is_bind else Mount(point, source=what)
         mount = Mount(point, device=what)
-        is_on_system_disk = any(map(is_of_the_system, mount.points_of_device()))  # for example, a subvolume
+        is_on_system_disk = any(
+            map(is_system_mount_point, mount.points_of_device())
+        )  # for example, a subvolume
         return Mount(point) if is_on_system_disk else mount
 
     @property
@@ -66,7 +68,7 @@ class Mount:
             return self.source == other.source
         return bool(self.device) and os.path.realpath(self.device) == os.path.realpath(other.device)
 
-    def note_presence(self) -> bool:
+    def record_if_mounted(self) -> bool:
         """Return whether anything is mounted, and record it to recognize its copies later. Raises OSError."""
         entries = [entry for entry in mount_table.own_entries() if entry.point == self.point]
         if not entries:
@@ -81,7 +83,7 @@ class Mount:
 
         Only a thorough check reads the mount tables of all processes.
         """
-        if self.note_presence():
+        if self.record_if_mounted():
             return f"{self.point} is still mounted"
         for device in self._devices():
             if _is_busy(device):
@@ -157,7 +159,7 @@ def point_of(unit: str) -> str:
     return "/" + os.fsdecode(re.sub(rb"\\x([0-9a-f]{2})", lambda code: bytes([int(code[1], 16)]), escaped))
 
 
-def is_of_the_system(point: str) -> bool:
+def is_system_mount_point(point: str) -> bool:
     """Return whether a mount point belongs to the operating system, such as /, /usr or /var."""
     return bool(_SYSTEM_MOUNT_POINTS.fullmatch(point))
 

@@ -158,7 +158,7 @@ class Removal:
                 os.unlink(self._members.service.unblock_file)
                 self._steps.skips_stop_commands = True
             try:
-                left = self._sweep(self._read_states())
+                left = self._advance_stop(self._read_states())
             except (Unfit, OSError) as error:
                 left = f"{UNCHECKED} the units: {error}"
                 self._is_busy = False
@@ -180,7 +180,7 @@ class Removal:
             self._on_first_states = None
         return states
 
-    def _sweep(self, states: dict[str, State]) -> str:
+    def _advance_stop(self, states: dict[str, State]) -> str:
         """Take the next step for each resource that is due to stop. Return what is still active."""
         members = self._members
         self._detect_systemd_kills(states)

@@ -61,7 +61,7 @@ class _ContainerRow(NamedTuple):
     service: str
 
 
-_VERDICTS: dict[tuple[object, ...], dict[str, bool]] = {}
+_STACK_MEMBERSHIP_CACHE: dict[tuple[object, ...], dict[str, bool]] = {}
 """Caches which containers belong to each stack, in case its files are edited or their disk is unmounted."""
 
 
@@ -122,7 +122,7 @@ class Stack:
         options = ("--all", f"--filter=label={LABEL}oneoff=False", f"--format={_LIST_FORMAT}")
         rows = [_ContainerRow(*line.split("\t")) for line in self._run_client("ps", *options).splitlines()]
         key = (command.args, command.working_folder, command.project, command.services, command.profiles)
-        earlier = _VERDICTS.get(key, {})
+        earlier = _STACK_MEMBERSHIP_CACHE.get(key, {})
         is_in_stack = {row.id: earlier[row.id] for row in rows if row.id in earlier}
         new = [row for row in rows if row.id not in is_in_stack and self._is_candidate(row)]
         if new and (config := ComposeConfig.of(command)):
@@ -131,7 +131,7 @@ class Stack:
                     row.id, row.project == config.project and row.service in config.services
                 )
             new = []
-        _VERDICTS[key] = is_in_stack
+        _STACK_MEMBERSHIP_CACHE[key] = is_in_stack
         matching = [row for row in new if self._matches_command(row)]
         self.uncertain = sorted(f"{row.project}/{row.service}" for row in new if row not in matching)
         return [row.id for row in rows if is_in_stack.get(row.id) or row in matching]

@@ -96,7 +96,7 @@ def check_node(definition: Definition, states: Mapping[str, State], state_dir: s
     for problem in inspection.resource_problems(definition, states):
         raise BadInput(problem.text, hint=problem.hint)
     for unit, state in states.items():
-        kind_of(unit, state).check_in_definition(definition, state)
+        kind_of(unit, state).check_against_group(definition, state)
     if definition.addresses:
         _check_addresses(definition)
 

@@ -84,7 +84,7 @@ def _prepare(service: ManagedService, change: PendingChange) -> None:
     for unit, state in inspection.look(target.definition.units).items():
         if unit in change.running and not is_running(state):
             raise Unfit(f"{unit} is no longer running")
-    uninstall.check_can_let_go(target)
+    uninstall.check_can_unmanage(target)
     with session_for(target.supervisor_command) as session:
         uninstall.check_last_node(session, target.definition.role, Deadline(QUERY_TIMEOUT_S))
     _check_still_pending(service, change)

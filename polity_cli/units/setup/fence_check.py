@@ -39,7 +39,7 @@ def open_device() -> Device:
 
 
 def limit_s(device: Device) -> int:
-    """Return how long other nodes allow for a reset (`watchdog.fed_for_s`)."""
+    """Return how long other nodes allow for a reset (`watchdog.feed_window_s`)."""
     return 2 * device.timeout_s
 
 

@@ -33,7 +33,7 @@ def resource_of(definition: Definition) -> Resource | None:
     return storage.resource() if isinstance(storage, MirrorStorage) else None
 
 
-def forget_former(before: Definition, after: Definition) -> None:
+def forget_former_mirror(before: Definition, after: Definition) -> None:
     """Clear `was_proven` for a DRBD resource whose mounts were removed from the definition.
 
     Nothing would notice if its replica fell behind.

@@ -35,7 +35,7 @@ def check(session: Session, service: ManagedService, definition: Definition, dea
     role = session.name_of(definition.role, deadline=deadline)
     use = uses.read(session, role, deadline)
     reports = read_reports(session)
-    known = members_so_far(service) if service.definition().role == definition.role else set()
+    known = current_resources(service) if service.definition().role == definition.role else set()
     if not known:
         check_no_job(role, reports, is_recorded_as_job=use is not None and use.kind is Kind.JOB)
     reports.pop(session.node, None)  # the local files have more detail, and `choose_service` has checked them
@@ -87,7 +87,7 @@ def check_no_race(
         ) from None
 
 
-def has_new_exclusive(definition: Definition, known: Collection[str]) -> bool:
+def has_new_disk_or_address(definition: Definition, known: Collection[str]) -> bool:
     """Return whether the definition has a disk or address that is not `known` here."""
     exclusive = (*definition.addresses, *definition.mounts)
     return any(member.partition("/")[0] not in known for member in exclusive)
@@ -98,7 +98,7 @@ def _report_of(role: str, definition: Definition) -> WorkReport:
     return Findings(disks=tuple(map(disks.disk_of, definition.mounts))).added_to(own)
 
 
-def members_so_far(service: ManagedService) -> set[str]:
+def current_resources(service: ManagedService) -> set[str]:
     """Return the members of the current definition. Other nodes see them in this node's report."""
     if not service.command():
         return set()

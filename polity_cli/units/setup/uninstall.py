@@ -89,7 +89,7 @@ def _match_target(name: str, targets: list[Target]) -> Target | None:
     return result[0] if result else None
 
 
-def check_can_let_go(target: Target) -> None:
+def check_can_unmanage(target: Target) -> None:
     """Raise PolityError unless the members run, and can be left running."""
     supervisor = state_of(target.service)
     if not supervisor.is_active and runs_unguarded(target.service, target.definition):

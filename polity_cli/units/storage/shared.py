@@ -12,7 +12,7 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members.mounts import is_of_the_system, point_of
+from polity_cli.units.members.mounts import is_system_mount_point, point_of
 from polity_cli.units.storage import devices, reservations, scsi
 from polity_cli.units.storage.interface import Access, Condition, Storage
 from polity_cli.units.storage.reservations import Key, ReservationTaken
@@ -120,7 +120,7 @@ class SharedDisks(Storage):
         for disk in disks:
             users = [f"the role {roles[disk.name]}"] if disk.name in roles else []
             for device, point in devices.uses_of(disk.name):
-                if is_of_the_system(point) or not (device in own or point in points):
+                if is_system_mount_point(point) or not (device in own or point in points):
                     users.append(point)
             if users:
                 yield ServiceProblem(Effect.DOUBTFUL, f"{users[0]} is on {disk.path} too", _WHOLE_DISK_HINT)

@@ -11,7 +11,7 @@ from math import inf
 from polity_cli.client.session import Session
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
-from polity_cli.run.job import CLOCKS_DIFFER, QUERY_TIMEOUT_S
+from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, QUERY_TIMEOUT_S
 from polity_cli.run.reporter import Reporter
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
@@ -35,7 +35,7 @@ def suspect_until_s(mounted_s: float, lock: LeaseFacts | None) -> float:
     if lock is None:
         return mounted_s + _RECENT_S
     confirmed_s = lock.deadline_s - lock.bounds.grace_s
-    expires_s = confirmed_s + lock.bounds.lease_s / CLOCKS_DIFFER
+    expires_s = confirmed_s + lock.bounds.lease_s / MAX_CLOCK_RATE_RATIO
     if mounted_s < confirmed_s:
         return -inf
     if mounted_s < expires_s:
@@ -70,7 +70,7 @@ class DoubleMounts:
             return
         other = None
         with suppress(PolityError), node.client.session(stop, QUERY_TIMEOUT_S) as session:
-            other = _other_node_at_work(session, lock_of(node.job.role), lock)
+            other = _other_active_node(session, lock_of(node.job.role), lock)
         if other is not None and self._is_suspect(lock):
             text = (
                 "%s: the disk was mounted here while the service was active on %s, so its file system may "
@@ -87,7 +87,7 @@ class DoubleMounts:
         return boottime_s() < suspect_until_s(mounted_s, lock)
 
 
-def _other_node_at_work(session: Session, name: str, lock: LeaseFacts | None) -> str | None:
+def _other_active_node(session: Session, name: str, lock: LeaseFacts | None) -> str | None:
     """Return another node that has started the service, or None. Raises PolityError.
 
     This uses the leases, because a node that wins the lock records a lease only when it starts.

@@ -16,7 +16,7 @@ from polity_cli.client.client import Client
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import CLOCKS_DIFFER, QUERY_TIMEOUT_S, Bounds, Job
+from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, QUERY_TIMEOUT_S, Bounds, Job
 from polity_cli.run.renewals import Renewals
 from polity_cli.run.run_locks import RunLock
 from polity_cli.system.clock import Deadline, boottime_s
@@ -76,17 +76,17 @@ class HandoverState(NamedTuple):
 
 def as_confirmed_s(lease_ends_s: float, bounds: Bounds) -> float:
     """Return the time of an ordinary confirmation whose lease would end at `lease_ends_s`."""
-    return lease_ends_s - bounds.lease_s / CLOCKS_DIFFER
+    return lease_ends_s - bounds.lease_s / MAX_CLOCK_RATE_RATIO
 
 
 def prolong(order: Replace, renewals: Renewals) -> None:
     """Confirm a lease that outlasts the replacement, and tell the holder. Raises PolityError."""
     held = renewals.held
     bounds = held.job.bounds
-    added_s = ceil(CLOCKS_DIFFER * (request_rules.needed_s(order, bounds) + ANSWER_S))
+    added_s = ceil(MAX_CLOCK_RATE_RATIO * (request_rules.needed_s(order, bounds) + ANSWER_S))
     longer = bounds._replace(added_lease_s=bounds.added_lease_s + added_s)
     prolonged = held._replace(job=held.job._replace(bounds=longer))
     with held.session(QUERY_TIMEOUT_S, Stop()) as session:
-        lease_ends_s = boottime_s() + longer.lease_s / CLOCKS_DIFFER
+        lease_ends_s = boottime_s() + longer.lease_s / MAX_CLOCK_RATE_RATIO
         tenure = prolonged.confirm(session, Deadline(QUERY_TIMEOUT_S))
     renewals.put(as_confirmed_s(lease_ends_s, bounds), tenure)

@@ -41,7 +41,7 @@ class StopLimit:
         with held.client.session(stop, QUERY_TIMEOUT_S) as session:
             session.renew(role, held.tenure.term, held.job.bounds.lease_s, deadline=deadline)
             unknown = pins.contenders(session, role, deadline) - self._compatible_nodes
-            ignorers = pins.lock_ignorers(session, role, unknown, deadline)
+            ignorers = pins.nodes_ignoring_work_lock(session, role, unknown, deadline)
         self._compatible_nodes |= unknown.difference(ignorers)
         if ignorers:
             logger.debug("%s: the stop gets no more time, because %s may ignore the lock", role, ignorers)

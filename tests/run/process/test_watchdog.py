@@ -131,17 +131,17 @@ def test_each_signal_is_sent_on_time(monkeypatch, order, wakes_s, expected) -> N
         return []
 
     command = Mock(
-        end_fd=None,
+        exit_pidfd=None,
         has_ended=lambda: "KILL" in sent,
         running=lambda: [] if "KILL" in sent else [77],
-        ask_to_end=lambda _: sent.setdefault("TERM", now_s),
+        send_stop_signal=lambda _: sent.setdefault("TERM", now_s),
         kill=lambda _: sent.setdefault("KILL", now_s),
     )
     monkeypatch.setenv("POLITY_TERM", "")  # the watchdog sets it
     monkeypatch.setattr(watchdog, "boottime_s", lambda: now_s)
     monkeypatch.setattr(watchdog, "_wait_for", wait)
     monkeypatch.setattr(watchdog, "launch", lambda *_: command)
-    for name in ("continue_if_stopped", "hand_terminal"):
+    for name in ("continue_if_stopped", "pass_terminal"):
         monkeypatch.setattr(watchdog, name, Mock())
     with ours, theirs:
         ours.sendall(b"until 10\ngo 7\n")
@@ -197,11 +197,11 @@ def test_a_command_that_ends_just_before_the_wait_is_noticed_at_once(monkeypatch
     monkeypatch.setattr(watchdog, "continue_if_stopped", lambda *_: None)
     has_ended = iter((False, True))
     command: Any = SimpleNamespace(
-        pid=0, end_fd=77, has_ended=lambda: next(has_ended, True), reap_orphans=lambda: None
+        pid=0, exit_pidfd=77, has_ended=lambda: next(has_ended, True), reap_orphans=lambda: None
     )
     one = watchdog._CommandWatchdog(watchdog.Assignment("job", (), {}, 1.0, (), []), 5, 6, set())
     one._deadline_s = boottime_s() + 60
-    one._let_run(command)
+    one._wait_while_running(command)
     assert waited == [[5, 77]]
 
 

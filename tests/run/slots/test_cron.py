@@ -153,7 +153,7 @@ def test_the_time_zone_is_that_of_the_machine_or_utc_whatever_tz_a_job_has(
 )
 def test_a_range_up_to_sunday_gets_a_warning_unless_cronie_is_installed(monkeypatch, tmp_path, days, fixed):
     monkeypatch.delenv("CRON_TZ", raising=False)
-    monkeypatch.setattr(cron, "_CRONIE", str(cronie := tmp_path / "crond"))
+    monkeypatch.setattr(cron, "_CRONIE_PATH", str(cronie := tmp_path / "crond"))
     advice = [text.rpartition(": ")[2] for text in warnings_about(f"0 3 * * {days}")]
     assert advice == [f"write {fixed} instead of {days}"] * bool(fixed)
     cronie.touch()

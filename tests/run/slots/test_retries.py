@@ -41,7 +41,7 @@ def test_a_supervisor_that_loses_its_work_lock_gives_that_reason(monkeypatch) ->
     """`tests/run/test_health.py` has the reason of a run that loses its watchdog."""
     monkeypatch.setattr(ending, "stop_work", lambda state, facts, ended, *_: ended)
     facts = Mock(leases=(Mock(lost=""), Mock(lost="it is vacant")))
-    assert working._loss_or_end(None, facts).lost == "its work lock is lost: it is vacant"
+    assert working._stop_if_lost_or_exiting(None, facts).lost == "its work lock is lost: it is vacant"
 
 
 def test_a_log_with_a_gap_proves_nothing() -> None:

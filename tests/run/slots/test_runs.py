@@ -163,14 +163,14 @@ def test_a_run_counts_as_interrupted_even_if_no_voter_still_has_its_lease(cluste
 )
 def test_a_slot_used_by_another_job_is_reported(cluster, node, line, command, is_news) -> None:
     ran(cluster, BACKUP)
-    news = slots.not_run(cluster.session(node), BACKUP._replace(line=line, argv=(command,)))
+    news = slots.slot_not_run_error(cluster.session(node), BACKUP._replace(line=line, argv=(command,)))
     assert (news is not None and news.is_news) == is_news
     assert not news or str(news).endswith("used on n1 for another command, by the cron line '0 0 * * *'")
 
 
 def test_a_run_of_an_earlier_version_is_assumed_to_be_the_same_job(cluster) -> None:
     ran(cluster, BACKUP, is_noted=False)
-    assert slots.not_run(cluster.session("n1"), BACKUP) is None
+    assert slots.slot_not_run_error(cluster.session("n1"), BACKUP) is None
     runs = read_runs(cluster.session("n2"), "repo", 1, deadline=Deadline(5))
     assert with_missed(runs, [BACKUP.slot], BACKUP.line) == runs
 
@@ -200,8 +200,8 @@ def test_the_note_fits_into_any_reason(line: str, reason: str) -> None:
 def test_an_interrupted_slot_is_reported_and_a_failed_one_is_not(cluster) -> None:
     ran(cluster, lost := BACKUP._replace(slot=hours_ago(1)), KILLED)
     ran(cluster, BACKUP, ended_with(1))
-    assert slots.not_run(cluster.session("n2"), BACKUP) is None
-    news = slots.not_run(cluster.session("n2"), lost)
+    assert slots.slot_not_run_error(cluster.session("n2"), BACKUP) is None
+    news = slots.slot_not_run_error(cluster.session("n2"), lost)
     assert str(news).endswith(
         "was not completed: its command was interrupted after 0 s: polity run was killed"
     )
@@ -210,6 +210,6 @@ def test_an_interrupted_slot_is_reported_and_a_failed_one_is_not(cluster) -> Non
 def test_a_slot_that_is_hours_old_is_reported_only_on_the_node_that_ran_it(cluster) -> None:
     """Other nodes may start late on purpose. But this node's cron fires at times that the line lacks."""
     ran(cluster, job := BACKUP._replace(slot=hours_ago(21)))
-    assert slots.not_run(cluster.session("n2"), job) is None
-    news = slots.not_run(cluster.session("n1"), job)
+    assert slots.slot_not_run_error(cluster.session("n2"), job) is None
+    news = slots.slot_not_run_error(cluster.session("n1"), job)
     assert str(news) == "nothing was started for repo: its most recent scheduled time was 21 h ago"

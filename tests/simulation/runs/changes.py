@@ -118,14 +118,14 @@ def the_bound_of_an_earlier_change_is_dropped(patch: Patch) -> None:
 
 
 def silent_voters_have_no_leases(patch: Patch) -> None:
-    shipped = reconfiguration._start_afresh
+    shipped = reconfiguration._start_lease_phase
 
     def start(change, phase, *rest):
         is_silent = change.phase in (Phase.SURVEY, Phase.LEASE)
         return shipped(change.with_roles(leased_s=0) if is_silent else change, phase, *rest)
 
-    patch.setattr(reconfiguration, "_start_afresh", start)
+    patch.setattr(reconfiguration, "_start_lease_phase", start)
 
 
 def no_lease_keeps_its_role(patch: Patch) -> None:
-    patch.setattr(lease_list, "_MOST_LEASES", 0)
+    patch.setattr(lease_list, "_MAX_LEASES", 0)

@@ -133,7 +133,7 @@ class Environment:
                 patch.setattr(module, name, played[name])
         patch.setattr(run_locks, "time", time.time)  # it reads the ages of real files
         patch.setattr(schedule, "_jitter", lambda: self.net.chance.uniform(0.5, 1.5))
-        patch.setattr(gate, "_is_starved", lambda limit_s: False)
+        patch.setattr(gate, "_is_cpu_overloaded", lambda limit_s: False)
         for module in (waiter, retry_loop):
             patch.setattr(module, "random", self.net.chance)
         # The names of these sockets are shared by the whole machine, which may run several simulations at

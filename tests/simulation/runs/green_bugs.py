@@ -35,7 +35,7 @@ BUGS = {
         _nothing,
     ),
     "a run that waits can start": ("V1", _on("n1", Fault.FAILED), Reporter, "on_failed_start", _nothing),
-    "a place proves a run": ("V1", _on("n1", Fault.KILLED), store, "_RUNS_RETURN_S", inf),
+    "a place proves a run": ("V1", _on("n1", Fault.KILLED), store, "_RECONNECT_GRACE_S", inf),
     "any configuration will do": ("V1", _on("n1", Fault.TYPO), Inspector, "_config_error", _nothing),
     "any clock will do": ("V1", _on("n1", Fault.BEHIND, seed=1), node_problems, "CLOCK_OFF_S", inf),
     "any slot is taken": ("V4", _on("n1", Fault.AHEAD, seed=1), lifecycle, "future_slot", _nothing),

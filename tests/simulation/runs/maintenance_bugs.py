@@ -186,13 +186,13 @@ def _no_new_term(patch: Patch) -> None:
     Bug.ROLES_BEFORE_MARK,
 )
 def _roles_before_mark(patch: Patch) -> None:
-    shipped, early = DrainAdmission.take_mark, {}
+    shipped, early = DrainAdmission.write_drain_mark, {}
 
     def mark(self: DrainAdmission, session: Session):
         early.update(session.holders(deadline=soon()))
         return shipped(self, session)
 
-    patch.setattr(DrainAdmission, "take_mark", mark)
+    patch.setattr(DrainAdmission, "write_drain_mark", mark)
     for module in (evacuation, departures):
         patch.setattr(module, "roles_in", lambda _: roles_in(early))
 
@@ -206,7 +206,7 @@ def _run_reads_first(patch: Patch) -> None:
         return shipped(self, session, lock)
 
     patch.setattr(Run, "_win", win)
-    patch.setattr(Run, "_release_if_barred", lambda *_: None)
+    patch.setattr(Run, "_release_if_drained_or_paused", lambda *_: None)
 
 
 @bug(
@@ -234,7 +234,7 @@ def a_drain_does_not_wait_for_the_command(patch: Patch) -> None:
 
 @bug("D1", script_of(_SLOW_TO_STOP, Incident(3.0, "n1", Kind.RECALL), drain_of("n0", 3.5)))
 def a_drain_overlooks_a_command_without_a_role(patch: Patch) -> None:
-    patch.setattr(LeavingCommands, "_note_stopping", lambda *_: None)
+    patch.setattr(LeavingCommands, "_find_stopping_commands", lambda *_: None)
 
 
 @bug(
@@ -325,7 +325,7 @@ _TWO_SEATS = service("n0", seats=2), service("n1", 2.0, seats=2)
 
 @bug("P1", script_of(_TWO_SEATS[0], _TWO_SEATS[1]._replace(stalls=_LATE), pause_of(SERVICE, 3.0)))
 def the_winner_of_a_seat_does_not_read_the_first(patch: Patch) -> None:
-    shipped = Run._release_if_barred
+    shipped = Run._release_if_drained_or_paused
 
     def as_first_seat(self: Run, session: Session, held) -> None:
         job, self.job = self.job, self.job._replace(seat=1)
@@ -334,7 +334,7 @@ def the_winner_of_a_seat_does_not_read_the_first(patch: Patch) -> None:
         finally:
             self.job = job
 
-    patch.setattr(Run, "_release_if_barred", as_first_seat)
+    patch.setattr(Run, "_release_if_drained_or_paused", as_first_seat)
 
 
 @bug("P1", script_of(*_TWO_SEATS, pause_of(SERVICE, 4.0)))
@@ -348,7 +348,7 @@ def a_pause_takes_the_first_seat_last(patch: Patch) -> None:
         seats = *pause._additional_seats(session, self.role, 1, soon()), self.role
         return next(filter(None, (self._take(session, seat) for seat in seats)), None)
 
-    patch.setattr(Pause, "_take_seats", take_seats)
+    patch.setattr(Pause, "_pause_seats", take_seats)
 
 
 @bug("P1", script_of(_SLOW_TO_STOP, pause_of(SERVICE, 3.0)))

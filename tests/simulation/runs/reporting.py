@@ -123,5 +123,5 @@ class _RunLink:
             current().sleep(min(timeout_s, 3.0))
             self._listener = None
 
-    def notice_hang_up(self):
+    def close_if_broken(self):
         pass

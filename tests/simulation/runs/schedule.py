@@ -28,7 +28,7 @@ from polity_cli.failover.service import FailoverService
 from polity_cli.membership import voters
 from polity_cli.run import command_runs, runner
 from polity_cli.run.abandoned_roles import release_abandoned
-from polity_cli.run.queue import PLACE_S
+from polity_cli.run.queue import QUEUE_ENTRY_TTL_S
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -377,7 +377,7 @@ class Simulation:
             if call is not survivor:
                 call.kill_with_watchdog()
         # A lease may resume after a reboot, and start again in a change of the electorate that is under way.
-        lease_s = max(PLACE_S, *(plan.bounds.lease_s for plan in self.schedule.runs))
+        lease_s = max(QUEUE_ENTRY_TTL_S, *(plan.bounds.lease_s for plan in self.schedule.runs))
         limit_s = (2 * lease_s + FIRST_LEASE_S) / 0.9
         if survivor is None:
             survivor = self._add(RunPlan(0.0, others[0], wait=True, takes_over=True), "the survivor")

@@ -86,13 +86,13 @@ def crossed_drains_succeed(delay_s: float) -> bool:
 
 def test_two_drains_at_once_do_not_wait_for_each_other(monkeypatch) -> None:
     assert all(map(crossed_drains_succeed, (0.0, 0.5, 1.5)))
-    shipped = DrainAdmission._step_back_if_needed
+    shipped = DrainAdmission._undo_if_checks_fail
 
     def without_a_second_look_at_standbys(self, *rest):
         self._checks._needed_as_standby = lambda *_: None
         return shipped(self, *rest)
 
-    monkeypatch.setattr(DrainAdmission, "_step_back_if_needed", without_a_second_look_at_standbys)
+    monkeypatch.setattr(DrainAdmission, "_undo_if_checks_fail", without_a_second_look_at_standbys)
     assert not crossed_drains_succeed(0.0)
 
 
@@ -106,6 +106,6 @@ def test_a_renewal_that_one_voter_has_missed_does_not_prove_that_the_holder_is_a
     def is_ready(**left_s: int) -> bool:
         leases = [Lease(b"", it.encode(), b"", 0, "n1", place.ticket, left_s[it], 0) for it in left_s]
         session = SimpleNamespace(has_agent=True, place_leases=lambda *_, **__: leases)
-        return watch.is_one_ready(session, view)
+        return watch.poll_for_ready_standby(session, view)
 
     assert [is_ready(a=60, b=60), is_ready(a=60, c=85), is_ready(b=90, c=90)] == [False, False, True]

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from polity_cli.consensus import messages as m
-from polity_cli.run.queue import PLACE_S
+from polity_cli.run.queue import QUEUE_ENTRY_TTL_S
 from polity_cli.run.waiter import Waiter
 from tests.simulation.runs.crowd import LEASE_S, QUEUED_S, VOTERS, Crowd
 from tests.simulation.runs.environment import _Port
@@ -111,11 +111,11 @@ def test_a_queue_entry_returns_soon_after_the_voters_reboot_and_expires_after_a_
 
     def look(crowd):
         ledger = crowd.environment.net.ledger("n0")
-        for at_s in (5.5, 16.0, 16.0 + PLACE_S):
+        for at_s in (5.5, 16.0, 16.0 + QUEUE_ENTRY_TTL_S):
             crowd.environment.net.call_at(at_s, lambda _: seen.append(len(ledger.waiters())))
 
     reboots = [Incident(5.0, node, kind) for kind in (Kind.CRASH, Kind.RESTART) for node in VOTERS]
-    play(1, *reboots, Incident(16.0, "w1", Kind.KILL_BOTH), span_s=17.0 + PLACE_S, prepare=look)
+    play(1, *reboots, Incident(16.0, "w1", Kind.KILL_BOTH), span_s=17.0 + QUEUE_ENTRY_TTL_S, prepare=look)
     assert seen == [0, 1, 0]
 
 

@@ -147,7 +147,7 @@ def test_a_drain_finds_a_recalled_command_that_is_in_no_lease_list(fault: str, m
         raise NoQuorum("voters of earlier versions list no leases")
 
     if fault == "cut":
-        monkeypatch.setattr(lease_list, "_MOST_LEASES", 0)
+        monkeypatch.setattr(lease_list, "_MAX_LEASES", 0)
     else:
         monkeypatch.setattr(Session, "list_leases", list_nothing)
     script = script_of(service("n0", obeys_s=10.0), Incident(3.0, "n1", Kind.RECALL), drain_of("n0", 3.5))

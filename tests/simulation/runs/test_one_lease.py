@@ -78,7 +78,7 @@ def test_a_service_is_back_after_one_lease(seed):
     ],
 )
 def test_an_injected_bug_delays_the_service(monkeypatch, module, name, bug, seed):
-    monkeypatch.setattr(lease_list, "_MOST_LEASES", 0)  # only a bound for all roles can outlast its role
+    monkeypatch.setattr(lease_list, "_MAX_LEASES", 0)  # only a bound for all roles can outlast its role
     simulate(seed, draw(seed))
     monkeypatch.setattr(module, name, bug)
     with pytest.raises(Violation, match=r"^T5: "):

@@ -131,7 +131,7 @@ def test_the_service_returns_after_a_cancelled_shutdown():
 
 @pytest.mark.parametrize(
     "unavailable",
-    [(Reporter, "_take_shutdown_notice"), (lifecycle, "check_no_shutdown")],
+    [(Reporter, "_update_shutdown_notice"), (lifecycle, "check_no_shutdown")],
     ids=["told by systemd", "told by the agent"],
 )
 def test_nothing_fails_over_to_a_standby_that_is_shutting_down(monkeypatch, unavailable):
@@ -205,7 +205,7 @@ BUGS = {
         "U2",
         SLOW_STANDBY,
         [
-            (Reporter, "_take_shutdown_notice", returning(None)),
+            (Reporter, "_update_shutdown_notice", returning(None)),
             (lifecycle, "check_no_shutdown", returning(None)),
         ],
     ),

@@ -220,7 +220,7 @@ def test_a_service_moves_to_its_preferred_node_only_on_failover_or_on_request():
 
 
 def test_standbys_of_unmoved_services_are_in_order_when_a_rebalance_ends(monkeypatch):
-    monkeypatch.setattr(spread, "_BY_LEDGER_S", inf)
+    monkeypatch.setattr(spread, "_LOCAL_RECOMPUTE_S", inf)
 
     def story(fleet):
         fleet.homes = {"a": "n0", "b": "n0", "c": "n2", "d": "n2"}

@@ -52,11 +52,11 @@ def test_an_announcement_waits_for_the_next_write_but_not_for_ever(monkeypatch):
         voter = Voter()
         voter.disk.set()
         thread = VoterThread("voter", lambda: voter, per_commit=10, most_queued=10)
-        monkeypatch.setattr(answering, "_NEWS_DELAY_S", 60)
+        monkeypatch.setattr(answering, "_ANNOUNCEMENT_DELAY_S", 60)
         for message in (NEWS, READ, b"write"):
             await ask(thread, message)
         assert voter.groups == [[READ], [NEWS, b"write"]]
-        monkeypatch.setattr(answering, "_NEWS_DELAY_S", 0.01)
+        monkeypatch.setattr(answering, "_ANNOUNCEMENT_DELAY_S", 0.01)
         voter.started.clear()
         await ask(thread, NEWS)
         assert await asyncio.to_thread(voter.started.wait, 20)

@@ -44,7 +44,7 @@ class ContainerKind(ServiceKind):
 
     # Admission and inspection
 
-    def check_in_definition(self, definition: Definition, state: State) -> None:
+    def check_against_group(self, definition: Definition, state: State) -> None:
         if not self._is_engine_a_member(definition, state):
             return
         hint = f"list the mounts first, then {DOCKER}, and then {self.name}"
@@ -60,7 +60,7 @@ class ContainerKind(ServiceKind):
         if revival := container.revival(state):
             yield ServiceProblem(Effect.UNGUARDED, *revival)
 
-    def blind_spots(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
+    def monitoring_gaps(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         if self._workload(state) is None and STARTS_CONTAINER.search(state["ExecStart"]):
             hint = f"change {self.name} to call {_KNOWN_COMMANDS} as root, without a variable in NAME"
             yield ServiceProblem(Effect.DOUBTFUL, f"polity cannot check the container of {self.name}", hint)

@@ -57,7 +57,7 @@ class MemberKind(ABC):
     def check(self, state: State, state_dir: str) -> None:
         """Raise BadInput if `add` must refuse the unit. Later inspections do not repeat this check."""
 
-    def check_in_definition(self, definition: Definition, state: State) -> None:
+    def check_against_group(self, definition: Definition, state: State) -> None:
         """Like `check`, but for conditions that depend on the other members. It runs after `problems`."""
         return
 
@@ -78,7 +78,7 @@ class MemberKind(ABC):
     def problems(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         """Yield the problems that polity's drop-ins cannot fix. `states` contains all listed units."""
 
-    def blind_spots(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
+    def monitoring_gaps(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         """Yield what polity cannot monitor. This appears in the status, whereas `add` prints `caveats`."""
         yield from ()
 

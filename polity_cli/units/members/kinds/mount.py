@@ -17,7 +17,7 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members import disks
 from polity_cli.units.members.kinds.interface import MemberKind, ResourceContext, activity, related
-from polity_cli.units.members.mounts import Mount, is_of_the_system
+from polity_cli.units.members.mounts import Mount, is_system_mount_point
 from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.stop_steps import StopSteps
 from polity_cli.wire.managed_services import Effect, ServiceProblem
@@ -46,7 +46,7 @@ class MountKind(MemberKind):
         if not point:  # the unit is missing, which the inspection reports
             return
         needed = map(os.path.realpath, (state_dir, "/var/lib/serf", sys.executable, __file__))
-        if is_of_the_system(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
+        if is_system_mount_point(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
             raise BadInput(f"each node needs its own {point}", hint="list only mounts that the nodes share")
 
     def unit_file_problem(self, state: State) -> ServiceProblem | None:
@@ -60,7 +60,7 @@ class MountKind(MemberKind):
         if state["TriggeredBy"]:
             hint = "remove the automount, and run `systemctl daemon-reload`"
             yield ServiceProblem(Effect.DOUBTFUL, f"{self.name} has an automount", hint)
-        if is_mounted_with_all(state["Where"], read(FSTAB)):
+        if is_auto_mounted(state["Where"], read(FSTAB)):
             yield ServiceProblem(
                 Effect.UNGUARDED, f"`mount -a` would mount {state['Where']} on a standby", _FSTAB_HINT
             )
@@ -101,7 +101,7 @@ class MountKind(MemberKind):
     def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
         if not is_down(state):
             with suppress(Unfit, OSError):
-                members.mount(self.name).note_presence()
+                members.mount(self.name).record_if_mounted()
         return ResourceObservation()
 
     # Stopping
@@ -130,7 +130,7 @@ class MountKind(MemberKind):
     def _record_mounted_disk(self, members: ResourceContext, steps: StopSteps) -> None:
         """Record that the disk is mounted. Writes can continue after it has left the mount table."""
         mount = members.mount(self.name)
-        if mount.has_disk and (self.name in steps.mounted or mount.note_presence()):
+        if mount.has_disk and (self.name in steps.mounted or mount.record_if_mounted()):
             steps.mounted.add(self.name)
             members.mounted_s = boottime_s()
 
@@ -151,7 +151,7 @@ class MountKind(MemberKind):
         return signal.SIGKILL if monotonic() > sigterm_sent_s + _KILL_DELAY_S else signal.SIGTERM
 
 
-def is_mounted_with_all(point: str, fstab: str) -> bool:
+def is_auto_mounted(point: str, fstab: str) -> bool:
     """Return whether `mount -a` would mount this point. It bypasses systemd, so it needs no daemon-reload."""
     for fields in map(str.split, fstab.splitlines()):
         if len(fields) < 2 or fields[0].startswith("#"):

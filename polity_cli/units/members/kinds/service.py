@@ -107,7 +107,7 @@ class ServiceKind(MemberKind):
         for earlier in definition.units[: definition.units.index(self.name)]:
             text += f"After={earlier}\n"
         for mount in definition.mounts_before(self.name):
-            text += _need_of(mount)
+            text += _mount_dependency_settings(mount)
         for socket in sockets_of(state):
             text += f"Wants={socket}\n"
         # systemd stops a bound service before the supervisor unmounts, so one that a mount needs is unbound.
@@ -229,7 +229,7 @@ def has_lost_its_daemon(state: State) -> bool:
     return not (login_sessions.processes_of(state) or login_sessions.unproven_processes(state))
 
 
-def _need_of(mount: str) -> str:
+def _mount_dependency_settings(mount: str) -> str:
     """Return the settings that keep a service from running without a mount, but never start the mount."""
     # PartOf= passes on a stop or a restart by systemctl, and StopPropagatedFrom= also a plain `umount`.
     text = f"PartOf={mount}\nStopPropagatedFrom={mount}\n"

@@ -23,7 +23,7 @@ from polity_cli.wire.managed_services import Effect, ServiceProblem
 class StackKind(ContainerKind):
     """A service whose containers are started by Docker Compose.
 
-    It reports three kinds of finding. `problems` make `polity service add` refuse the unit. `blind_spots`
+    It reports three kinds of finding. `problems` make `polity service add` refuse the unit. `monitoring_gaps`
     are containers that polity cannot monitor, and appear in the status. `caveats` are warnings that `add`
     prints.
     """
@@ -40,9 +40,9 @@ class StackKind(ContainerKind):
 
     # Admission and inspection
 
-    def check_in_definition(self, definition: Definition, state: State) -> None:
+    def check_against_group(self, definition: Definition, state: State) -> None:
         """Raise BadInput if Docker could start the stack on a standby, or a running stack has failed."""
-        super().check_in_definition(definition, state)
+        super().check_against_group(definition, state)
         stack = self._workload(state)
         config = None if DOCKER in definition.units else ComposeConfig.of(stack.command)
         if config and config.with_restart_policy:
@@ -77,7 +77,7 @@ class StackKind(ContainerKind):
                     stack, {container.service for container in auto_restarting}, auto_restarting
                 )
 
-    def blind_spots(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
+    def monitoring_gaps(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         if DOCKER in definition.units:
             return
         stack = self._workload(state)
@@ -109,7 +109,7 @@ class StackKind(ContainerKind):
         return f"add `-p NAME` with the current project name to every Compose command in {self.name}"
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
-        for problem in self.blind_spots(definition, state):
+        for problem in self.monitoring_gaps(definition, state):
             yield problem.text
         yield from super().caveats(definition, state)
 

@@ -42,4 +42,4 @@ def decide(state: RuleState, facts: Facts) -> Decision:
         log_lines += [LogLine(DEBUG, f"{facts.job.role}: {result.why}"), *result.log_lines]
         result = RULES[result.mode](result.state._replace(mode=result.mode, since_s=facts.now_s), facts)
     decision = result._replace(log_lines=(*log_lines, *result.log_lines))
-    return request_rules.answered_in_time(changes.with_change_verdict(decision, facts), facts)
+    return request_rules.refuse_overdue_request(changes.with_change_verdict(decision, facts), facts)

@@ -14,7 +14,7 @@ _SLOWDOWN_FACTOR = 4
 """How many times slower than in its test run the new program may start, as during a large upgrade."""
 
 
-def answered_in_time(decision: Decision, facts: Facts) -> Decision:
+def refuse_overdue_request(decision: Decision, facts: Facts) -> Decision:
     """Refuse a request that no mode has handled in time. A stop caused by the request may take longer."""
     is_handled = decision.replaces or decision.answer is not None or decision.state.stopping.is_for_order
     if facts.pending is None or is_handled:

@@ -66,7 +66,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
         state = state._replace(stopped_s=starts.stopped_s(step.progress, facts.members.snapshot))
     if rollback_cause := changes.failure_to_roll_back(facts, step):
         step = changes.step_during_rollback(step.progress, facts)
-    if transition := _loss_or_end(state, facts):
+    if transition := _stop_if_lost_or_exiting(state, facts):
         return transition
     if facts.role.unhealthy and not rollback_cause:
         return ending.fail(state, facts, facts.role.unhealthy)
@@ -102,7 +102,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
             checking=None, status=decision.status._replace(is_down=snapshot.is_stopped)
         )
     if not lacks_lease:
-        return _obeying(decision, facts)
+        return _handle_pending_request(decision, facts)
     # Requests must wait, because the lock's next term would cancel a lease extended for a reload.
     is_safe = facts.timers.in_force == timers or BackgroundTask.RESTORE_LEASE in facts.busy
     return decision.with_task(BackgroundTask.RESTORE_LEASE) if is_safe else decision
@@ -111,7 +111,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
 def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
     """Keep the service on this node without a deadline until the pin ends."""
     role, lock = facts.leases
-    if transition := _loss_or_end(state, facts):
+    if transition := _stop_if_lost_or_exiting(state, facts):
         return transition
     begins_block = disk_pins.blocks_starts(lock.tenure) and not state.blocks_starts
     if lock.tenure.is_pinned:
@@ -150,7 +150,7 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
         decision = decision.with_task(BackgroundTask.READ_PIN)
     if role.other_tenure and not role.other_tenure.is_paused:
         decision = decision.with_task(BackgroundTask.REGAIN_ROLE)
-    return _obeying(decision.waking_by(deadlines.next_renewal_s(lock, facts.now_s)), facts)
+    return _handle_pending_request(decision.waking_by(deadlines.next_renewal_s(lock, facts.now_s)), facts)
 
 
 def _failed_units(unit: str, readiness: Readiness, facts: Facts) -> frozenset[str]:
@@ -168,7 +168,7 @@ def _may_unpin(role: LeaseFacts, lock: LeaseFacts) -> bool:
     return not lock.tenure.is_pinned and lock.is_fresh and role.is_fresh and role.other_tenure is None
 
 
-def _loss_or_end(state: RuleState, facts: Facts) -> Transition | None:
+def _stop_if_lost_or_exiting(state: RuleState, facts: Facts) -> Transition | None:
     role, lock = facts.leases
     if why := role.lost or (lock.lost and reasons.LOCK_LOST + lock.lost):
         text = f"{role.tenure.holder} has lost {role.text}: {why}. Stopping {facts.definition.text}"
@@ -279,7 +279,7 @@ def _why_not_ready(state: RuleState, readiness: Readiness, facts: Facts) -> str:
     return ""
 
 
-def _obeying(decision: Decision, facts: Facts) -> Decision | Transition:
+def _handle_pending_request(decision: Decision, facts: Facts) -> Decision | Transition:
     """Handle a pending request, but not during a start that the next program would not know about."""
     request = decision.members
     if facts.pending is None or not facts.members.is_current or request.starts or request.looks_again:

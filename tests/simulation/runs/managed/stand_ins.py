@@ -79,7 +79,7 @@ class Mount:
     def shares_device_with(self, other):
         return False
 
-    def note_presence(self):
+    def record_if_mounted(self):
         return self._unit.is_mounted
 
     def presence(self, *, is_thorough=True):
