@@ -194,7 +194,7 @@ def test_a_ledger_of_schema_1_has_its_voter_set(path):
     ledger.close()
 
 
-def test_a_ledger_of_schema_2_knows_only_its_latest_serial(path):
+def test_a_ledger_of_schema_2_knows_only_its_latest_serial_number(path):
     restore(path, 2)
     ledger = open_ledger(path)
     voter = "node-1", ME.voter
@@ -508,7 +508,7 @@ def test_a_message_is_read_and_written_as_before(message, data):
     assert codec.encode(message).hex() == data
 
 
-def test_a_voter_record_is_read_and_written_as_before():
+def test_a_voter_list_is_read_and_written_as_before():
     """Its digest is its name in ledgers and messages."""
     one, two = Enrolled(b"voter--1", "n1"), Enrolled(b"voter--2", "n2")
     voter_sets = VoterSet((one, two), QuorumRule(500_000, 1)), VoterSet((one,), QuorumRule(750_000, 1))

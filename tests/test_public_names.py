@@ -72,7 +72,7 @@ def test_an_undeclared_name_is_an_attribute_error(name):
     ("record", "fields"),
     [(polity_cli.Tenure, ("term", "holder", "claim", "slot")), (Member, ("name", "addr", "tags"))],
 )
-def test_help_shows_the_fields_of_a_record(record, fields):
+def test_help_shows_the_fields_of_a_result_class(record, fields):
     page = pydoc.plain(pydoc.render_doc(record))
     signature = next(line for line in page.splitlines() if f"|  {record.__name__}(" in line)
     for field in fields:

@@ -15,7 +15,9 @@ from tests.support.commands import environment
 
 
 @pytest.mark.parametrize(("text", "passes"), [("", True), ("colour = 'red'", False)])
-def test_the_old_processs_check_passes_unless_this_version_refuses_the_configuration(tmp_path, text, passes):
+def test_the_check_run_by_the_old_process_passes_unless_this_version_refuses_the_configuration(
+    tmp_path, text, passes
+):
     """After a failed check the old process keeps running, instead of starting a successor that would exit."""
     config = tmp_path / "polity.toml"
     config.write_text(text)

@@ -43,7 +43,7 @@ def heard(code: int, data: dict[str, Any], *args: str) -> Operation:
     return operation("o", "n1", args or (data["command"], "r"), 1, 2, code, data)
 
 
-def test_outcomes_become_verdicts():
+def test_each_command_outcome_is_translated_into_its_verdict():
     won = heard(0, answer("elect", "won", holder="n1", term=3))
     assert (won.purpose, won.verdict, won.term, won.holder) == (Purpose.ELECT, Verdict.WON, 3, "n1")
     lost = heard(3, answer("elect", "lost", holder="n2", term=3, **ERROR))

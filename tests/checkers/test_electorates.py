@@ -16,7 +16,7 @@ def changed(epoch: int, started: float, ended: float) -> Seen:
     return Seen("voters sync", "n1", started, ended, epoch, changed=True)
 
 
-def test_records_may_be_reported_late_and_with_gaps():
+def test_voter_lists_may_be_reported_late_and_with_gaps():
     check_electorates(
         [
             shown(1, "abc", 50.0),
@@ -43,7 +43,7 @@ def test_records_may_be_reported_late_and_with_gaps():
         ([changed(5, 0.0, 1.0), changed(3, 1.5, 2.0)], "to an older epoch"),
     ],
 )
-def test_a_bad_history_of_records_is_refused_for_the_right_reason(history, reason):
+def test_the_checker_reports_the_violation_in_an_invalid_voter_list_history(history, reason):
     with pytest.raises(Violation, match=reason):
         check_electorates(history)
 

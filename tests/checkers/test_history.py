@@ -265,7 +265,7 @@ def test_a_good_history_is_linearizable(name):
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_a_bad_history_is_refused_for_the_right_reason(name):
+def test_the_checker_reports_the_violation_in_an_invalid_history(name):
     history, reason = BAD[name]
     with pytest.raises(Violation, match=reason):
         order_of(history)
@@ -282,7 +282,7 @@ def test_the_checker_finds_the_expected_order_of_operations():
     assert names["the unknown recall whose guard fits"] == ["E1", "R2.5", "E5", "R2", "Q9"]
 
 
-def test_with_claims_an_operation_is_distinguished_from_another_of_its_node():
+def test_claim_ids_distinguish_two_operations_of_the_same_node():
     first, second = ONE._replace(claim=b"1", reported_claim=b"1"), query(3, 4, 1, "a")
     assert order_of([first, second._replace(reported_claim=b"1")])
     with pytest.raises(Violation, match="two tenures of term 1"):

@@ -97,7 +97,7 @@ def test_good_histories_pass(name):
 
 
 @pytest.mark.parametrize("name", BAD)
-def test_bad_histories_are_refused_for_the_right_reason(name):
+def test_the_checker_reports_the_violation_in_each_invalid_run_history(name):
     events, pauses, why = BAD[name]
     with pytest.raises(Violation) as caught:
         check_runs(events, pauses)

@@ -68,7 +68,7 @@ def check_cluster(seen):
     assert done.stdout == "hello\n", done.stderr
 
 
-def test_two_nodes_are_too_few():
+def test_the_demo_refuses_to_start_with_two_nodes():
     done = polity("demo", "-n", "2")
     assert (done.returncode, done.stdout) == (2, "")
     assert "needs 3 to 50 nodes" in done.stderr

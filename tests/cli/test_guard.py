@@ -104,7 +104,7 @@ def test_a_check_without_a_command_reports_its_result(place: Place) -> None:
     assert outcomes == ["known", "recorded", "refused"]
 
 
-def test_the_command_keeps_its_own_dashes(place: Place) -> None:
+def test_a_double_dash_in_the_guarded_command_is_passed_on(place: Place) -> None:
     """Also without the `--` of polity before it."""
     words = [*place.words(7), "printf", "%s ", "a", "--", "--term", "b"]
     assert subprocess.check_output(words, env=environment(), text=True) == "a -- --term b "

@@ -24,7 +24,9 @@ _REPORTED = "$polity run job --rpc-addr 127.0.0.1:1 --report"
     [("--mount --pid --fork --mount-proc", 7), ("--pid --fork", 8), ("--mount", 8)],
     ids=["its own", "its host's", "none"],
 )
-def test_proc_must_show_the_processes_of_the_command(tmp_path: Path, namespaces: str, code: int) -> None:
+def test_run_refuses_to_start_if_procfs_would_hide_the_processes_of_the_command(
+    tmp_path: Path, namespaces: str, code: int
+) -> None:
     """Else polity would take it for ended as soon as it has started another process."""
     demand(None if os.geteuid() == 0 else "only root makes namespaces")
     hide = "" if code == 7 or "--pid" in namespaces else "mount -t tmpfs none /proc;"

@@ -37,7 +37,7 @@ def view_of(roles, spare=1):
     return StatusView(STATUS | {"work": work.data(), "nodes": nodes}, b"", work)
 
 
-def test_the_screen_when_all_is_well(monkeypatch):
+def test_status_lists_services_jobs_and_voters_when_all_work_is_being_done(monkeypatch):
     with monkeypatch.context() as patch:
         patch.setenv("TZ", "UTC")
         time.tzset()
@@ -117,7 +117,7 @@ def status(monkeypatch):
 
 
 @pytest.mark.parametrize(("roles", "codes"), [(WELL, [0, 0]), (ALONE, [0, 3]), (DOWN, [3, 3])])
-def test_exit_codes_without_and_with_strict(status, roles, codes):
+def test_the_exit_code_depends_on_the_problems_and_on_the_strict_option(status, roles, codes):
     assert [status([view_of(roles)], *words) for words in ([], ["--strict"])] == codes
 
 
@@ -131,7 +131,7 @@ def test_a_role_with_a_problem_is_always_shown_and_all_lists_the_rest(status, sa
     assert (short.count("job-"), said.pop().count("job-")) == (7, 50)
 
 
-def test_json_has_the_problems(status, said):
+def test_json_output_lists_the_problems(status, said):
     assert status([view_of(DOWN)], "--json") == 3
     answer = json.loads(said.pop())
     assert (answer["exit_code"], answer["work"]["level"]) == (3, "error")

@@ -216,7 +216,7 @@ def test_a_holder_never_blocks_on_the_full_socket_of_a_hung_agent(client, node, 
             session.voters.ask(READ, again=False)
 
 
-def test_a_holder_keeps_its_name_and_passes_it_to_no_other_session(client, node, holding):
+def test_a_holder_keeps_its_original_node_name_while_other_sessions_get_the_new_one(client, node, holding):
     node.name = "n2"
     assert [use(client, holding=it).node for it in (holding, None, holding, None)] == ["n1", "n2"] * 2
 

@@ -223,7 +223,7 @@ def test_with_an_agent_only_candidates_on_an_overloaded_machine_wait(
     assert node.wait_of(caller, has_agent=True) == wait_s
 
 
-def test_the_load_is_that_of_the_real_machine_except_in_tests(monkeypatch):
+def test_the_overload_check_reads_the_real_cpu_load_unless_host_proc_is_set(monkeypatch):
     monkeypatch.setattr(gate, "_RUNNABLE_PER_CORE", 0)
     assert not gate._is_cpu_overloaded(15)
     monkeypatch.delenv("HOST_PROC")

@@ -34,6 +34,6 @@ def test_a_fast_vote_is_not_reported_as_the_holder_until_it_is_announced():
     assert known_tenure(ledger, ROLE).holder == known_history(ledger, ROLE, limit=9)[0].holder == "n1"
 
 
-def test_a_node_knows_the_voters_only_after_it_has_stored_a_voter_record(simulated):
+def test_a_node_knows_the_voters_only_after_it_has_stored_a_voter_list(simulated):
     simulated(3, 4)
     assert [voter_nodes("", node) for node in ("n1", "n4")] == [{"n1", "n2", "n3"}, None]

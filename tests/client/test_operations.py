@@ -159,7 +159,7 @@ def test_a_final_recall_ends_elections_with_an_unknown_outcome(final: bool) -> N
 
 
 @pytest.mark.parametrize("size", [5, 60])
-def test_a_voter_that_missed_the_bootstrap_gets_the_record_and_the_request_again(size: int) -> None:
+def test_a_voter_that_missed_the_bootstrap_gets_the_voter_list_and_the_request_again(size: int) -> None:
     cluster = Cluster(size)
     record = cluster.record_of()
     cluster.enter(record, "n1", "n2")
@@ -170,7 +170,7 @@ def test_a_voter_that_missed_the_bootstrap_gets_the_record_and_the_request_again
     assert any(isinstance(message, m.Offer) and message.chosen for message in cluster.sent)
 
 
-def test_a_voter_that_is_an_epoch_behind_gets_the_newer_record() -> None:
+def test_a_voter_that_is_an_epoch_behind_gets_the_newer_voter_list() -> None:
     cluster, record = founded(5)
     newer = record._replace(epoch=3)
     cluster.enter(newer, "n1", "n2")
@@ -179,7 +179,7 @@ def test_a_voter_that_is_an_epoch_behind_gets_the_newer_record() -> None:
     assert {ledger.me().epoch for ledger in cluster.ledgers()} == {3}
 
 
-def test_the_record_is_offered_at_most_once_per_request() -> None:
+def test_the_voter_list_is_offered_at_most_once_per_request() -> None:
     cluster = Cluster(5)
     record = cluster.record_of()
     cluster.enter(record, "n1", "n2", "n3", "n4")
@@ -198,7 +198,7 @@ def test_the_record_is_offered_at_most_once_per_request() -> None:
         assert 1 <= offers + (purpose is Purpose.QUERY) <= len(cluster.sent) - offers
 
 
-def test_a_new_node_outside_the_voter_set_gets_no_record() -> None:
+def test_a_new_node_outside_the_voter_set_gets_no_voter_list() -> None:
     cluster = Cluster(["stranger", *node_names(5)])
     record = cluster.record_of(node_names(5))
     cluster.enter(record, *node_names(5))
@@ -211,7 +211,7 @@ def test_a_new_node_outside_the_voter_set_gets_no_record() -> None:
 
 
 @pytest.mark.parametrize("purpose", Purpose)
-def test_an_operation_in_an_old_epoch_learns_the_new_record_and_continues(purpose: Purpose) -> None:
+def test_an_operation_in_an_old_epoch_learns_the_new_voter_list_and_continues(purpose: Purpose) -> None:
     cluster, record = founded(60)
     newer = record._replace(epoch=3)
     cluster.enter(newer)
@@ -255,7 +255,7 @@ def test_an_election_that_changes_the_epoch_takes_effect_once() -> None:
     assert holds(who(cluster, record, "n2")) == ("n1", 1)
 
 
-def test_an_unreadable_newer_record_leads_to_no_false_outcome() -> None:
+def test_an_unreadable_newer_voter_list_leads_to_no_false_outcome() -> None:
     cluster, record = founded(3)
     cluster.enter(record._replace(epoch=3))
     cluster.tamper = lambda node, data: [] if isinstance(codec.decode_reply(data), m.Page) else [(node, data)]
@@ -292,7 +292,7 @@ def test_the_required_votes_are_computed_again_in_a_newer_epoch() -> None:
     assert (as_the_rule.verdict, as_the_rule.required) == (Verdict.WON, 3)
 
 
-def test_dead_old_voters_do_not_end_an_operation_that_fetches_a_newer_record() -> None:
+def test_dead_old_voters_do_not_end_an_operation_that_fetches_a_newer_voter_list() -> None:
     cluster = Cluster(6)
     old = cluster.record_of(node_names(3))
     newer = cluster.record_of(["n3", "n4", "n5", "n6"])._replace(epoch=3)

@@ -100,7 +100,7 @@ def test_garbage_with_a_matching_digest_is_ignored() -> None:
     )
 
 
-def test_an_error_says_that_all_records_were_unreadable() -> None:
+def test_an_error_says_that_all_voter_lists_were_unreadable() -> None:
     cluster, _ = founded(5)
 
     def lie(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
@@ -117,7 +117,7 @@ def test_an_error_says_that_all_records_were_unreadable() -> None:
 
 
 @pytest.mark.parametrize(("size", "garbled"), [(5, 0), (100, 0), (100, 1)])
-def test_one_garbled_page_does_not_prevent_learning_the_record(size: int, garbled: int) -> None:
+def test_one_garbled_page_does_not_prevent_learning_the_voter_list(size: int, garbled: int) -> None:
     cluster, record = founded(size)
 
     def lie(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
@@ -222,7 +222,7 @@ def test_requests_to_unresponsive_voters_back_off() -> None:
     assert asked_s(0.6) == pytest.approx([0, 0.9, 1.8, 2.7, 3.6, 5.4, 9.0], abs=0.03)
 
 
-def test_a_role_listing_offers_the_record_to_a_voter_that_missed_the_bootstrap() -> None:
+def test_a_role_listing_offers_the_voter_list_to_a_voter_that_missed_the_bootstrap() -> None:
     cluster = Cluster(3)
     record = cluster.record_of()
     cluster.enter(record, "n1", "n2")
@@ -260,7 +260,7 @@ def listed(cluster, record):
     return queries.list_holders(runner, record, deadline=Deadline(15, cluster.clock))
 
 
-def test_late_answers_settle_what_the_first_quorum_does_not():
+def test_a_role_listing_uses_late_answers_if_the_first_quorum_is_inconclusive():
     assert listed(*carried_over(is_confirmed=False)) == (dict.fromkeys(ROLES, HELD), [])
 
 
@@ -270,7 +270,7 @@ def test_confirmed_roles_are_known_although_an_old_voter_is_dead():
     assert listed(cluster, record) == (dict.fromkeys(ROLES, HELD), [])
 
 
-def test_a_role_that_may_have_changed_needs_a_query():
+def test_a_role_that_may_have_changed_is_left_out_of_the_listing_for_a_separate_query():
     cluster, record = carried_over(is_confirmed=True)
     accept(cluster, record, "n3", ROLES[0], 3, HELD.emptied(b"claim--2"))
     cluster.kill("n4")
@@ -317,7 +317,7 @@ def test_a_returning_voter_does_not_restore_the_holder_of_a_forgotten_role(forgo
 # Roll calls, logs and the ends of commands.
 
 
-def test_a_roll_call_returns_the_voters_that_answer_and_their_records() -> None:
+def test_a_roll_call_returns_the_voters_that_answer_and_their_voter_lists() -> None:
     cluster, _ = founded(3)
     cluster.down.add("n2")
     present = queries.roll_call(

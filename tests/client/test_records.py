@@ -52,7 +52,7 @@ def test_a_new_node_joins_neither_of_two_clusters(simulated):
         cluster.session("n5").electorate()
 
 
-def test_a_node_without_a_record_draws_no_conclusion_from_unresponsive_voters(simulated):
+def test_a_node_without_a_voter_list_draws_no_conclusion_from_unresponsive_voters(simulated):
     """Its voter answers the same after the loss of its ledger."""
     cluster = simulated(0, 3)
     with pytest.raises(NotFounded, match="no polity cluster has been bootstrapped"):

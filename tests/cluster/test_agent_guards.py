@@ -83,7 +83,7 @@ def test_a_failed_serf_config_leaves_a_file_that_serf_can_read(tmp_path):
 
 
 @pytest.mark.slow
-def test_a_corrected_name_gets_its_own_ledger_at_once(cluster):
+def test_a_renamed_node_gets_a_new_ledger_without_an_agent_restart(cluster):
     (node,) = cluster(1, voters="agent").nodes
     logged(node, "voting as n1")
     pid = node.voter_pid

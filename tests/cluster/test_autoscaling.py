@@ -120,7 +120,7 @@ def test_a_voter_with_a_configured_tag_is_permanent_and_cannot_leave(cluster):
     assert "Retiring a node" in refused.data["hint"]
 
 
-def test_a_node_with_an_empty_disk_gets_its_vote_back_without_a_regular_check(group):
+def test_a_node_with_an_empty_disk_becomes_a_voter_again_before_the_next_periodic_check(group):
     n1, _, n3 = group(3, env={"POLITY_TEND": "3600"}).nodes
     before = record_of(n1)
     n3.kill()

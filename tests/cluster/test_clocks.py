@@ -39,7 +39,7 @@ def nodes(clocks: DevCluster) -> DevCluster:
     return clocks
 
 
-def test_only_the_chosen_clock_is_wrong(nodes: DevCluster) -> None:
+def test_stepping_the_clock_of_one_node_does_not_affect_another(nodes: DevCluster) -> None:
     n1, n2, _ = nodes.nodes
     step(n1, 5 * HOUR_S)
     words = "import time; from datetime import datetime; print(time.time(), datetime.now().timestamp())"

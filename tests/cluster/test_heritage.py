@@ -55,7 +55,7 @@ def test_new_nodes_elect_no_second_leader(cluster: ClusterFactory) -> None:
 
 
 @pytest.mark.slow
-def test_members_without_a_voter_do_not_count(cluster: ClusterFactory) -> None:
+def test_serf_members_that_run_no_voter_do_not_count_towards_the_quorum(cluster: ClusterFactory) -> None:
     nodes = cluster(3, voters="agent")
     foreign_nodes = [nodes.add_node(voters="none") for _ in range(4)]
     nodes.wait_converged()

@@ -14,7 +14,7 @@ LIFETIME_S = 1.0
 
 
 @pytest.mark.slow
-def test_commands_with_agents_leave_no_error(cluster, monkeypatch):
+def test_commands_with_agents_leave_no_error_in_the_serf_log(cluster, monkeypatch):
     # The error comes at the end of the query.
     monkeypatch.setattr("polity_cli.doctor.node._BUSY_TIMEOUT_S", LIFETIME_S)
     monkeypatch.setattr("polity_cli.transport.serf_queries.QUERY_LIFETIME_S", LIFETIME_S)

@@ -51,7 +51,7 @@ def test_a_service_that_crashed_everywhere_is_distinguished_from_a_finished_job(
 
 
 @pytest.mark.release
-def test_earlier_versions_raise_no_alarm_and_see_no_record(cluster, tmp_path):
+def test_earlier_versions_raise_no_alarm_and_see_no_role_usage_record(cluster, tmp_path):
     new, old = cluster(2, voters="agent").nodes
     assert run_on(new, "found", "--expect", "2", "--min-votes", "2", "--wait").returncode == 0
     assert run_on(new, "run", "web", "--wait", "--lease", "10", "--", "true").returncode == 0

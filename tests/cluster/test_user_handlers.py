@@ -179,7 +179,7 @@ class History:
 @pytest.mark.release
 @pytest.mark.alone
 @pytest.mark.timeout(600)
-def test_handlers_receive_the_same_with_and_without_polity(cluster, tmp_path):
+def test_user_handlers_receive_the_same_events_with_and_without_polity(cluster, tmp_path):
     def records(has_polity):
         nodes = cluster(
             3, voters="none", serf_config=unfiltered(tmp_path, RECORDER), env={"POLITY_TEND": "2"}

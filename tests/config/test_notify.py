@@ -17,7 +17,7 @@ def loaded(folder, text):
     return load(config=str(folder / "polity.toml"), environ={})
 
 
-def test_a_url_is_enough_and_is_not_printed(tmp_path):
+def test_a_url_is_the_only_required_setting_and_is_hidden_in_the_repr(tmp_path):
     settings = loaded(tmp_path, f'url = "{URL}"')
     assert settings.notify == NotifySettings(url=URL)
     assert "SECRET" not in repr(settings)

@@ -212,12 +212,12 @@ def test_a_token_file_without_a_token_is_an_error(
 
 
 @pytest.mark.parametrize("name", ["a", "polity", "Team-7_x.y", "x" * 32])
-def test_valid_namespaces(name: str) -> None:
+def test_valid_namespaces_are_accepted(name: str) -> None:
     assert environment.check_namespace(name) == name
 
 
 @pytest.mark.parametrize("name", ["", "x" * 33, "a b", "a:b", "a=b", "ä", "a\n", "a/b", "a,b"])
-def test_invalid_namespaces(name: str, write: Path) -> None:
+def test_invalid_namespaces_are_rejected(name: str, write: Path) -> None:
     with pytest.raises(BadInput) as caught:
         environment.check_namespace(name)
     assert "1 to 32" in caught.value.hint

@@ -77,7 +77,7 @@ def test_the_hook_ignores_the_table(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("url", ["http://127.0.0.1:8080/x", "https://[::1]/", "https://hooks.example.org"])
-def test_valid_urls(url: str) -> None:
+def test_valid_urls_are_accepted(url: str) -> None:
     assert check_url(url) == url
 
 
@@ -94,7 +94,7 @@ def test_valid_urls(url: str) -> None:
         "file:///x",
     ],
 )
-def test_invalid_urls(url: str) -> None:
+def test_invalid_urls_are_rejected(url: str) -> None:
     with pytest.raises(BadInput) as caught:
         check_url(url)
     assert "https://" in caught.value.hint

@@ -130,12 +130,12 @@ def test_a_new_voter_answers_a_stand_message_with_a_vote_and_a_promise() -> None
     assert after(FRESH, stand(B1)) == Register(B1, ZERO.fast, T1)
 
 
-def test_a_second_stand_on_the_same_base_gets_a_promise_and_no_vote() -> None:
+def test_a_second_stand_message_on_the_same_base_gets_a_promise_and_no_vote() -> None:
     voted = after(FRESH, stand(B1))
     assert after(voted, stand(B2, T1_OF_N1)) == voted._replace(promised=B2)
 
 
-def test_a_second_stand_with_a_lower_ballot_changes_nothing() -> None:
+def test_a_second_stand_message_with_a_lower_ballot_changes_nothing() -> None:
     voted = after(FRESH, stand(B2))
     assert after(voted, stand(B1, T1_OF_N1)) == voted
 
@@ -210,7 +210,7 @@ def test_an_announcement_is_remembered_and_accepted() -> None:
     assert after(PROMISED, announce(B4, T1)) == Register(B4, B4, T1, B4, T1)
 
 
-def test_an_announcement_below_the_promise_is_remembered_only() -> None:
+def test_an_announcement_below_the_promise_is_remembered_but_not_accepted() -> None:
     assert after(PROMISED, announce(B2, T1)) == Register(B3, ZERO, VACANT, B2, T1)
 
 
@@ -290,7 +290,7 @@ def test_a_bootstrap_ballot_is_promised_before_any_cluster_exists() -> None:
     assert isinstance(step.reply, m.State)
 
 
-def test_a_bootstrap_is_accepted_only_by_a_voter_that_has_its_record() -> None:
+def test_a_bootstrap_is_accepted_only_by_a_voter_that_has_its_voter_list() -> None:
     message = founding(accept(B1, RECORD_OF_ALL))
     assert refusal(receive(UNFOUNDED, FRESH, message)) == m.NO_RECORD
     assert refusal(receive(UNFOUNDED, FRESH, message, {b"x" * 16})) == m.NO_RECORD
@@ -314,7 +314,7 @@ def electorate(*voters: str, polity: bytes = POLITY, epoch: int = 1) -> Electora
     return Electorate(polity, epoch, (VoterSet(listed, SimpleMajority),))
 
 
-def test_a_voter_adopts_a_bootstrap_record_unless_it_accepted_one_that_does_not_list_it() -> None:
+def test_a_voter_adopts_a_bootstrap_voter_list_unless_it_accepted_one_that_omits_it() -> None:
     voted = Register(B1, B1, RECORD_OF_ALL)
     assert may_enter(UNFOUNDED, FRESH, electorate("voter001"))
     assert may_enter(UNFOUNDED, Register(B1), electorate("voter001"))
@@ -322,7 +322,7 @@ def test_a_voter_adopts_a_bootstrap_record_unless_it_accepted_one_that_does_not_
     assert not may_enter(UNFOUNDED, voted, electorate("voter001"))
 
 
-def test_a_member_adopts_newer_records_only_from_its_own_cluster() -> None:
+def test_a_member_adopts_newer_voter_lists_only_from_its_own_cluster() -> None:
     assert may_enter(ME, FRESH, electorate("voter000", epoch=4))
     assert not may_enter(ME, FRESH, electorate("voter000", epoch=3))
     assert not may_enter(ME, FRESH, electorate("voter000", epoch=2))
@@ -386,7 +386,7 @@ def test_a_voter_votes_once_in_a_fast_round(messages: list[m.RoleQuery], base: B
     assert len(votes) <= 1
 
 
-def test_a_repeated_stand_does_not_undo_an_announced_vote() -> None:
+def test_a_repeated_stand_message_does_not_undo_an_announced_vote() -> None:
     voted = after(FRESH, stand(B1), announce(ZERO.fast, T1))
     again = receive(ME, voted, stand(B1)).reply
     assert isinstance(again, m.State)

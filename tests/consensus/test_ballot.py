@@ -25,12 +25,12 @@ def test_no_ballot_lies_between_a_ballot_and_its_fast_ballot(b: Ballot, other: B
 
 
 @given(ballots)
-def test_zero_is_the_lowest(b: Ballot) -> None:
+def test_the_zero_ballot_is_the_lowest_ballot(b: Ballot) -> None:
     assert b >= ZERO
 
 
 @given(classic)
-def test_fast_keeps_round_and_proposer(b: Ballot) -> None:
+def test_a_fast_ballot_keeps_the_round_and_proposer_of_its_classic_ballot(b: Ballot) -> None:
     assert not b.is_fast
     assert b.fast.is_fast
     assert b.fast[:2] == b[:2]

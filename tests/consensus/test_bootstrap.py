@@ -192,7 +192,7 @@ def test_an_unsafe_rule_is_refused_before_any_message() -> None:
 # Records of earlier foundings.
 
 
-def test_a_record_that_all_its_voters_accepted_is_completed() -> None:
+def test_a_voter_list_that_all_its_voters_accepted_is_completed() -> None:
     cluster = Cluster(3)
     earlier = cluster.record_of(polity=OTHER)
     accept(cluster, earlier, node_names(3))
@@ -201,7 +201,7 @@ def test_a_record_that_all_its_voters_accepted_is_completed() -> None:
     assert entered(cluster) == {OTHER}
 
 
-def test_a_large_record_of_an_earlier_bootstrap_is_fetched_in_pages() -> None:
+def test_a_large_voter_list_of_an_earlier_bootstrap_is_fetched_in_pages() -> None:
     cluster = Cluster(100)
     earlier = cluster.record_of(polity=OTHER)
     accept(cluster, earlier, node_names(100))
@@ -211,7 +211,7 @@ def test_a_large_record_of_an_earlier_bootstrap_is_fetched_in_pages() -> None:
     assert fetched == set(range(len(electorate_codec.pages(electorate_codec.encode_record(earlier)))))
 
 
-def test_a_record_that_one_of_its_voters_lacks_can_be_replaced() -> None:
+def test_a_voter_list_that_one_of_its_voters_lacks_can_be_replaced() -> None:
     cluster = Cluster(3)
     accept(cluster, cluster.record_of(polity=OTHER), ["n1", "n2"])
     outcome = found(cluster)
@@ -219,7 +219,7 @@ def test_a_record_that_one_of_its_voters_lacks_can_be_replaced() -> None:
     assert entered(cluster) == {MINE}
 
 
-def test_of_two_earlier_records_the_one_that_may_be_chosen_is_completed() -> None:
+def test_of_two_earlier_voter_lists_the_one_that_may_be_chosen_is_completed() -> None:
     cluster = Cluster(3)
     accept(cluster, cluster.record_of(polity=OTHER), ["n1", "n2"])
     later = cluster.record_of(polity=b"polity-3")
@@ -227,7 +227,7 @@ def test_of_two_earlier_records_the_one_that_may_be_chosen_is_completed() -> Non
     assert found(cluster).record == later
 
 
-def test_an_earlier_record_with_other_voters_stops_a_bootstrap() -> None:
+def test_an_earlier_voter_list_with_other_voters_stops_a_bootstrap() -> None:
     cluster = Cluster([*node_names(3), "m1", "m2"])
     earlier = cluster.record_of(["n3", "m1", "m2"], polity=OTHER)
     accept(cluster, earlier, ["n3", "m1", "m2"])
@@ -239,7 +239,7 @@ def test_an_earlier_record_with_other_voters_stops_a_bootstrap() -> None:
     assert not any(isinstance(message, m.Accept) for message in cluster.sent)
 
 
-def test_an_earlier_record_with_more_voters_stops_a_bootstrap() -> None:
+def test_an_earlier_voter_list_with_more_voters_stops_a_bootstrap() -> None:
     cluster = Cluster(5)
     accept(cluster, cluster.record_of(polity=OTHER), node_names(5))
     assert found(cluster, node_names(3)).verdict is Verdict.CLASH
@@ -247,21 +247,21 @@ def test_an_earlier_record_with_more_voters_stops_a_bootstrap() -> None:
     assert again.polity == OTHER, "the earlier founding is completed"
 
 
-def test_an_earlier_record_that_cannot_be_chosen_any_more_is_replaced() -> None:
+def test_an_earlier_voter_list_that_cannot_be_chosen_any_more_is_replaced() -> None:
     cluster = Cluster([*node_names(3), "m1"])
     accept(cluster, cluster.record_of(["n2", "n3", "m1"], polity=OTHER), ["n2", "m1"])
     outcome = found(cluster, node_names(3))
     assert (outcome.verdict, outcome.polity) == (Verdict.FOUNDED, MINE)
 
 
-def test_a_voter_that_accepted_another_bootstrap_record_does_not_adopt_ours() -> None:
+def test_a_voter_that_accepted_another_bootstrap_voter_list_does_not_adopt_ours() -> None:
     cluster = Cluster([*node_names(3), "m1", "m2"])
     accept(cluster, cluster.record_of(["m1", "m2"], polity=OTHER, rule=ONE_IS_ENOUGH), ["m1"])
     assert found(cluster, node_names(3)).verdict is Verdict.FOUNDED
     assert cluster.ledger("m1").me().polity == m.NO_POLITY
 
 
-def test_an_unreadable_earlier_record_stops_a_bootstrap_with_a_hint() -> None:
+def test_an_unreadable_earlier_voter_list_stops_a_bootstrap_with_a_hint() -> None:
     cluster = Cluster(3)
     earlier = cluster.record_of(polity=OTHER)
     old_digest = accept(cluster, earlier, node_names(3))
@@ -310,7 +310,7 @@ def on_reply(f: Bootstrap, number: int, reply: m.Reply) -> Step[Bootstrap]:
     return bootstrap.on_reply(f, f"n{number}", reply, 0.1, RNG, electorate_codec)
 
 
-def test_the_record_is_offered_after_the_last_promise() -> None:
+def test_the_voter_list_is_offered_after_the_last_promise() -> None:
     f = begun()
     for number in (1, 2, 2, 1):
         move = on_reply(f, number, promise(f, number))
@@ -366,7 +366,7 @@ def test_many_nodes_are_asked_less_often() -> None:
     assert third_ask_s(100) > 2 * third_ask_s(5)
 
 
-def test_a_voter_that_has_lost_the_record_gets_it_again() -> None:
+def test_a_voter_that_has_lost_the_voter_list_gets_it_again() -> None:
     f = begun()
     for number in (1, 2, 3):
         f = on_reply(f, number, promise(f, number)).state

@@ -116,13 +116,13 @@ def test_a_joint_quorum_intersects_every_old_and_new_quorum(new: VoterSet) -> No
         assert all(q & s for q in quorums for s in subsets if electorate.is_quorum(s))
 
 
-def test_a_bootstrap_record_is_sorted_and_has_epoch_one() -> None:
+def test_a_bootstrap_voter_list_is_sorted_and_has_epoch_one() -> None:
     record = first_record(b"a polity", list(reversed(voter_set(0, 1, 2).voters)), MAJORITY)
     assert record == Electorate(b"a polity", 1, (voter_set(0, 1, 2),))
     assert not record.is_joint
 
 
-def test_a_first_record_with_an_unsafe_rule_is_refused() -> None:
+def test_a_first_voter_list_with_an_unsafe_rule_is_refused() -> None:
     with pytest.raises(BadInput, match="votes, but there are only"):
         first_record(b"a polity", voter_set(0, 1).voters, SimpleMajority)
     with pytest.raises(BadInput, match="unsafe"):

@@ -18,7 +18,7 @@ from tests.simulator.network import Seeded
 
 
 @pytest.mark.parametrize("node", ["n1", "n64"])
-def test_many_voters_that_are_behind_get_the_record_once(node: str) -> None:
+def test_many_voters_that_are_behind_get_the_voter_list_once(node: str) -> None:
     cluster, record = founded(64)
     newer = record._replace(epoch=3)
     cluster.enter(newer, *node_names(20))
@@ -39,7 +39,7 @@ def pages_of(record):
     ]
 
 
-def test_only_the_next_page_of_the_wanted_record_is_taken():
+def test_only_the_next_page_of_the_wanted_voter_list_is_taken():
     first, second = pages_of(NEWER)
     record_fetch = epochs.RecordFetch(first.attempt, first.digest)
     for other in (
@@ -59,7 +59,7 @@ def test_only_the_next_page_of_the_wanted_record_is_taken():
 @pytest.mark.parametrize(
     ("polity", "epoch", "enters"), [(POLITY, 3, True), (POLITY, 1, False), (b"polity-2", 3, False)]
 )
-def test_an_operation_continues_only_with_a_newer_record_of_its_own_cluster(polity, epoch, enters):
+def test_an_operation_continues_only_with_a_newer_voter_list_of_its_own_cluster(polity, epoch, enters):
     record, entered = Electorate(polity, epoch, (voter_set(1, 2, 3),)), []
     (page,) = pages_of(record)
     op = standing().c._replace(record_fetch=epochs.RecordFetch(page.attempt, page.digest))

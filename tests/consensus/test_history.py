@@ -56,7 +56,7 @@ def test_the_reason_comes_from_any_voter_and_the_time_is_the_median() -> None:
     assert merged([[announced(ONE, 3)], [announced(ONE, 9)]]) == [announced(ONE, 3)]
 
 
-def test_a_slot_that_was_used_later_counts_with_its_time() -> None:
+def test_the_merged_log_shows_a_slot_used_after_the_election_with_the_time_of_use() -> None:
     """Voters of earlier versions keep the tenure as it was decided, and so do those that missed the use."""
     used = FIVE._replace(slot="8")
     pages = [[announced(FIVE, 5)], [taken(used, 9)], [announced(FIVE, 4)]]

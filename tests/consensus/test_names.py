@@ -24,7 +24,7 @@ PASTED = f"{BLANKS}\u00ad\u061c\u200b\u200e\u200f\u2011\u202a\u202e\u2060\u2066\
 
 
 @given(names)
-def test_all_forms_of_a_name_share_one_composed_form_and_its_prefixes(name):
+def test_equivalent_unicode_names_have_the_same_composed_form_and_lookup_prefixes(name):
     forms = [name, *(normalize(form, name) for form in FORMS)]
     assert {composed(form) for form in forms} == {composed(name)}
     starts = starts_of(name)
@@ -34,14 +34,14 @@ def test_all_forms_of_a_name_share_one_composed_form_and_its_prefixes(name):
         assert begins != composed(name).isascii()
 
 
-def test_a_node_is_known_in_another_form_or_case_but_never_mistaken_for_another():
+def test_a_node_name_matches_in_another_unicode_form_or_case_unless_it_is_ambiguous():
     known = ["n1", "db-café", "N2", "n2"]
     typed = ["n1", "N1", "DB\u2011cafe\u0301", "n2", "N2", "n3"]
     assert [known_as(node, known) for node in typed] == ["n1", "n1", "db-café", "n2", "N2", "n3"]
     assert known_as("Ab", ["ab", "AB"]) == "Ab", "it may be either"
 
 
-def test_few_other_names_share_a_prefix():
+def test_lookup_prefixes_extend_to_the_first_non_ascii_character():
     typed = ("café", "cafe\u0301", "Übung", "中文", "x\u0301")
     assert [starts_of(name) for name in typed] == [["caf", "cafe"]] * 2 + [["", "U"], [""], ["x"]]
 

@@ -28,7 +28,7 @@ def test_a_quorum_must_confirm_that_there_is_nothing_to_do(wanted: str) -> None:
     assert alter(cluster, record, target, timeout_s=3.0).verdict is Verdict.NO_QUORUM
 
 
-def test_a_node_that_missed_a_change_does_not_rely_on_its_own_record() -> None:
+def test_a_node_that_missed_a_change_does_not_rely_on_its_own_voter_list() -> None:
     cluster, record = founded(4)
     cluster.down.add("n4")
     assert alter(cluster, record, voter_set(1, 2, 3)).verdict is Verdict.CHANGED
@@ -39,7 +39,7 @@ def test_a_node_that_missed_a_change_does_not_rely_on_its_own_record() -> None:
     assert alter(cluster, record, record.current, node="n4").verdict is Verdict.OVERTAKEN
 
 
-def test_an_accepted_record_is_completed_by_a_node_that_wants_no_change() -> None:
+def test_a_node_with_no_change_of_its_own_commits_a_pending_voter_list() -> None:
     cluster, record = founded(3, 4)
     die_after(cluster, 3)  # prepare, offer, accept
     with pytest.raises(Died):
@@ -82,7 +82,7 @@ def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
     assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n4")) == ("n1", 1)
 
 
-def test_an_accepted_record_is_completed_before_the_requested_one() -> None:
+def test_an_accepted_voter_list_is_completed_before_the_requested_one() -> None:
     cluster, record = founded(3, 6)
     # The first node dies when only one voter has accepted its record.
     heard = 0

@@ -61,7 +61,7 @@ def test_progress_lists_unresponsive_voters_unless_waiting_for_a_competing_propo
     assert yielded_after_a_stand().c.progress.silent == ()
 
 
-def test_pages_of_a_newer_record_count_from_any_node() -> None:
+def test_pages_of_a_newer_voter_list_count_from_any_node() -> None:
     """Its voters may all be new."""
     c = standing()
     op = c.c._replace(record_fetch=epochs.RecordFetch(b"fetching", b"d" * 16))

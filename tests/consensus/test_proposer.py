@@ -76,7 +76,7 @@ def test_no_fast_round_is_started_in_a_joint_configuration() -> None:
 
 
 @pytest.mark.parametrize("local", [None, accepted(B1, OTHERS)])
-def test_a_recall_prepares_at_once(local: Register | None) -> None:
+def test_a_recall_starts_with_a_prepare_message(local: Register | None) -> None:
     c = Candidate(Purpose.RECALL, local=local)
     assert isinstance(c.last, Prepare)
     assert c.last.ballot == c.ballot > B1 or local is None
@@ -91,7 +91,7 @@ def test_a_recall_reads_first_if_its_ledger_shows_nothing_to_recall() -> None:
     )
 
 
-def test_a_query_reads() -> None:
+def test_a_query_starts_with_a_read_message() -> None:
     assert isinstance(Candidate(Purpose.QUERY, local=accepted(B1, OTHERS)).last, Read)
 
 
@@ -317,7 +317,7 @@ def test_no_outcome_is_reported_before_a_quorum_has_accepted_it() -> None:
         (Purpose.QUERY, EMPTIED, Verdict.ANSWER, EMPTIED),
     ],
 )
-def test_every_outcome_goes_through_an_accept_of_the_result(
+def test_the_resulting_tenure_is_sent_in_an_accept_message_before_the_outcome_is_reported(
     purpose: Purpose, current: Tenure, verdict: Verdict, proposal: Tenure
 ) -> None:
     c = Candidate(purpose, to="n1", pace=PACE._replace(reads=1))
@@ -421,7 +421,9 @@ def test_a_joint_configuration_needs_both_quorums() -> None:
         (Purpose.QUERY, EMPTIED, Verdict.ANSWER),
     ],
 )
-def test_a_settled_tenure_can_be_the_outcome(purpose: Purpose, current: Tenure, verdict: Verdict) -> None:
+def test_a_read_ends_the_operation_in_one_round_trip_if_a_quorum_agrees_on_the_tenure(
+    purpose: Purpose, current: Tenure, verdict: Verdict
+) -> None:
     c = Candidate(purpose)
     c.on_reply(0, accepted(B1, current))
     assert c.is_in(OperationPhase.READ)
@@ -464,7 +466,7 @@ def test_a_settled_tenure_is_announced_if_a_voter_has_missed_it() -> None:
     assert c.outcome.chosen == Chosen(B1, OTHERS)
 
 
-def test_an_unsettled_read_waits_for_slow_voters_and_then_backs_off() -> None:
+def test_a_read_without_agreement_waits_for_slow_voters_and_then_backs_off() -> None:
     c = Candidate(Purpose.QUERY)
     c.hear_all(accepted(B1, OTHERS), FRESH)
     assert c.is_in(OperationPhase.READ)
@@ -473,13 +475,13 @@ def test_an_unsettled_read_waits_for_slow_voters_and_then_backs_off() -> None:
     assert c.is_in(OperationPhase.YIELD)
 
 
-def test_an_unsettled_read_backs_off_immediately_if_all_live_voters_have_answered() -> None:
+def test_a_read_without_agreement_backs_off_once_all_live_voters_have_answered() -> None:
     c = Candidate(Purpose.QUERY, alive=[0, 1])
     c.hear_all(accepted(B1, OTHERS), FRESH)
     assert c.is_in(OperationPhase.YIELD)
 
 
-def test_a_query_completes_a_pending_proposal_after_three_unsettled_reads() -> None:
+def test_a_query_completes_a_pending_proposal_after_three_reads_without_agreement() -> None:
     c = Candidate(Purpose.QUERY)
     for _ in range(2):
         c.hear_all(*UNSETTLED)
@@ -616,7 +618,7 @@ def test_no_message_is_repeated_while_voters_answer_one_by_one() -> None:
     assert heard(2, 0.5) == 0.72, "with a quorum, only the grace for a fast win is left"
 
 
-def test_a_repeated_message_is_the_same() -> None:
+def test_an_unanswered_message_is_resent_unchanged() -> None:
     c = standing()
     assert c.c.wake_at_s == c.now_s + PACE.ask_again_s
     for _ in range(PACE.asks - 1):
@@ -786,7 +788,7 @@ def test_both_terms_stay_pending_if_a_lower_vacancy_is_filled() -> None:
     assert c.is_in(OperationPhase.PREPARE)
 
 
-def test_an_accept_can_end_as_unknown() -> None:
+def test_the_outcome_can_remain_unknown_after_a_successful_accept_phase() -> None:
     c = yielded_after_a_stand()
     c.wake()
     c.settle(ZERO, VACANT)

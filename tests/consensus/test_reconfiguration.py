@@ -75,7 +75,7 @@ def leases_of(cluster: Cluster, record: Electorate, role: str = ROLE) -> list[m.
     [(("n1", "n6"), False), (("n1", "n2", "n3"), True), (("n6", "n7", "n8"), True)],
     ids=["a minority", "most old voters", "most new voters"],
 )
-def test_voters_of_an_earlier_version_get_one_bound_for_all_roles(silent, needs_bound) -> None:
+def test_voters_of_an_earlier_version_cause_one_lease_bound_to_cover_all_roles(silent, needs_bound) -> None:
     def ignore(parcel, chance):
         is_new = isinstance(codec.decode_message(parcel.data), m.ListLeases | m.RenewMany)
         return () if is_new and parcel.target in silent else (parcel,)
@@ -89,7 +89,7 @@ def test_voters_of_an_earlier_version_get_one_bound_for_all_roles(silent, needs_
 
 
 @pytest.mark.parametrize(("message_bytes", "named"), [(codec.QUERY_BYTES, 20), (1 << 20, 500)])
-def test_the_shortest_leases_that_do_not_fit_share_a_bound(message_bytes: int, named: int) -> None:
+def test_the_shortest_leases_that_do_not_fit_share_one_expiry_bound(message_bytes: int, named: int) -> None:
     cluster, record = founded(3, 6)
     cluster.message_bytes = message_bytes
     for node in ("n1", "n2", "n3"):
@@ -138,7 +138,7 @@ def test_another_quorum_rule_is_a_change_too() -> None:
     assert ask(cluster, outcome.electorate, Purpose.ELECT, "n1").required == 4
 
 
-def test_a_change_is_unfinished_until_a_voter_has_adopted_the_final_record() -> None:
+def test_a_change_is_unfinished_until_a_voter_has_adopted_the_final_voter_list() -> None:
     cluster, record = founded(3, 6)
 
     def cut(message: m.Query) -> None:
@@ -173,7 +173,7 @@ def test_a_late_copy_of_an_acceptance_does_not_end_a_change() -> None:
     assert alter(cluster, record, voter_set(1, 2, 3, 4)).verdict is Verdict.CHANGED
 
 
-def test_a_refusal_can_show_that_a_voter_has_adopted_the_record() -> None:
+def test_a_refusal_can_show_that_a_voter_has_adopted_the_voter_list() -> None:
     cluster, record = founded(3)
     stricter = voter_set(1, 2, 3, rule=QuorumPercentage(0.6, 3))
     cluster.tamper = lambda node, data: (

@@ -16,12 +16,12 @@ from tests.simulator.electorates import voter_id
 JOINT = GROWING.electorate.joint_with(GROWING.target)
 
 
-def test_roles_that_are_carried_over_early_need_the_quorums_of_the_joint_record():
+def test_roles_that_are_carried_over_early_need_the_quorums_of_the_joint_voter_list():
     assert GROWING.deciding == GROWING.electorate
     assert GROWING.with_roles(is_ahead=True).deciding == JOINT
 
 
-def test_the_record_that_began_this_epoch_is_not_its_successor():
+def test_the_voter_list_that_began_this_epoch_is_not_its_successor():
     ballot = Ballot(3, b"attempt!")
     shown = [m.Register(ballot, ballot, Tenure(epoch, "digest", b"claim--1")) for epoch in (1, 2, 3)]
     assert [GROWING.has_successor(register) for register in shown] == [False, True, False]

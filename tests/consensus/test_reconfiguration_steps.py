@@ -19,7 +19,7 @@ from tests.simulator.cluster import founded, voter_set
 
 
 @pytest.mark.slow
-def test_a_change_of_a_hundred_voters_takes_two_messages_for_each_record() -> None:
+def test_a_change_of_a_hundred_voters_takes_two_messages_for_each_voter_list() -> None:
     cluster, record = founded(100)
     assert ask(cluster, record, Purpose.ELECT, "n1").verdict is Ended.WON
     cluster.sent.clear()
@@ -51,7 +51,7 @@ def test_the_wait_for_a_competing_change_doubles_up_to_a_limit():
 
 
 @pytest.mark.parametrize("proposed", [False, True])
-def test_a_superseded_change_may_take_effect_only_if_it_has_proposed_its_record(proposed):
+def test_a_superseded_change_may_take_effect_only_if_it_has_proposed_its_voter_list(proposed):
     assert (
         finish(GROWING.with_proposal(is_sent=proposed), Verdict.OVERTAKEN).state.outcome.may_take_effect
         is proposed

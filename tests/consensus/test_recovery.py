@@ -55,7 +55,7 @@ def test_the_vacancy_is_restored_from_votes_with_its_claim() -> None:
     assert recover(votes(A, B, A, B), voter_set(5)) == T2
 
 
-def test_unseen_voters_may_have_voted() -> None:
+def test_a_tenure_is_recovered_if_missing_answers_could_complete_its_fast_quorum() -> None:
     assert recover(votes(A, A), voter_set(3)) == A
     assert recover(votes(A, A, B), voter_set(4)) == A
     assert recover(votes(A, A, A, B), voter_set(5)) == A
@@ -69,7 +69,7 @@ def test_two_seen_votes_and_two_unseen_voters_may_be_a_fast_quorum() -> None:
     assert recover(votes(A, A, B, B), voter_set(5)) == T2
 
 
-def test_all_voters_seen_and_too_few_votes_is_a_vacancy() -> None:
+def test_the_vacancy_is_recovered_if_all_voters_answered_and_no_tenure_has_enough_votes() -> None:
     assert recover(votes(A, A, B), voter_set(3)) == T2
     assert recover(votes(A, A, B, B), voter_set(4)) == T2
 

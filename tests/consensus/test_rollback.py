@@ -30,14 +30,14 @@ def asked(*questions: bytes, remembered: dict[tuple[str, bytes], int] | None = N
     return detector
 
 
-def test_a_serial_lower_than_the_one_known_before_the_request_shows_a_rollback() -> None:
+def test_a_serial_number_lower_than_the_one_known_before_the_request_shows_a_rollback() -> None:
     detector = asked(FIRST, remembered={("n1", V1): 5})
     assert not detector.check("n1", reply(FIRST, V1, 4))
     assert detector.found == {"n1": V1}
     assert detector.new_serials() == {("n1", V1): ROLLED_BACK}
 
 
-def test_an_equal_or_higher_serial_shows_no_rollback() -> None:
+def test_an_equal_or_higher_serial_number_shows_no_rollback() -> None:
     detector = asked(FIRST, remembered={("n1", V1): 5})
     assert detector.check("n1", reply(FIRST, V1, 5))
     assert detector.new_serials() == {}, "nothing grew, nothing to write"
@@ -53,13 +53,13 @@ def test_answers_to_one_request_may_arrive_in_any_order() -> None:
     assert detector.new_serials() == {("n1", V1): 9}
 
 
-def test_a_late_answer_to_an_earlier_request_proves_nothing() -> None:
+def test_a_late_answer_to_an_earlier_request_does_not_indicate_a_rollback() -> None:
     detector = asked(FIRST, SECOND)
     assert detector.check("n1", reply(SECOND, V1, 9))
     assert detector.check("n1", reply(FIRST, V1, 3))
 
 
-def test_a_lower_serial_in_answer_to_a_later_request_shows_a_rollback() -> None:
+def test_a_lower_serial_number_in_answer_to_a_later_request_shows_a_rollback() -> None:
     detector = asked(FIRST)
     assert detector.check("n1", reply(FIRST, V1, 9))
     detector.asked(SECOND)
@@ -74,7 +74,7 @@ def test_a_repeated_request_counts_from_when_it_was_first_sent() -> None:
     assert detector.check("n1", reply(FIRST, V1, 3))
 
 
-def test_an_answer_to_an_unknown_request_proves_nothing() -> None:
+def test_an_answer_to_an_unknown_request_does_not_indicate_a_rollback() -> None:
     detector = asked(remembered={("n1", V1): 5})
     assert detector.check("n1", reply(FIRST, V1, 4))
 
@@ -93,7 +93,7 @@ def test_a_new_voter_on_the_node_of_a_rolled_back_one_counts() -> None:
     assert detector.check("n1", reply(FIRST, V2, 1))
 
 
-def test_a_rolled_back_voter_stays_rejected_however_high_its_serial_grows() -> None:
+def test_a_rolled_back_voter_stays_rejected_however_high_its_serial_number_grows() -> None:
     detector = asked(FIRST, remembered={("n1", V1): 5})
     detector.check("n1", reply(FIRST, V1, 4))
     assert not detector.check("n1", reply(FIRST, V1, 6))
@@ -132,7 +132,7 @@ def test_a_voter_that_was_never_rolled_back_is_never_refused(
 
 
 @given(seen=st.integers(1, 9), missing=st.integers(1, 9), late=st.integers(0, 9))
-def test_a_rolled_back_voter_is_refused_as_soon_as_it_shows_a_lower_serial(
+def test_a_rolled_back_voter_is_refused_as_soon_as_it_shows_a_lower_serial_number(
     seen: int, missing: int, late: int
 ) -> None:
     detector = asked(FIRST)
@@ -143,7 +143,7 @@ def test_a_rolled_back_voter_is_refused_as_soon_as_it_shows_a_lower_serial(
     assert not detector.check("n1", reply(SECOND, V1, seen + late))
 
 
-def test_each_voter_is_sent_only_its_own_highest_serial() -> None:
+def test_each_voter_is_sent_only_its_own_highest_serial_number() -> None:
     detector = asked(FIRST, remembered={("n1", V1): 5, ("n2", V2): ROLLED_BACK})
     detector.check("n1", reply(FIRST, V1, 8))
     detector.check("n3", reply(FIRST, V1, 2**62))

@@ -80,7 +80,7 @@ def test_a_survey_ends_without_a_quorum_only_if_too_few_voters_are_alive(alive, 
     assert not ends or not asker.s.outcome.is_quorum
 
 
-def test_a_voter_that_lacks_the_record_gets_it_once_in_each_wait():
+def test_a_voter_that_lacks_the_voter_list_gets_it_once_in_each_wait():
     asker = Asker()
     for _ in range(2):
         asker.refuse(1, m.BEHIND, RECORD)

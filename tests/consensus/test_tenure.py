@@ -25,7 +25,7 @@ def test_terms_grow_through_holders_and_vacancies() -> None:
     assert (second.holder, second.claim) == ("n1", b"claim-e1")
 
 
-def test_a_tenure_can_restore_the_vacancy_that_it_fills() -> None:
+def test_the_preceding_vacancy_can_be_reconstructed_from_a_tenure() -> None:
     vacant = Tenure(4, None, b"claim-r1")
     assert vacant.filled_by("n0", b"claim-e0").vacancy_before() == vacant
     assert VACANT.filled_by("n0", b"claim-e0").vacancy_before() == VACANT
@@ -96,7 +96,7 @@ def test_a_transfer_is_a_recall_and_an_election_in_one() -> None:
     assert given.has_had("7")
 
 
-def test_a_tenure_can_restore_the_released_vacancy_that_it_fills() -> None:
+def test_a_preceding_released_vacancy_can_be_reconstructed_from_a_tenure() -> None:
     released = VACANT.filled_by("n0", b"claim-e0").emptied(b"claim-r0", released=True)
     assert released.released
     filled = released.filled_by("n1", b"claim-e1")

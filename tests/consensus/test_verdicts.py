@@ -205,7 +205,7 @@ def test_a_slot_is_reported_as_taken_only_if_the_winner_is_known(vacancy: Tenure
     assert c.verdict is verdict
 
 
-def test_an_election_can_leave_its_slot_to_a_later_step() -> None:
+def test_an_election_can_check_its_slot_without_using_it_yet() -> None:
     c = Candidate(slot="8", spares_slot=True, local=accepted(B1, HAD_7))
     assert c.c.stood == IDLE
     taken = Candidate(slot="7", spares_slot=True, local=accepted(B1, HAD_7))
@@ -213,7 +213,7 @@ def test_an_election_can_leave_its_slot_to_a_later_step() -> None:
     assert taken.verdict is Verdict.TAKEN
 
 
-def test_a_slot_is_used_in_the_tenure_that_was_won() -> None:
+def test_using_a_slot_adds_it_to_the_tenure_that_was_already_won() -> None:
     c = using()
     c.hear_all(*[accepted(B1, IDLE, c.ballot)] * 2)
     used = IDLE._replace(slot="8")

@@ -77,7 +77,7 @@ def test_too_short_a_timeout_is_an_error_and_not_a_lost_election(five):
         take_over(five, timeout_s=3)
 
 
-def test_an_isolated_serf_confirms_nothing(five):
+def test_a_takeover_fails_with_no_quorum_if_the_local_serf_sees_most_nodes_as_failed(five):
     five.kill("n1")
     five.at(2.0, five.status.update, n3="failed", n4="failed")
     with pytest.raises(NoQuorum, match="could not confirm in time"):
@@ -150,7 +150,7 @@ def test_a_candidate_that_loses_one_abandoned_seat_takes_the_next(five):
     assert choice.name == "report#2"
 
 
-def test_the_fake_cluster_accepts_the_argument():
+def test_the_fake_cluster_accepts_the_take_over_argument():
     with FakeCluster() as fake, Polity() as polity:
         fake.connect("n2").run_election("report", take_over=True).result()
         with pytest.raises(LostElection):

@@ -62,7 +62,7 @@ def test_a_lost_holder_is_replaced_after_the_delay_and_the_nodes_turn(status: st
     assert action(view, POLICY._replace(takeover_delay=0)) == (Action.REPLACE, 100.0)
 
 
-def test_failed_then_left_then_unlisted_is_one_absence() -> None:
+def test_the_delay_does_not_restart_as_a_holder_goes_from_failed_to_left_to_unlisted() -> None:
     view = view_after((100.0, "failed"), (101.0, "left"), (102.0, None))
     assert view.state is HolderState.UNLISTED
     assert action(view, POLICY._replace(takeover_delay=30.0)) == (Action.REPLACE, 130.0)

@@ -23,7 +23,7 @@ from tests.support.guards import TIMEOUT_S, Place, environment, ignore, json_of
 
 
 @pytest.mark.slow
-def test_a_crash_between_record_and_start_leaves_the_term_recorded(place: Place) -> None:
+def test_a_crash_between_recording_the_term_and_the_start_leaves_the_term_recorded(place: Place) -> None:
     place.run(7)
     program = (
         "import os, sys\n"

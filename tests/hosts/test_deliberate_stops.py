@@ -85,7 +85,7 @@ def test_a_bound_unit_that_announces_its_stop_and_fails_has_crashed(site):
     )
 
 
-def test_only_a_pin_with_no_start_blocks_other_units(site):
+def test_other_units_can_start_a_pinned_service_unless_the_no_start_option_is_set(site):
     host = site["db1"]
     install(host, "db.service", SLEEPS)
     install(host, "app.service", f"[Unit]\nWants=db.service\n{SLEEPS}")

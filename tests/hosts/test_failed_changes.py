@@ -305,7 +305,7 @@ def test_a_running_unit_that_is_appended_is_adopted_too(site, db1, name):
 
 
 @pytest.mark.release
-def test_a_service_of_a_version_without_rollbacks_is_protected_too(site, db1, name):
+def test_a_failed_change_is_rolled_back_for_a_service_added_by_a_version_without_rollbacks(site, db1, name):
     link = site.shared / "installed"
     link.symlink_to(exported(BEFORE_ROLLBACKS, site.shared))
     variable = "PYTHONPATH=/run/shared/installed"

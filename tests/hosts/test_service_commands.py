@@ -96,7 +96,7 @@ def test_a_pin_refuses_changes_and_a_removal_does_not_leave_the_role_blocked(sit
 
 
 @pytest.mark.release
-def test_a_removal_gives_way_to_a_late_pin(site, db1):
+def test_a_removal_is_refused_if_the_service_is_pinned_meanwhile(site, db1):
     before = started(site, "late")
     db1.do("polity service add late")
     assert disturbed(db1, "service remove late", "late.service", "polity pin late").returncode == 3

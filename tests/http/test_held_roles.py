@@ -23,18 +23,18 @@ def path(tmp_path):
     return tmp_path / "file"
 
 
-def test_a_holder_need_not_wait_again(path):
+def test_after_a_restart_a_holder_in_the_same_term_reports_its_role_without_waiting(path):
     assert holds("n1", after_restart(path, HELD), 100.1)
     assert HeldRolesFile(str(path), "n1").load().keys() == {"web"}
     assert not holds("n1", HeldRolesFile(str(path), "n1").load()["web"], 50.2), "nothing was read yet"
 
 
-def test_a_holder_that_has_won_the_role_again_waits(path):
+def test_after_a_restart_a_holder_in_a_new_term_waits_before_reporting_its_role(path):
     again = HELD.emptied(b"claim--3").filled_by("n1", b"claim--4")
     assert not holds("n1", after_restart(path, again), 100.1)
 
 
-def test_after_a_reboot_a_holder_waits(path, monkeypatch):
+def test_after_a_reboot_a_holder_waits_before_reporting_its_role(path, monkeypatch):
     monkeypatch.setattr(held_roles, "boot_id", lambda: "another")
     assert not holds("n1", after_restart(path, HELD), 100.1)
 

@@ -64,7 +64,7 @@ def serials_of(cluster):
     return {(node, me.voter): me.serial for node, me in voters.items()}
 
 
-def test_the_view_saves_roles_and_the_loop_does_not_wait_for_that(tmp_path):
+def test_saving_the_held_roles_does_not_block_the_event_loop(tmp_path):
     path, disk = str(tmp_path / "ledger"), threading.Event()
     Ledger.open(path, "n1").close()
 

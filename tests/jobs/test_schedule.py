@@ -32,7 +32,7 @@ def test_the_effect_of_a_schedule_change_is_predicted(
     assert effect_of_change(Schedule(old, "UTC"), Schedule(new, "UTC"), tuesday) is effect
 
 
-def test_only_a_time_that_the_new_schedule_lacks_is_extra() -> None:
+def test_comparing_two_schedules_finds_the_first_time_that_one_of_them_lacks() -> None:
     now = datetime(2026, 11, 24, 2, 10, tzinfo=UTC)
     daily, hourly = Schedule("0 3 * * *", "UTC"), Schedule("@hourly", "UTC")
     assert daily.first_extra_of(hourly, now) == now.replace(hour=4, minute=0)

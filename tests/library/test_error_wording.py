@@ -114,7 +114,7 @@ def test_no_library_message_mentions_cli_commands(all_texts):
 
 
 @pytest.mark.slow
-def test_each_phrase_is_in_use(all_texts):
+def test_each_phrase_to_be_reworded_occurs_in_the_source(all_texts):
     source = "\n".join(text for _, _, text in all_texts)
     assert [it for it in PHRASES if it.removeprefix("was not completed: ") not in source] == []
 

@@ -94,14 +94,14 @@ def test_a_standby_counts_if_any_voter_knows_its_queue_entry():
 
 
 @pytest.mark.parametrize("why", STUCK)
-def test_a_service_that_must_not_move_still_counts(why):
+def test_a_service_that_must_not_move_still_counts_towards_the_load_of_its_node(why):
     STUCK[why](world := World())
     found = world.look()
     assert (found.options, found.staying) == ({}, {"n1": 1})
     assert found.notes["web"].startswith(f"stays on n1: {why.strip()}")
 
 
-def test_a_paused_service_counts_nowhere():
+def test_a_paused_service_adds_to_the_load_of_no_node():
     (world := World()).hold("web", PAUSED)
     found = world.look()
     assert (found.options, found.load, found.notes) == ({}, {}, {"web": "is paused"})

@@ -47,14 +47,14 @@ def drain(cluster, *, force=False):
 
 
 @pytest.mark.parametrize("force", [False, True])
-def test_a_drain_that_loses_a_race_with_a_pin_removes_its_mark(cluster, force):
+def test_a_drain_that_loses_a_race_with_a_pin_leaves_the_node_undrained(cluster, force):
     cluster.before("elect", pin, cluster)
     with pytest.raises(Pinned, match="n1 is not drained: db is pinned"):
         drain(cluster, force=force)
     assert not is_drained(cluster.session("n2"), "n1", soon())
 
 
-def test_a_refused_drain_leaves_an_earlier_mark_as_it_is(cluster):
+def test_a_refused_drain_leaves_an_earlier_drain_in_effect(cluster):
     n1 = cluster.session("n1")
     n1.elect(mark_of("n1"))
     pin(cluster)

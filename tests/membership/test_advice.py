@@ -35,7 +35,7 @@ def five(*others, silent="", failed=""):
         (five(("n6", 1)), "n6: the ledger is a copy", "not on the voter list"),
     ],
 )
-def test_the_advice_is_a_step_that_can_work(found, said, not_said):
+def test_the_advice_on_voters_suggests_only_a_step_that_can_succeed(found, said, not_said):
     assert said in advice_on_voters(found)
     assert not_said not in advice_on_voters(found)
 

@@ -29,7 +29,7 @@ def test_a_minority_of_the_expected_voters_may_fail(voters):
     assert rule_for(voters).min_votes == (1 if voters == 1 else 2)
 
 
-def test_an_election_bootstraps_the_cluster_only_as_planned(cluster):
+def test_an_election_bootstraps_the_cluster_only_with_the_expected_number_of_voters(cluster):
     nodes = cluster(3, voters="agent").nodes
     with expecting(nodes[0], 4) as session:
         assert found_if_planned(session, deadline=Deadline(15)) is None

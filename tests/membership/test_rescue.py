@@ -143,7 +143,7 @@ def test_restoring_the_kept_ledger_undoes_a_rescue(five: Five) -> None:
     assert rescue.reports_on(five.path, again.me().polity) == []
 
 
-def test_the_old_ledger_and_a_record_of_the_rescue_are_kept(five: Five) -> None:
+def test_the_old_ledger_and_a_report_of_the_rescue_are_kept(five: Five) -> None:
     before, me = rows(five.path), five.ledger("n1").me()
     done = rescue.carry_out(five.path, "n1", also=["missing here"])
     assert rows(done.kept) == before
@@ -181,7 +181,7 @@ def test_the_old_ledger_and_a_record_of_the_rescue_are_kept(five: Five) -> None:
     assert rescue.reports_on(five.path, new.polity) == [(done.record, {})]
 
 
-def test_a_rescue_that_cannot_write_its_record_changes_nothing(
+def test_a_rescue_that_cannot_write_its_report_changes_nothing(
     five: Five, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = rows(five.path)

@@ -105,7 +105,7 @@ def test_a_node_that_missed_a_change_asks_a_quorum_first(simulated) -> None:
     assert electorate_codec.decode_record(entered.record(entered.me().digest) or b"") == changed.electorate
 
 
-def test_a_voter_cannot_replace_another_one(simulated) -> None:
+def test_an_existing_voter_is_refused_as_the_replacement_for_another(simulated) -> None:
     cluster = simulated(3, 4, rule=SimpleMajority)
     it = cluster.session("n1")
     found = voters.voter_list(it, deadline=Deadline(5))
@@ -116,7 +116,7 @@ def test_a_voter_cannot_replace_another_one(simulated) -> None:
 
 
 @pytest.mark.parametrize("is_abandoned", [False, True])
-def test_a_node_leaves_a_change_to_the_one_that_began_it(
+def test_a_node_completes_the_voter_change_of_another_node_only_if_it_is_abandoned(
     simulated, tmp_path: Path, is_abandoned: bool
 ) -> None:
     cluster = simulated(3, 4, rule=SimpleMajority)

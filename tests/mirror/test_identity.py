@@ -90,7 +90,7 @@ def test_a_mismatched_or_unknown_id_neither_discards_nor_starts_nor_repairs(node
         ({"mirror_obstacle": "the only current copy of r0 is on a former disk of db2"}, PeerCopy.UNCONFIRMED),
     ],
 )
-def test_the_peers_report_shows_whether_it_has_the_marked_disk(monkeypatch, fields, expected):
+def test_the_peers_report_shows_whether_it_has_the_current_copy(monkeypatch, fields, expected):
     work = WorkReport("db", fence="disk", phase="up", mirror="r0", only_copy_on="db2")._replace(**fields)
     monkeypatch.setattr(peer, "alive_nodes", lambda _: ["db1", "db2"])
     monkeypatch.setattr(peer, "read_reports", lambda *_, **__: {"db2": NodeReport(work=(work,))})

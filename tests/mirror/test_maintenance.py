@@ -44,7 +44,9 @@ def test_the_released_code_overwrites_a_replaced_disk():
 
 @pytest.mark.parametrize("old_nodes", [pytest.param(("n1",), marks=pytest.mark.release), ("n0", "n1")])
 @pytest.mark.parametrize("was_reloaded", [False, True], ids=["serving", "about to discard"])
-def test_a_mark_with_the_wrong_id_keeps_both_copies_until_the_operator_confirms(old_nodes, was_reloaded):
+def test_a_wrong_disk_id_for_the_current_copy_keeps_both_copies_until_the_operator_confirms(
+    old_nodes, was_reloaded
+):
     incidents = [
         *FAILOVER_TO_A_NEW_DISK,
         Incident(45.0, "n1", DiskWork.UPGRADE),
@@ -69,7 +71,7 @@ def test_an_upgraded_node_does_not_connect_to_a_released_peer_that_would_discard
     assert play(incidents, old_nodes=("n1",)).connected_s > 70
 
 
-def test_an_upgrade_corrects_a_note_with_the_wrong_id():
+def test_an_upgrade_corrects_a_wrong_saved_disk_id():
     upgrade = Incident(13.0, "n1", DiskWork.UPGRADE)
     world = play([*FAILOVER_TO_A_NEW_DISK, upgrade, reload(35.0, "n1")], old_nodes=("n0", "n1"))
     assert writers(world, 40, 50) == {"n1"}

@@ -23,7 +23,7 @@ def _own_network():
 
 
 @pytest.mark.usefixtures("_own_network")
-def test_no_reply_and_no_connection_is_possible_afterwards():
+def test_closing_the_nfs_sockets_aborts_connections_and_refuses_new_ones():
     with (
         socket.create_server(("127.0.0.1", 2049)) as listener,
         socket.create_server(("127.0.0.1", 2050)) as other,

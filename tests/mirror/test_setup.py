@@ -92,7 +92,9 @@ def test_add_and_inspection_report_what_is_wrong(texts, text, old, new, words):
     assert [problem.text for problem in mirror().problems()] == [str(refusal.value)]
 
 
-def test_a_mark_that_predates_the_service_makes_no_replica_discard_its_data(texts, monkeypatch):
+def test_a_current_copy_recorded_before_the_service_was_added_makes_no_replica_discard_its_data(
+    texts, monkeypatch
+):
     tenure = Tenure(3, "A@db2", marked_claim(bytes(8), marks._BY_RULE))
     monkeypatch.setattr(marks, "read", lambda *_: marks.Mark("mark", tenure))
     with pytest.raises(Unfit, match="would stop the service on db1"):
@@ -159,7 +161,7 @@ def test_a_role_and_its_resource_have_the_same_names_on_all_nodes():
             check_name(role, resource, services)
 
 
-def test_a_handler_that_fails_refuses_even_without_standard_streams():
+def test_a_failing_fence_peer_handler_exits_with_1_even_without_standard_streams():
     script = '"$0" -m polity_cli service fence-peer <&- >&- 2>&-'
     assert (
         subprocess.run(["/bin/sh", "-c", script, sys.executable], env={"DRBD_RESOURCE": "none"}).returncode

@@ -91,7 +91,7 @@ def test_out_of_sync_blocks_are_a_warning_and_leave_the_standby_eligible():
     assert not standby.mirror_obstacle
 
 
-def test_a_disk_that_does_not_match_the_mark_is_reported_even_while_the_service_runs():
+def test_a_disk_not_confirmed_as_the_current_copy_is_reported_even_while_the_service_runs():
     holder = report("up", ALONE._replace(is_primary=True), Current.UNCONFIRMED)
     (problem,) = judged(service(held("db1")), db1=holder).problems
     assert problem.level == "warning"
@@ -133,7 +133,7 @@ def test_a_drain_notices_a_mirror_that_has_degraded_meanwhile(monkeypatch):
     assert "only up-to-date copy" in str(node_checks.NodeChecks("db1", None).obstacle_to_shutdown(None, {}))
 
 
-def test_a_rescue_makes_the_mark_unknown():
+def test_after_a_rescue_it_is_unknown_which_copy_is_current():
     copy = marks.Copy("db1", "A")
     tenure = Tenure(3, copy.holder, marked_claim(bytes(8), marks._BY_RULE))
     rescued = rescue._decided("mark", Register(tenure=tenure, confirmed=tenure), ZERO, b"12345678", 100)

@@ -21,7 +21,7 @@ def test_an_incident_that_ends_while_being_notified_still_needs_a_recovery_messa
         ]
 
 
-def test_only_incidents_of_an_earlier_change_are_forgotten():
+def test_the_journal_drops_only_finished_incidents_from_earlier_updates():
     journal = Journal().changed([Incident("open"), Incident("untold", ended_at=1)])
     for change in "ab":
         journal = journal.changed(

@@ -61,7 +61,9 @@ def running(folder, *, votes=True, **table):
 @pytest.mark.parametrize(
     "cause", ["serf is away", "reading the status timed out", "an unexpected error occurred"]
 )
-def test_a_node_without_status_and_disk_says_so_and_sends_no_heartbeat(tmp_path, monkeypatch, hang, cause):
+def test_a_node_with_no_status_and_a_hung_disk_sends_an_alert_and_no_heartbeat(
+    tmp_path, monkeypatch, hang, cause
+):
     monkeypatch.setattr(service.files, "replace", hang)
     monkeypatch.setattr(status_reader, "_HUNG_S", 30 if "timed out" in cause else float("inf"))
     if "serf" not in cause:

@@ -123,7 +123,7 @@ def test_a_schedule_keeps_its_age_until_it_changes(report_store, clock):
     assert ages == [0, 100, 0]
 
 
-def test_the_board_answers_while_the_inspection_hangs(report_store, clock):
+def test_the_report_store_answers_while_the_inspection_hangs(report_store, clock):
     recovered = threading.Event()
     assert report(report_store, fresh_s=1).is_stale
     inspector = threading.Thread(
@@ -137,7 +137,7 @@ def test_the_board_answers_while_the_inspection_hangs(report_store, clock):
     assert (hung.is_stale, "hangs" in hung.disk_fault, report(report_store).disk_fault) == (False, True, "")
 
 
-def test_the_memory_is_bounded(report_store):
+def test_the_report_store_remembers_at_most_1000_roles(report_store):
     for number in range(3000):
         run(report_store, NIGHTLY._replace(role=f"build-{number}"))
     assert len(report_store.remembered()) == 1000

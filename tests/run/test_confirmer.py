@@ -191,7 +191,7 @@ def test_many_roles_share_one_thread_and_their_heartbeats(world):
     assert [it[-1] for it in confirmed] == [7.5] * 5
 
 
-def test_a_recall_between_the_two_heartbeats_prevents_confirmation(world):
+def test_a_recall_between_the_two_heartbeats_prevents_the_role_from_being_confirmed(world):
     confirmed_s = world.hold()
     for node in NODES[1:]:
         world.at(5.005, accept, world.agents[node].ledger, 1, RECALLED, "", "job")
@@ -210,7 +210,7 @@ def test_a_role_that_is_lost_does_not_hold_up_the_others(world):
 
 
 @pytest.mark.parametrize("fault", ["old", "silent"])
-def test_a_renewer_runs_while_heartbeats_fail(world, fault):
+def test_a_fallback_renewer_runs_only_while_heartbeats_fail(world, fault):
     confirmed_s = world.hold()
     world.at(3, getattr(world, fault).update, NODES[1:])
     world.at(7, getattr(world, fault).clear)
@@ -222,7 +222,7 @@ def test_a_renewer_runs_while_heartbeats_fail(world, fault):
 
 @pytest.mark.parametrize("dead", [(), ("n3",)])
 @pytest.mark.parametrize("lease_s", [2, 10])
-def test_slow_voters_get_no_renewer(world, lease_s, dead):
+def test_slow_voters_do_not_start_the_fallback_renewer(world, lease_s, dead):
     confirmed_s = world.hold(bounds=Bounds.of_lease(lease_s))
     world.silent.update(dead)
     world.at(0.4 * lease_s, setattr, world, "round_trip_s", 0.14 * lease_s)
@@ -250,7 +250,7 @@ def test_heartbeats_slow_down_without_a_quorum_and_confirm_the_role_soon_after_i
 
 
 @pytest.mark.parametrize("lease_s", [1, 2, 4])
-def test_heartbeats_resume_after_failures_that_outlasted_their_ledger_notes(world, lease_s):
+def test_heartbeats_resume_after_failures_that_outlasted_their_ledger_entries(world, lease_s):
     confirmed_s = world.hold(bounds=Bounds.of_lease(lease_s))
     world.old.update(NODES[1:])
     world.at(30, world.old.clear)

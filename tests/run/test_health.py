@@ -155,7 +155,7 @@ def test_a_command_that_shuts_down_is_stopped_and_not_unhealthy(tmp_path: Path, 
     assert run(make_runner(tmp_path, *command, health=check)) == Ended(code, stopped_by=signal.SIGTERM)
 
 
-def test_a_signal_counts_although_the_command_is_being_stopped_already(tmp_path: Path) -> None:
+def test_a_stop_signal_is_recorded_even_if_the_command_is_already_being_stopped(tmp_path: Path) -> None:
     """Otherwise a job with --retries would start again."""
     trap = f'trap "" TERM; kill {os.getpid()}; exit'
     command = shell(f"trap '{trap}' TERM; echo >{tmp_path}/up; while :; do sleep 0.02; done")

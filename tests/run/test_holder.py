@@ -28,7 +28,7 @@ def test_without_answers_the_work_is_stopped_and_then_killed():
     ]
 
 
-def test_a_confirmation_after_the_deadline_revives_nothing():
+def test_a_quorum_answer_after_the_deadline_does_not_restore_a_lost_role():
     holder = started()
     holder.on_answer(5.0, OWN, 6.5)
     assert (holder.lost, holder.kill_at_s) == ("no quorum has confirmed it for 6 s", 7.0)
@@ -47,7 +47,7 @@ def test_a_long_stop_lasts_only_while_a_quorum_confirms():
     assert (holder.unhealthy, holder.kill_at_s) == ("sick", 10.0)
 
 
-def test_checks_that_fail_during_a_stop_do_not_count():
+def test_health_checks_that_fail_during_a_stop_are_ignored():
     holder = started(max_runtime_s=2.0)
     assert (holder.wake_s, holder.step(2.0)) == (2.0, HolderOrder.STOP)
     holder.on_checks(["sick"], 2.1)

@@ -15,7 +15,7 @@ def test_a_command_ends_within_its_lease_on_the_worst_clocks(lease_s):
     assert bounds.longest_s * MAX_CLOCK_RATE_RATIO < bounds.lease_s == lease_s
 
 
-def test_a_grace_too_short_for_two_confirmations_is_refused() -> None:
+def test_a_grace_period_too_short_for_two_lease_renewals_is_refused() -> None:
     Bounds(5.0, 10.0, 1.0).check()
     with pytest.raises(BadInput, match="a grace period of 9 s is too short"):
         Bounds(5.0, 9.0, 1.0).check()

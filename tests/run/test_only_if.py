@@ -11,7 +11,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 
 
-def test_a_failure_counts_in_any_thread_although_sigchld_is_ignored():
+def test_a_failed_only_if_command_is_detected_in_a_thread_although_sigchld_is_ignored():
     def check(command):
         policy = FailoverPolicy("web", only_if=(command,))
         run_in_thread("check", lambda: check_eligible(policy, "n1", Stop())).result(20)

@@ -97,7 +97,7 @@ def test_a_mistake_is_reported_once_and_the_corrected_file_is_used(config, monke
     assert reload().failover_of("job").priority == 2
 
 
-def test_a_run_that_has_never_reached_serf_follows_the_setup_of_its_node(config):
+def test_a_run_that_has_never_reached_serf_adopts_a_changed_namespace_on_reload(config):
     read = partial(load, config=str(config), environ={})
     client = Client(read())
     config.write_text('namespace = "blue"')

@@ -42,14 +42,16 @@ def times(answers):
     return [round(asked_s, 1) for asked_s, _ in answers]
 
 
-def test_a_holder_asks_at_each_check_and_no_more(confirm):
+def test_a_holder_queries_the_voters_once_per_check_interval(confirm):
     answers = confirm(Bounds(), 16)
     assert times(answers) == [0, 5, 10, 15]
     assert {answer.holder for _, answer in answers} == {"n1"}
 
 
 @pytest.mark.parametrize(("delay_s", "expected"), [(0, [0, 0.4, 0.8]), (0.11, [0.2, 1.2, 2.2])])
-def test_confirmations_that_are_as_slow_as_serf_come_less_often(cluster, confirm, delay_s, expected):
+def test_lease_renewals_are_less_frequent_when_answers_are_as_slow_as_serf(
+    cluster, confirm, delay_s, expected
+):
     cluster.faults = [Slow(node, delay_s) for node in cluster.voters()]
     assert times(confirm(Bounds.of_lease(4), 3))[:3] == expected
 

@@ -16,7 +16,7 @@ from polity_cli.run import run_locks
 from polity_cli.run.lender import RunFileService
 
 
-def test_a_run_locks_its_role_and_leaves_a_record_of_it(tmp_path: Path) -> None:
+def test_a_run_locks_its_role_and_records_it_in_the_run_file(tmp_path: Path) -> None:
     place, job = (str(tmp_path / "new"), "polity", "n1"), r'the "nightly" \ job é'
     first = run_locks.lock_run(*place, job, agent=str(tmp_path))
     assert first is not None

@@ -358,7 +358,7 @@ def test_all_nodes_know_why_a_standby_is_ineligible_until_it_recovers(cluster, t
     assert seen == [([], {"n1": "only_if exited with status 1: disk full"})] * 2 + [(["n1"], {})] * 2
 
 
-def test_an_ineligible_standby_writes_rarely_and_withdraws_its_note_on_exit(cluster):
+def test_an_ineligible_standby_publishes_its_reason_rarely_and_withdraws_it_on_exit(cluster):
     asked, frontend = [], Frontend()
     cluster.on_ask = asked.append
     cluster.at(60.0, frontend.stop.set)

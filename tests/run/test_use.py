@@ -55,16 +55,16 @@ def test_a_run_records_what_its_role_is_used_for(cluster, job, use):
     assert use_of(job) == recorded(cluster) == use
 
 
-def test_a_schedule_that_is_too_long_is_left_out_of_the_record(cluster):
+def test_a_schedule_that_is_too_long_is_left_out_of_the_usage_record(cluster):
     run(cluster, NIGHTLY._replace(line=",".join(map(str, range(59))) + " * * * *"))
     assert recorded(cluster) == RoleUse(Kind.JOB)
 
 
-def test_the_usual_run_writes_no_record(cluster):
+def test_only_the_first_run_of_a_service_writes_the_usage_record(cluster):
     assert [run(cluster, SERVICE, node) for node in ("n1", "n1", "n2", "n4")] == [1, 0, 0, 0]
 
 
-def test_the_latest_use_counts_but_a_run_by_hand_does_not(cluster):
+def test_the_usage_record_follows_the_latest_service_or_job_and_ignores_plain_locks(cluster):
     for job, kind in (SERVICE, Kind.SERVICE), (NIGHTLY, Kind.JOB), (SERVICE, Kind.SERVICE):
         run(cluster, job)
         run(cluster, LOCK)

@@ -23,7 +23,7 @@ CAUSES = [
 ]
 
 
-def test_no_cause_can_be_imitated():
+def test_a_user_reason_is_never_parsed_as_a_built_in_cause():
     assert {ending_of(text).cause for text in CAUSES} == set(Cause)
     job = Job("backup", ("true",), slot="1")
     for cause in [*CAUSES, "the lease of the office"]:
@@ -34,7 +34,7 @@ def test_no_cause_can_be_imitated():
             assert user_reason(stored) == stored
 
 
-def test_the_note_of_a_job_cannot_be_imitated():
+def test_a_user_reason_is_never_parsed_as_a_job_identifier():
     assert split_note(user_reason("test [command 5f1c]"))[1] is None
 
 

@@ -50,7 +50,7 @@ from tests.serf.servers import DONE, LIMIT_S, MEMBER, USER, Peer, agent, server
         ("::1", "::1", 7373),
     ],
 )
-def test_parse_address(text, host, port):
+def test_an_address_is_parsed_into_host_and_port(text, host, port):
     assert parse_address(text) == (host, port)
 
 
@@ -70,7 +70,7 @@ def test_a_bad_address_is_refused_with_examples_of_good_ones(text):
     assert "[::1]:7373" in caught.value.hint
 
 
-def test_connecting_to_an_ipv6_address():
+def test_the_client_connects_to_an_ipv6_address():
     listener = socket.create_server(("::1", 0), family=socket.AF_INET6)
     with listener:
 
@@ -241,7 +241,7 @@ def test_an_answer_may_arrive_byte_by_byte():
         assert client.stats() == {"serf": {"members": "3"}}
 
 
-def test_records_may_arrive_together_with_the_answer():
+def test_stream_items_may_arrive_together_with_the_answer():
     def script(peer):
         seq, _ = peer.expect("query")
         header = {"Seq": seq, "Error": ""}
@@ -401,7 +401,7 @@ def test_streams_and_calls_share_a_connection():
         assert log.next(LIMIT_S) == "two"
 
 
-def test_wait_any_returns_the_stream_with_a_record():
+def test_wait_any_returns_the_stream_with_a_stream_item():
     def script(peer):
         seqs = [peer.expect("query")[0]]
         peer.answer(seqs[0])

@@ -43,7 +43,7 @@ def test_an_unsupported_command_raises_serfs_error_message():
             client.members()
 
 
-def test_next_returns_none_without_a_record_and_raises_after_the_end():
+def test_next_returns_none_without_a_stream_item_and_raises_after_the_end():
     def script(peer):
         stream_seq, _ = peer.expect("stream")
         peer.answer(stream_seq)
@@ -65,7 +65,7 @@ def test_next_returns_none_without_a_record_and_raises_after_the_end():
         assert list(stream) == []
 
 
-def test_next_without_waiting_returns_records_that_have_arrived():
+def test_next_without_waiting_returns_stream_items_that_have_arrived():
     def script(peer):
         seq, _ = peer.expect("stream")
         peer.answer(seq)
@@ -77,7 +77,7 @@ def test_next_without_waiting_returns_records_that_have_arrived():
         wait_for(lambda: stream.next(0.0) is not None, LIMIT_S, "the event")
 
 
-def test_late_records_of_a_stopped_stream_are_dropped():
+def test_late_items_of_a_stopped_stream_are_dropped():
     def script(peer):
         old, _ = peer.expect("stream")
         peer.answer(old)
@@ -116,7 +116,7 @@ def test_a_refused_stream_raises_and_leaves_the_connection_usable(text):
         assert client.stats() == {}
 
 
-def test_a_malformed_record_ends_only_its_own_stream():
+def test_a_malformed_item_ends_only_its_own_stream():
     def script(peer):
         bad, _ = peer.expect("stream")
         peer.answer(bad)
@@ -137,7 +137,7 @@ def test_a_malformed_record_ends_only_its_own_stream():
         assert not good.closed
 
 
-def test_an_unread_stream_drops_records_and_reports_the_gap():
+def test_an_unread_stream_drops_items_and_reports_the_gap():
     def script(peer):
         stream, _ = peer.expect("monitor")
         peer.answer(stream)
@@ -161,7 +161,7 @@ def test_an_unread_stream_drops_records_and_reports_the_gap():
         assert log.next(LIMIT_S) == "after"
 
 
-def test_a_stream_of_an_agent_that_ended_yields_its_records_and_then_raises():
+def test_a_stream_of_an_agent_that_ended_yields_its_items_and_then_raises():
     def script(peer):
         seq, _ = peer.expect("stream")
         peer.answer(seq)
@@ -176,7 +176,7 @@ def test_a_stream_of_an_agent_that_ended_yields_its_records_and_then_raises():
         stream.stop()
 
 
-def test_a_query_streams_its_records_without_the_empty_ones():
+def test_a_query_streams_its_items_without_the_empty_ones():
     def script(peer):
         seq, _ = peer.expect("query")
         peer.answer(seq)

@@ -77,7 +77,7 @@ def test_a_member_with_a_value_of_a_wrong_type_is_refused(key, value):
         members_from({**MEMBER, key: value})
 
 
-def test_get_coordinate():
+def test_get_coordinate_parses_a_valid_answer_and_rejects_a_malformed_one():
     coord = {"Vec": [0.5, 1, -2.0], "Error": 1.5, "Adjustment": 0, "Height": 1e-5}
 
     def script(peer):
@@ -99,7 +99,7 @@ def test_malformed_statistics_are_refused(body):
         client.stats()
 
 
-def test_events_become_records():
+def test_stream_events_are_parsed_into_typed_objects():
     def script(peer):
         seq, body = peer.expect("stream")
         assert body == {"Type": "user:deploy,query"}

@@ -106,7 +106,7 @@ def test_invariants_hold_under_random_voter_changes_during_an_upgrade():
     assert upgraded > 40
 
 
-def test_a_ledger_deletes_what_is_below_a_kept_horizon_when_it_adopts_the_next_record(tmp_path):
+def test_a_ledger_deletes_what_is_below_a_kept_horizon_when_it_adopts_the_next_voter_list(tmp_path):
     ledgers = SqliteLedgers(tmp_path)
     ledger, first = ledgers.new(voter_id(0)), founding_record(THREE)
     enter(ledger, first)

@@ -110,7 +110,7 @@ def accept_record(monitor: ElectorateMonitor, voters: str, record: Electorate, b
         monitor.accepted(f"n{voter}", Register(ballot, ballot, value))
 
 
-def test_a_record_is_adopted_once_a_quorum_has_accepted_it_at_one_ballot():
+def test_a_voter_list_is_adopted_once_a_quorum_has_accepted_it_at_one_ballot():
     monitor = electorates()
     accept_record(monitor, "0", JOINT)
     accept_record(monitor, "1", JOINT, C)
@@ -123,7 +123,7 @@ def test_a_record_is_adopted_once_a_quorum_has_accepted_it_at_one_ballot():
     assert monitor.newest == JOINT
 
 
-def test_two_records_of_one_epoch_are_refused():
+def test_two_voter_lists_of_one_epoch_are_refused():
     monitor = electorates()
     accept_record(monitor, "01", JOINT)
     with pytest.raises(Violation, match="S5: two records of epoch 2 are chosen"):
@@ -140,7 +140,7 @@ def test_two_records_of_one_epoch_are_refused():
         (JOINT._replace(voter_sets=(THREE.voter_set, majority_of(0, 1).voter_set)), "no coordinator wants"),
     ],
 )
-def test_a_record_that_does_not_follow_its_predecessor_is_rejected(record, why):
+def test_a_voter_list_that_does_not_follow_its_predecessor_is_rejected(record, why):
     monitor = electorates()
     accept_record(monitor, "01", record)
     with pytest.raises(Violation, match=why):

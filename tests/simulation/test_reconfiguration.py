@@ -116,7 +116,7 @@ def test_invariants_hold_for_roles_carried_over_before_the_joint_epoch(monkeypat
 
 @pytest.mark.slow
 @pytest.mark.parametrize("shape", ["3-4", "4-3", "5-3", "3-replaced"])
-def test_invariants_hold_when_multi_page_records_are_sent_as_deltas(shape, monkeypatch):
+def test_invariants_hold_when_multi_page_voter_lists_are_sent_as_deltas(shape, monkeypatch):
     kinds: Counter[type] = Counter()
     shipped = handler.handle
 

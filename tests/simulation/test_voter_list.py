@@ -10,7 +10,7 @@ SEEDS = range(40)
 
 
 @pytest.mark.parametrize("scenario", simulation.SCENARIOS)
-def test_the_list_settles_and_keeps_its_quorum(scenario):
+def test_the_voter_list_converges_and_keeps_its_quorum(scenario):
     simulation.simulate(scenario, SEEDS)
 
 

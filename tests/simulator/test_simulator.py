@@ -63,7 +63,7 @@ def test_a_simulated_cluster_is_bootstrapped_and_its_voter_set_is_fetched():
     assert learnt == founded.record
 
 
-def test_only_waiting_takes_time():
+def test_simulated_time_advances_only_during_waits():
     net, electorate = network(Drop(1.0))
     assert net.clock() == 0
     outcome = run(net, electorate, Purpose.QUERY, timeout_s=5)
@@ -269,7 +269,7 @@ def test_an_operation_on_a_paused_node_is_paused_too():
     assert not e.is_active
 
 
-def test_the_failure_detector_is_late():
+def test_the_failure_detector_reports_a_crash_only_after_its_delay():
     net, _ = network()
     net.crash("n1")
     assert {node.name for node in net.members() if node.status == "failed"} == set()

@@ -30,7 +30,7 @@ def rows(found):
     return [(change.role, change.previous_holder, change.holder, change.reason) for change in found]
 
 
-def test_a_brief_vacancy_is_part_of_the_change_and_a_long_one_is_a_change(cluster):
+def test_only_a_long_vacancy_is_listed_as_a_separate_change(cluster):
     db = History(cluster, "db").fill("n1", -900, "start").empty(-500, "n1 is gone")
     db.fill("n2", -495, "succession").empty(-300, "maintenance").fill("n3", -100, "done")
     update(cluster, found := RecentChanges())
@@ -72,7 +72,7 @@ def test_a_role_that_moves_on_during_the_read_keeps_its_log(cluster):
     assert [entry.term for entry in found.log("web")] == [1]
 
 
-def test_the_runs_of_a_job_reach_back_to_its_last_success(cluster):
+def test_the_job_history_lists_all_runs_back_to_the_last_success(cluster):
     job = History(cluster, "job")
     for at in range(30):
         job.fill("n2", 10 * at - 500, slot=f"W{at}").empty(

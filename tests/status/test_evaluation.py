@@ -60,7 +60,7 @@ SERVICES = {
 
 
 @pytest.mark.parametrize(("state", "facts"), SERVICES.values(), ids=SERVICES)
-def test_the_state_of_a_service(state, facts):
+def test_a_service_gets_the_expected_state_and_errors(state, facts):
     work = evaluate([facts], NOW)
     assert work.services[0].state == state
     assert kinds(work, Level.ERROR) == [state] * (state in ("down", "idle", "crashing"))
@@ -96,7 +96,7 @@ JOBS = {
 
 
 @pytest.mark.parametrize(("state", "facts", "now_s"), JOBS.values(), ids=JOBS)
-def test_the_state_of_a_job(state, facts, now_s):
+def test_a_job_gets_the_expected_state_and_errors(state, facts, now_s):
     work = evaluate([facts], now_s)
     assert work.jobs[0].state == state
     assert kinds(work, Level.ERROR) == [state] * (state not in ("done", "running", "unknown"))

@@ -151,6 +151,6 @@ def test_with_two_disagreeing_clocks_neither_a_node_nor_a_job_is_blamed():
     assert [(it.kind, it.node) for it in work.problems] == [("clock", None)]
 
 
-def test_programs_can_still_unpack_the_records():
+def test_problem_service_and_job_tuples_keep_their_length_for_unpacking():
     work = judged([service(held("db1"), waiting=[]), job()])
     assert [len(it[0]) for it in (work.problems, work.services, work.jobs)] == [5, 8, 6]

@@ -35,7 +35,7 @@ def test_a_forgotten_drain_or_pause_becomes_a_warning(ago_s, is_forgotten):
     )
 
 
-def test_paused_seats_without_a_record_are_one_pause():
+def test_paused_seats_without_a_usage_record_are_shown_as_one_pause():
     roles = [RoleFacts(name, None, [seat(paused(5), name=name)]) for name in ("pool", "pool#2", "other#2")]
     work = evaluate(roles, NOW)
     assert ([it.name for it in work.paused], work.held, work.vacant) == (["pool", "other#2"], [], [])

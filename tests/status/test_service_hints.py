@@ -44,7 +44,7 @@ def test_a_resumed_service_is_started_on_a_node_that_has_it():
 
 
 @pytest.mark.parametrize("silent", [[], ["db3"]])
-def test_forgetting_a_service_is_only_spelled_out_if_all_nodes_have_reported(silent):
+def test_the_hint_shows_the_forget_command_only_if_all_nodes_have_reported(silent):
     (problem,) = judged([RESUMED], node(), node(), silent=silent).problems
     assert ("`polity forget web`" in problem.hint) == (not silent)
 

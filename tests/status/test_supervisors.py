@@ -59,7 +59,7 @@ def test_a_pinned_service_that_is_stopped_shows_as_stopped():
 
 
 @pytest.mark.parametrize("is_pinned", [False, True])
-def test_a_service_without_its_mount_is_an_error_and_nothing_else(is_pinned):
+def test_a_service_running_without_its_mount_is_reported_as_exactly_one_error(is_pinned):
     holder = node(UNMOUNTED._replace(is_pinned=is_pinned, is_down=is_pinned))
     standby = node(MANAGED_SERVICE._replace(members=UNMOUNTED.members))
     work = judged([service(held("db1"), pin=PIN if is_pinned else None)], holder, standby)

@@ -43,7 +43,7 @@ print(os.wait()[1])
     assert ("survived" in said, said[-1]) == (False, "0")
 
 
-def test_a_hang_up_is_seen():
+def test_native_poll_detects_that_the_peer_has_shut_down_its_socket():
     body = """
 near, far = socket.socketpair()
 far.shutdown(socket.SHUT_WR)

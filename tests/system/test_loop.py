@@ -82,7 +82,7 @@ def test_a_loop_may_be_called_before_it_runs_and_after_it_has_stopped():
     assert seen == ["early"]
 
 
-def test_a_loop_raises_the_error_of_a_task_itself():
+def test_a_loop_raises_the_error_of_a_task_without_an_exception_group():
     async def fail():
         raise MemoryError
 

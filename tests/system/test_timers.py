@@ -23,7 +23,7 @@ def test_an_alarm_never_fires_early(alarm, after_s):
     assert boottime_s() >= at_s
 
 
-def test_resetting_an_alarm_clears_it_and_affects_the_waiting_thread(alarm):
+def test_setting_an_alarm_again_clears_it_and_reschedules_the_waiting_thread(alarm):
     alarm.set(boottime_s())
     alarm.wait()
     alarm.set(boottime_s() + 1000)

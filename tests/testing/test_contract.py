@@ -65,7 +65,7 @@ def test_a_waiter_starts_only_after_the_lost_hold_has_exited(nodes):
 
 
 @pytest.mark.usefixtures("unhurried_holds")
-def test_a_grant_cancels_an_async_hold_and_a_wait_times_out(nodes):
+def test_granting_the_role_to_another_node_cancels_an_async_hold_and_a_wait_times_out(nodes):
     polity = nodes.connect()
 
     async def work():

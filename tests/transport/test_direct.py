@@ -244,7 +244,7 @@ def test_lists_of_leases_count_as_messages_about_many_roles(network, serf, messa
     assert codec.is_about_many(codec.encode(message))
 
 
-def test_without_a_socket_there_are_only_queries(tmp_path):
+def test_without_an_agent_socket_a_request_is_sent_as_a_serf_query(tmp_path):
     serf = Agent("n1")
     connect(serf, "polity", AgentAddress(str(tmp_path / "none"))).ask(READ, again=False)
     assert len(serf.asked) == 1

@@ -53,7 +53,7 @@ def test_after_a_failure_only_a_repeated_message_tries_serf(call):
     ("nodes", "queued", "has_room"),
     [(3, 30, True), (3, 31, False), (11, 8, True), (11, 9, False), (1, 99, True)],
 )
-def test_only_holders_and_lone_nodes_add_to_a_long_queue(nodes, queued, has_room):
+def test_only_holders_and_lone_nodes_add_queries_to_a_long_serf_queue(nodes, queued, has_room):
     serf = Agent(*(f"n{number}" for number in range(nodes)))
     serf.queued = queued
     network = SerfFallback(serf, "polity", lambda: True)

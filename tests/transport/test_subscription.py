@@ -139,7 +139,7 @@ def test_a_client_ordered_after_the_scripts_reshuffles_the_handlers_and_probes_a
     assert disconnect.is_safe(query(agent.asked[1]))
 
 
-def test_a_delayed_query_counts_as_well(now):
+def test_the_delayed_arrival_of_an_earlier_probe_also_allows_the_disconnect(now):
     """With many queries under way, each waits until the scripts have handled the ones before it."""
     agent = Agent()
     disconnect = SafeDisconnect(agent, "polity", "n1")

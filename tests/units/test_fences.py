@@ -42,7 +42,7 @@ def test_a_watchdog_claim_expires_early_enough_to_reset_before_the_lock_expires(
     assert fence.armed_timeout_s() == 5
 
 
-def test_a_stop_without_a_claim_arms_nothing():
+def test_the_watchdog_is_not_armed_by_a_stop_if_it_was_never_claimed():
     watchdog = Mock(Watchdog)
     fence = WatchdogFence(watchdog)
     fence.extend(FenceTiming(100, ROLE, 0))

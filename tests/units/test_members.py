@@ -121,7 +121,9 @@ def test_a_stop_command_may_fail_only_after_a_crash(kind, stop, has_crashed, mus
         ("oneshot", "ExecStop", os.CLD_EXITED, 1, True),
     ],
 )
-def test_a_crash_during_the_stop_excuses_only_what_needs_the_daemon(kind, key, code, status, must_succeed):
+def test_after_a_crash_during_the_stop_only_commands_that_need_the_daemon_may_fail(
+    kind, key, code, status, must_succeed
+):
     state = defaultdict(str, Type=kind, RemainAfterExit="yes", Result="exit-code")
     state |= {"ExecMainCode": str(code), "ExecMainStatus": str(status)}
     state[key] = command("ask", "exited ; status=2")
@@ -144,7 +146,7 @@ def test_a_container_stuck_while_stopping_is_checked_by_its_process(monkeypatch,
 
 
 @pytest.mark.parametrize(("kind", "must_succeed"), [("simple", False), ("oneshot", True)])
-def test_a_kill_excuses_only_the_stop_command_of_a_daemon(kind, must_succeed):
+def test_after_a_kill_only_the_stop_command_of_a_daemon_may_fail(kind, must_succeed):
     state = defaultdict(str, Type=kind, RemainAfterExit="yes", ExecStop=command("ask", "exited ; status=7"))
     assert pending_commands_of(state, was_killed=True).must_succeed is must_succeed
     assert (

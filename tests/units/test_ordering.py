@@ -70,7 +70,7 @@ def test_after_is_suggested_only_without_a_cycle(node, relation, before):
     assert ("After=" in add(node, "a b")[1]) == (not before)
 
 
-def test_a_part_belongs_to_one_role(node):
+def test_a_unit_that_is_part_of_one_service_cannot_be_added_to_another_role(node):
     node.properties = NFS
     assert f"{node.folder}/mountd.service.d/zz-polity.conf" in node.add("service", "add", "nfs")
     assert "mountd.service already belongs to the role nfs" in add(node, "mountd")[1]

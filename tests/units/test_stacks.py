@@ -224,7 +224,7 @@ def test_a_one_off_container_may_exit_but_a_server_may_not(docker, members, endi
     assert bool(members.observe(SHOP, unit()).lost) is is_crash
 
 
-def test_a_clean_exit_is_a_crash_after_a_signal_or_of_the_last_container(docker, members):
+def test_a_container_exit_counts_as_a_crash_if_it_was_signalled_or_was_the_last_one_running(docker, members):
     docker.put("web", "exited")
     assert members.observe(SHOP, unit()).lost == "no container of shop.service runs"
     docker.put("web")

@@ -275,7 +275,7 @@ def test_a_key_from_a_previous_login_does_not_prevent_a_failover(monkeypatch):
     assert site.writers == ["b"]
 
 
-def test_a_key_that_appears_during_the_confirmation_is_removed_before_the_start(monkeypatch):
+def test_a_key_registered_while_the_role_is_being_confirmed_is_removed_before_the_start(monkeypatch):
     site = _Site(monkeypatch)
     late_registrations = [("sg_persist", "--out", "--register-ignore", "--param-sark=0x1", "/dev/sda")]
 

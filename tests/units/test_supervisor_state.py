@@ -44,7 +44,7 @@ def listener(name):
     return control._listen(SERVICE, name, 0o600)
 
 
-def test_any_user_can_read_the_record_while_a_request_is_pending(unit):
+def test_any_user_can_read_the_supervisor_state_while_a_request_is_pending(unit):
     unit["StatusText"] = RUNS
     end = supervisor()
     end.start(print)
@@ -119,7 +119,7 @@ def test_the_blocked_state_outlives_its_supervisor_until_the_next_one_starts(uni
         Record(None, "waits for the voters: no quorum"),
     ],
 )
-def test_the_status_text_of_an_earlier_release_is_converted_to_a_record(unit, record):
+def test_the_status_text_of_an_earlier_release_is_converted_to_a_supervisor_state(unit, record):
     unit["StatusText"] = record.text
     assert state_of(SERVICE).record == record
 
@@ -135,7 +135,7 @@ def test_the_status_text_of_an_earlier_release_is_converted_to_a_record(unit, re
         (SerfError("Serf is down"), Mode.RUNNING, False),
     ],
 )
-def test_a_pin_is_read_from_the_record_only_if_the_voters_are_unavailable(
+def test_a_pin_is_read_from_the_supervisor_state_only_if_the_voters_are_unavailable(
     monkeypatch, voters, mode, is_refused
 ):
     monkeypatch.setattr(supervisor_state, "_pin_to_this_node", Mock(side_effect=[voters]))

@@ -62,7 +62,7 @@ def test_a_standby_that_moved_back_in_the_queue_keeps_only_its_new_entry(cluster
     assert [place.node for place in merged_places(cluster.session("n3"), "web", soon())] == ["n4", "n2"]
 
 
-def test_a_missed_note_about_a_running_resource_counts_until_it_is_withdrawn(cluster):
+def test_a_report_of_a_running_resource_that_this_voter_missed_applies_until_it_is_withdrawn(cluster):
     note = UnfitNote("n2", f"{STILL_HERE}web.service", 2)
     n3 = cluster.session("n3")
     n3.holders()
@@ -76,6 +76,6 @@ def test_a_missed_note_about_a_running_resource_counts_until_it_is_withdrawn(clu
 
 
 @pytest.mark.parametrize("seat", ["web", "web#2"])
-def test_a_service_is_recognised_although_this_voter_has_missed_its_record(cluster, seat):
+def test_a_service_is_recognised_although_this_voter_has_missed_its_usage_record(cluster, seat):
     n3 = cluster.session("n3")
     assert read_use_view(n3, seat, n3.tenure_of(seat), soon()).is_service(seat)

@@ -57,7 +57,7 @@ STANDBYS = {
 
 
 @pytest.mark.parametrize(("given", "state", "is_waiting"), STANDBYS.values(), ids=STANDBYS)
-def test_the_eligibility_of_a_standby(given, state, is_waiting):
+def test_a_standby_gets_the_expected_eligibility_state(given, state, is_waiting):
     assert standby(given, "db", "n2").state.value == state
     assert waiting(given, "db") == (["n2"] if is_waiting else [])
 
@@ -89,7 +89,7 @@ PROGRESS = {
 
 
 @pytest.mark.parametrize(("given", "state", "node"), PROGRESS.values(), ids=PROGRESS)
-def test_the_progress_of_a_service(given, state, node):
+def test_the_progress_of_a_service_has_the_expected_state_and_node(given, state, node):
     found = progress(given, "db")
     assert (found.state.value, found.node) == (state, node)
 

@@ -82,7 +82,7 @@ def delta(base, data, *, chosen=False):
     return m.Delta(ATTEMPT, electorate_codec.digest(base), electorate_codec.digest(data), change, chosen)
 
 
-def test_a_delta_completes_a_record_if_the_voter_holds_its_base(ledger):
+def test_a_delta_completes_a_voter_list_if_the_voter_holds_its_base(ledger):
     base = found(ledger)
     data = next_record(base)
     assert len(electorate_codec.pages(data)) > 3
@@ -133,7 +133,7 @@ def check_refused(ledger, data):
     assert ledger.me().epoch == 0
 
 
-def test_a_record_that_cannot_be_decoded_is_not_accepted(ledger):
+def test_a_voter_list_that_cannot_be_decoded_is_not_accepted(ledger):
     """Otherwise the record could be chosen with this voter's vote, and the voter could never enter it."""
     whole = record()
     assert whole[1] == electorate_codec.RECORD_VERSION
@@ -153,7 +153,7 @@ def test_a_record_that_cannot_be_decoded_is_not_accepted(ledger):
         assert refusal.reason == m.NO_RECORD
 
 
-def test_a_bootstrap_is_accepted_once_its_record_is_complete(ledger):
+def test_a_bootstrap_is_accepted_once_its_voter_list_is_complete(ledger):
     data = record(me=ledger.me().voter)
     accept = m.Accept(
         ATTEMPT, NO_POLITY, 0, ELECTORATE, ballot(1), Tenure(1, electorate_codec.digest(data).hex(), POLITY)
@@ -167,13 +167,13 @@ def test_a_bootstrap_is_accepted_once_its_record_is_complete(ledger):
     assert (state.accepted, state.epoch) == (ballot(1), 0)
 
 
-def test_a_record_is_not_adopted_before_it_is_chosen(ledger):
+def test_a_voter_list_is_not_adopted_before_it_is_chosen(ledger):
     holding = offer_all(ledger, offers(record(me=ledger.me().voter)))
     assert (holding.complete, holding.epoch, holding.digest) == (True, 0, b"")
     assert ledger.me().polity == NO_POLITY
 
 
-def test_a_chosen_record_is_adopted_when_it_is_complete(ledger):
+def test_a_chosen_voter_list_is_adopted_when_it_is_complete(ledger):
     data = record(me=ledger.me().voter)
     for message in offers(data, chosen=True)[:-1]:
         assert ask(ledger, message)[3:-1] == (0, b"", False)
@@ -181,14 +181,14 @@ def test_a_chosen_record_is_adopted_when_it_is_complete(ledger):
     assert ledger.me()[:4] == (ledger.me().voter, POLITY, 1, electorate_codec.digest(data))
 
 
-def test_any_page_can_say_that_a_complete_record_was_chosen(ledger):
+def test_any_page_can_say_that_a_complete_voter_list_was_chosen(ledger):
     data = record()
     offer_all(ledger, offers(data))
     holding = ask(ledger, offers(data, chosen=True)[1])
     assert holding[2:-1] == (POLITY, 1, electorate_codec.digest(data), True)
 
 
-def test_after_accepting_another_bootstrap_a_voter_adopts_only_a_record_that_lists_it(
+def test_after_accepting_another_bootstrap_a_voter_adopts_only_a_voter_list_that_includes_it(
     ledger,
 ):
     """The other bootstrap may already be decided, if only this voter's reply is missing."""
@@ -204,7 +204,7 @@ def test_after_accepting_another_bootstrap_a_voter_adopts_only_a_record_that_lis
     ("polity", "epoch", "enters"),
     [(POLITY, 7, True), (POLITY, 9, True), (POLITY, 5, False), (POLITY, 3, False), (b"polity-2", 7, False)],
 )
-def test_a_voter_adopts_only_newer_records_of_its_cluster(ledger, polity, epoch, enters):
+def test_a_voter_adopts_only_newer_voter_lists_of_its_cluster(ledger, polity, epoch, enters):
     first = record(epoch=5)
     offer_all(ledger, offers(first, chosen=True))
     other = record(polity=polity, epoch=epoch, size=13)
@@ -219,7 +219,7 @@ def test_a_voter_adopts_only_newer_records_of_its_cluster(ledger, polity, epoch,
     assert tuple(ledger.me()[1:4]) == now
 
 
-def test_a_record_can_be_fetched_by_digest_or_as_the_current_one(ledger):
+def test_a_voter_list_can_be_fetched_by_digest_or_as_the_current_one(ledger):
     data = found(ledger)
     other = record(epoch=3, size=20)
     offer_all(ledger, offers(other))
@@ -238,7 +238,7 @@ def test_a_record_can_be_fetched_by_digest_or_as_the_current_one(ledger):
         assert got == expected
 
 
-def test_no_page_is_sent_of_an_incomplete_record(ledger):
+def test_no_page_is_sent_of_an_incomplete_voter_list(ledger):
     voter = ledger.me().voter
     nothing = m.Page(ATTEMPT, voter, NO_POLITY, 0, b"", 0, 0, b"", ledger.me().serial)
     assert ask(ledger, m.Fetch(ATTEMPT, b"", 0)) == nothing
@@ -287,7 +287,7 @@ def accept_of(cluster: Cluster, record: Electorate, proposed: Electorate) -> m.R
         lambda r: r.joint_with(voter_set(4, 5, 6))._replace(polity=b"polity-2"),
     ],
 )
-def test_a_voter_accepts_only_a_record_that_follows_its_own(
+def test_a_voter_accepts_only_a_voter_list_that_follows_its_own(
     bend: Callable[[Electorate], Electorate],
 ) -> None:
     lax = QuorumPercentage(0.5, 1)

@@ -263,7 +263,7 @@ def test_a_message_about_several_roles_is_refused_in_another_epoch(ledger):
     assert ledger.roles() == []
 
 
-def test_a_batch_message_has_at_least_one_role_and_never_the_voter_record(ledger):
+def test_a_batch_message_has_at_least_one_role_and_never_the_voter_list(ledger):
     found(ledger)
     for roles in ((), (ELECTORATE,), ("a", ELECTORATE)):
         for message in prepare_and_accept(roles):
@@ -378,7 +378,7 @@ def test_roles_are_listed_only_for_the_voters_own_epoch(ledger, polity, epoch, r
     assert refusal.reason == reason
 
 
-def test_ballots_are_listed_with_leases_and_the_promise_for_the_voter_record(ledger):
+def test_ballots_are_listed_with_leases_and_the_promise_for_the_voter_list(ledger):
     found(ledger)
     promise(ledger, ELECTORATE, 9)
     ask(ledger, m.Renew(ATTEMPT, POLITY, 1, "r05", "n1", 1, 60))

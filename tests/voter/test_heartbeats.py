@@ -73,7 +73,7 @@ def hand_on(ledger, lasts_s, epoch=2):
 # What is kept
 
 
-def test_a_heartbeat_is_accepted_only_once_the_ledger_covers_it(agent, hook):
+def test_a_heartbeat_is_accepted_only_once_its_lease_is_registered_in_the_ledger(agent, hook):
     assert agent.heartbeat(JOB, OTHER) == [False, False]
     agent.save_due()
     assert agent.heartbeat(JOB, JOB._replace(role="new"), OTHER) == [True, False, True]
@@ -81,7 +81,7 @@ def test_a_heartbeat_is_accepted_only_once_the_ledger_covers_it(agent, hook):
     assert (hook.has_heartbeats("job"), hook.has_heartbeats("new")) == (True, False)
 
 
-def test_heartbeats_write_to_the_ledger_only_to_raise_the_bound(agent, machine, path):
+def test_heartbeats_write_to_the_ledger_only_to_raise_the_expiry_bound(agent, machine, path):
     agent.keep(JOB)
     writes = 0
     for _ in range(40):
@@ -93,7 +93,7 @@ def test_heartbeats_write_to_the_ledger_only_to_raise_the_bound(agent, machine, 
     assert writes == 3
 
 
-def test_heartbeats_continue_on_a_hung_disk_until_the_bound_expires(agent, machine):
+def test_heartbeats_continue_on_a_hung_disk_until_the_expiry_bound_expires(agent, machine):
     agent.keep(JOB)
     kept_s = 0
     while agent.heartbeat(JOB) == [True] and kept_s < 100:
@@ -145,7 +145,7 @@ def test_no_heartbeat_is_accepted_in_another_epoch_or_a_joint_one(agent, hook):
     assert agent.heartbeat(JOB, epoch=3) == [True]
 
 
-def test_a_lease_note_requested_before_a_voter_change_is_not_written_during_it(agent, hook):
+def test_a_heartbeat_lease_requested_before_a_voter_change_is_not_registered_during_it(agent, hook):
     agent.heartbeat(JOB)
     enter(hook, 2)
     agent.save_due()
@@ -180,7 +180,7 @@ def test_the_agent_counts_a_lease_from_the_last_heartbeat_and_a_hook_from_now(ag
         assert ledger.lease("other") == (None, 0, 0, 0)
 
 
-def test_without_the_agent_a_lease_ends_with_the_bound(agent, hook, machine):
+def test_without_the_agent_a_lease_ends_with_the_expiry_bound(agent, hook, machine):
     agent.keep(JOB)
     machine.now_s += BOUND_S - 3
     assert hook.lease("job").left_s == 3
@@ -188,7 +188,7 @@ def test_without_the_agent_a_lease_ends_with_the_bound(agent, hook, machine):
     assert (hook.lease("job"), hook.running_leases()) == (("n1", 3, 0, 0), [])
 
 
-def test_a_lease_note_does_not_hide_a_renewal(agent, hook, machine):
+def test_a_registered_heartbeat_lease_does_not_hide_a_renewal(agent, hook, machine):
     agent.keep(JOB)
     machine.now_s += 8
     ask(hook, renew("n1", 3, 10))
@@ -200,7 +200,7 @@ def test_a_lease_note_does_not_hide_a_renewal(agent, hook, machine):
 # How a lease ends
 
 
-def test_an_expired_lease_is_stored_as_a_row_and_the_last_one_removes_the_bound(agent, hook, machine):
+def test_an_expired_lease_is_stored_as_a_row_and_the_last_one_removes_the_expiry_bound(agent, hook, machine):
     agent.keep(JOB, OTHER)
     machine.now_s += 3.5
     assert (agent.save_due(), agent.ended) == (0.5, [])
@@ -213,7 +213,7 @@ def test_an_expired_lease_is_stored_as_a_row_and_the_last_one_removes_the_bound(
     assert (hook.lease("job"), hook.noted_leases()) == (("n1", 3, 0, 0), ([], 0))
 
 
-def test_a_released_role_loses_its_note(agent, hook):
+def test_the_heartbeat_lease_of_a_released_role_is_unregistered(agent, hook):
     agent.keep(JOB)
     with hook.transaction("job") as transaction:
         vacancy = Tenure(4, None, b"claim--1", released=True)
@@ -244,7 +244,7 @@ def test_a_stopping_agent_stores_its_leases_as_ordinary_rows(agent, hook, machin
     assert agent.heartbeat(JOB) == [False]
 
 
-def test_no_heartbeat_is_accepted_while_its_note_is_being_deleted(agent, machine, monkeypatch):
+def test_no_heartbeat_is_accepted_while_its_lease_is_being_unregistered(agent, machine, monkeypatch):
     agent.keep(JOB)
     machine.now_s += 10
     change_notes, during = agent.writer.change_notes, []
@@ -291,7 +291,7 @@ def fail(*_):
 
 
 @pytest.mark.parametrize(("down_s", "left_s"), [(1, 10), (BOUND_S - 3, 3), (BOUND_S, 0)])
-def test_after_a_crash_a_lease_counts_as_just_renewed_within_the_bound(
+def test_after_a_crash_a_lease_counts_as_just_renewed_within_the_expiry_bound(
     agent, start_agent, machine, down_s, left_s
 ):
     agent.keep(JOB)
@@ -323,7 +323,7 @@ def test_repeated_agent_crashes_extend_an_unresponsive_holders_lease_only_once(a
     assert left_s == [10, 6, 2, 0]
 
 
-def test_aging_keeps_the_note_and_the_real_lease_under_the_bound(agent, hook, machine):
+def test_aging_keeps_both_the_heartbeat_lease_and_the_carried_over_lease(agent, hook, machine):
     hand_on(hook, 64, epoch=1)
     agent.keep(JOB._replace(left_ms=60_000))
     machine.now_s += 61
@@ -335,14 +335,14 @@ def test_aging_keeps_the_note_and_the_real_lease_under_the_bound(agent, hook, ma
 # Changes of the voters
 
 
-def test_a_lease_carried_over_by_a_voter_change_replaces_the_bound(agent, hook):
+def test_a_lease_carried_over_by_a_voter_change_replaces_the_expiry_bound(agent, hook):
     agent.keep(JOB)
     enter(hook, 2)
     hand_on(hook, 12)
     assert (agent.ledger.lease("other").older_s, bound_s(hook)) == (12, 12)
 
 
-def test_a_lease_carried_over_by_a_voter_change_survives_a_temporary_bound(agent, hook, machine):
+def test_a_lease_carried_over_by_a_voter_change_survives_a_temporary_expiry_bound(agent, hook, machine):
     enter(hook, 2)
     hand_on(hook, 30)
     enter(hook, 3)
@@ -356,7 +356,7 @@ def test_a_lease_carried_over_by_a_voter_change_survives_a_temporary_bound(agent
     assert (hook.lease("other").older_s, bound_s(hook)) == (20, 20)
 
 
-def test_a_new_voter_waits_for_the_bound_and_inherits_no_term(agent, hook, machine):
+def test_a_new_voter_waits_for_the_expiry_bound_and_inherits_no_term(agent, hook, machine):
     agent.keep(JOB)
     with hook.transaction(ELECTORATE) as transaction:
         transaction.become(VoterIdentity(b"voter--2", NO_POLITY, 0, b""), b"", {})
@@ -366,7 +366,7 @@ def test_a_new_voter_waits_for_the_bound_and_inherits_no_term(agent, hook, machi
     assert agent.ledger.lease("job") == (None, 0, 0, BOUND_S - 10)
 
 
-def test_a_lease_whose_note_another_process_has_deleted_is_not_kept(agent, hook):
+def test_a_heartbeat_lease_that_another_process_has_unregistered_is_not_kept(agent, hook):
     agent.keep(JOB)
     with hook.transaction(ELECTORATE) as transaction:
         transaction.become(transaction.me._replace(voter=b"voter--2"), b"", {})
@@ -406,7 +406,9 @@ def test_a_second_agent_accepts_heartbeats_only_after_the_first_has_stopped(run_
     assert not any(verdicts(first, JOB))
 
 
-def test_an_agent_that_could_not_delete_its_notes_no_longer_trusts_its_memory(run_agent, hook, monkeypatch):
+def test_an_agent_that_could_not_unregister_its_leases_no_longer_trusts_its_memory(
+    run_agent, hook, monkeypatch
+):
     voter, stop, thread = run_agent()
     await_kept(voter)
     monkeypatch.setattr(Ledger, "change_notes", fail)
@@ -440,7 +442,7 @@ print(json.dumps([*shown, sys.modules["polity_cli"].__file__]))
 
 @pytest.mark.slow
 @pytest.mark.parametrize("release", BEFORE_STATUS)
-def test_an_earlier_version_reports_the_bound_and_preserves_the_notes(
+def test_an_earlier_version_reports_the_expiry_bound_and_preserves_registered_heartbeat_leases(
     start_agent, hook, path, tmp_path, monkeypatch, release
 ):
     """The reboot makes each version rewrite the rows in its own way."""

@@ -63,7 +63,7 @@ def test_temporary_container_identifiers_are_ignored(db3, hardware, mounted):
     assert db3.copy_error() is None
 
 
-def test_a_damaged_record_is_rewritten(db3, hardware):
+def test_a_damaged_identity_file_is_rewritten(db3, hardware):
     with open(db3.path, "wb") as file:
         file.write(b"host=\xff\n\0")
     db3.follow()

@@ -218,7 +218,7 @@ def test_an_idle_voter_records_that_a_lease_has_expired(machine, shows_boot):
     assert machine.ledger.lease("job")[:2] == ("n1", 3), "a run is deposed only if it has had a lease"
 
 
-def test_a_long_lease_ends_on_time_in_spite_of_records_and_reboots(machine):
+def test_a_long_lease_expires_on_time_despite_repeated_aging_and_reboots(machine):
     ask(machine.ledger, renew("n1", 3, 600))
     for _ in range(3):
         for _ in range(2):
@@ -255,7 +255,7 @@ def test_aging_does_not_expire_a_lease_that_was_renewed_concurrently(machine, mo
     assert machine.left_s() == (41, 3)
 
 
-def test_recording_does_not_wait_for_another_writer_but_a_renewal_does(machine):
+def test_aging_leases_does_not_wait_for_another_writer_but_a_renewal_does(machine):
     machine.uptime_s += 45
     with closing(sqlite3.connect(machine.ledger.path, check_same_thread=False)) as other:
         other.execute("BEGIN IMMEDIATE")

@@ -83,7 +83,7 @@ class Oops(Exception):
     pass
 
 
-def test_registers_are_changed_as_they_are_under_the_lock(path):
+def test_a_register_change_sees_what_another_process_wrote_before_the_lock_was_taken(path):
     """Another process may change them after they were read."""
     ledger, other = open_ledger(path), open_ledger(path)
     promise(other, "b", 3)
@@ -152,7 +152,7 @@ def test_roles_are_listed_in_byte_order(roles, limit):
             ledger.close()
 
 
-def test_the_adopted_voter_record_is_saved(ledger):
+def test_the_adopted_voter_list_is_saved(ledger):
     voter = ledger.me().voter
     with ledger.transaction(ELECTORATE) as transaction:
         transaction.enter(transaction.me._replace(polity=POLITY, epoch=7, digest=DIGEST))
@@ -267,7 +267,7 @@ def test_a_vote_for_a_forgotten_role_is_deleted_with_the_role() -> None:
 # The serial
 
 
-def test_only_a_transaction_with_changes_increases_the_serial(ledger):
+def test_only_a_transaction_with_changes_increases_the_serial_number(ledger):
     assert ledger.me().serial == 0
     promise(ledger, "leader", 3)
     first = ledger.me().serial
@@ -291,7 +291,7 @@ def test_only_a_transaction_with_changes_increases_the_serial(ledger):
     assert ledger.me().serial == second, "the change was rolled back"
 
 
-def test_the_highest_serial_of_each_voter_is_remembered(ledger):
+def test_the_highest_serial_number_of_each_voter_is_remembered(ledger):
     assert ledger.known_serials() == {}
     ledger.remember({("n1", b"voter--1"): 5, ("n2", b"voter--2"): ROLLED_BACK})
     ledger.remember({("n1", b"voter--1"): 4, ("n2", b"voter--2"): 9, ("n3", b"voter--1"): 1})
@@ -311,7 +311,7 @@ def copy_of(ledger, path):
     return open_ledger(path)
 
 
-def test_a_query_with_a_known_serial_proves_nothing(path):
+def test_a_query_with_a_known_serial_number_does_not_indicate_a_rollback(path):
     ledger = open_ledger(path)
     shown = [0]
     for number in range(1, 50):
@@ -322,7 +322,7 @@ def test_a_query_with_a_known_serial_proves_nothing(path):
     assert not ledger.is_rolled_back(b"")
 
 
-def test_a_query_with_a_lost_serial_proves_a_rollback(path, tmp_path):
+def test_a_query_with_a_lost_serial_number_proves_a_rollback(path, tmp_path):
     ledger = open_ledger(path)
     promise(ledger, "leader", 1)
     old = copy_of(ledger, tmp_path / "old")
@@ -338,20 +338,20 @@ def test_a_query_with_a_lost_serial_proves_a_rollback(path, tmp_path):
     assert not ledger.is_rolled_back(serial_entries(ledger, lost)), "the newer ledger is not affected"
 
 
-def test_a_query_with_a_higher_serial_proves_a_rollback(path):
+def test_a_query_with_a_higher_serial_number_proves_a_rollback(path):
     ledger = open_ledger(path)
     promise(ledger, "leader", 1)
     assert ledger.is_rolled_back(serial_entries(ledger, ledger.me().serial, ledger.me().serial + 1))
 
 
-def test_serials_for_other_voters_are_ignored(path):
+def test_serial_numbers_for_other_voters_are_ignored(path):
     ledger = open_ledger(path)
     promise(ledger, "leader", 1)
     assert not ledger.is_rolled_back(serial_entries(ledger, 2**60, node="node-2"))
     assert not ledger.is_rolled_back(serial_entry((NODE, b"voter--9"), 2**60))
 
 
-def test_a_serial_older_than_the_kept_serials_proves_nothing(path, monkeypatch):
+def test_a_serial_number_older_than_the_kept_serial_numbers_does_not_indicate_a_rollback(path, monkeypatch):
     monkeypatch.setattr("polity_cli.voter.ledger._KEPT_SERIALS", 5)
     monkeypatch.setattr("polity_cli.voter.ledger._STEP_BYTES", 0)
     monkeypatch.setattr("polity_cli.voter.ledger.os.urandom", lambda count: (63).to_bytes(1))
@@ -365,7 +365,7 @@ def test_a_serial_older_than_the_kept_serials_proves_nothing(path, monkeypatch):
     assert ledger.is_rolled_back(serial_entries(ledger, 64 * 4 + 1))
 
 
-def test_deleting_old_serials_during_the_check_proves_nothing(path, monkeypatch):
+def test_deleting_old_serial_numbers_during_the_check_does_not_indicate_a_rollback(path, monkeypatch):
     ledger, serials = open_ledger(path), []
     for number in range(1, 9):
         promise(ledger, "leader", number)

@@ -68,7 +68,7 @@ def test_a_bootstrap_and_a_query_about_local_commands_are_answered(node):
     assert not node.behind
 
 
-def test_a_node_that_lacks_the_record_answers_because_it_may_be_a_voter(node):
+def test_a_node_that_lacks_the_voter_list_answers_because_it_may_be_a_voter(node):
     assert node.answers(PREPARE)
     node.answers_offer(OTHERS)
     assert node.answers(PREPARE._replace(epoch=2))

@@ -39,7 +39,7 @@ def test_after_a_wrong_number_of_pages_the_right_pages_can_follow(ledger):
     assert offer_all(ledger, messages).complete
 
 
-def test_pages_of_two_records_may_alternate(ledger):
+def test_interleaved_pages_of_two_voter_lists_are_reassembled(ledger):
     one, two = offers(record(epoch=1)), offers(record(epoch=3))
     for pair in zip(one[:-1], two[:-1], strict=True):
         assert not offer_all(ledger, list(pair)).complete
@@ -48,7 +48,7 @@ def test_pages_of_two_records_may_alternate(ledger):
     assert offer_all(ledger, two[-1:]).complete
 
 
-def test_pages_of_a_record_may_be_saved_in_any_order_and_twice(ledger):
+def test_pages_of_a_voter_list_may_be_saved_in_any_order_and_twice(ledger):
     order = [*range(len(PAGES)), 0, 1]
     random.Random(7).shuffle(order)
     missing = set(range(len(PAGES)))
@@ -77,7 +77,7 @@ def test_pages_of_another_size_replace_the_earlier_ones(ledger, size):
     assert ledger.record(DIGEST) == BIG_RECORD
 
 
-def test_a_record_can_be_read_in_the_transaction_that_completes_it(ledger):
+def test_a_voter_list_can_be_read_in_the_transaction_that_completes_it(ledger):
     with ledger.transaction(ELECTORATE) as transaction:
         for page, data in enumerate(PAGES):
             transaction.save_page(DIGEST, page, len(PAGES), data)

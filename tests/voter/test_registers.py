@@ -60,7 +60,7 @@ def prepare_to_end(ledger):
     return Tenure(3, offer(ledger, JOINT.completed(), chosen=False), b"a change", horizon.packed(ABOVE))
 
 
-def test_registers_below_the_horizon_read_as_vacant_and_are_deleted_with_the_next_record(ledger):
+def test_registers_below_the_horizon_read_as_vacant_and_are_deleted_with_the_next_voter_list(ledger):
     last = prepare_to_end(ledger)
     state = accept_in(ledger, 2, ELECTORATE, 30, last)
     assert (state.accepted, state.confirmed_ballot) == (ballot(30), ABOVE)

@@ -304,7 +304,7 @@ def test_an_overwritten_page_is_reported_as_damage(full_path, junk):
     assert damaged >= pages - 2
 
 
-def test_a_transaction_that_finds_damage_ends(full_path):
+def test_each_transaction_on_a_damaged_ledger_reports_the_damage(full_path):
     whole = Path(full_path).read_bytes()
     for page in range(3, len(whole) // 4096):
         overwrite(full_path, page * 4096, b"\xff" * 4096)
@@ -537,7 +537,7 @@ def test_a_ledger_can_be_created_after_a_full_disk(tmp_path, where):
 
 
 @as_root
-def test_a_disk_without_room_for_the_index_of_the_log_is_full(tmp_path):
+def test_no_room_for_the_sqlite_log_index_is_reported_as_a_full_disk(tmp_path):
     """SQLite calls this a disk I/O error."""
     with mounted(tmp_path / "disk", *SMALL) as folder:
         path = f"{folder}/x.ledger"
@@ -554,7 +554,7 @@ def test_a_disk_without_room_for_the_index_of_the_log_is_full(tmp_path):
 
 
 @as_root
-def test_a_disk_without_room_for_another_file_is_full(tmp_path):
+def test_no_room_for_another_file_is_reported_as_a_full_disk(tmp_path):
     with mounted(tmp_path / "disk", "-t", "tmpfs", "-o", "nr_inodes=3", "tmpfs") as folder:
         Path(f"{folder}/one").touch()
         Path(f"{folder}/two").touch()

@@ -100,7 +100,7 @@ def test_a_forgotten_role_wakes_a_watch_when_it_is_used_again(polity):
     assert ("forgotten", term, "n1") in iter(lambda: take(watch)[0], None)
 
 
-def test_since_continues_with_every_later_term_and_the_holders_address(polity):
+def test_the_since_argument_yields_every_later_term_with_the_holders_address(polity):
     cycle(polity, "past", 3)
     changes = list(islice(polity.watch("past", since={"past": 2}), 4))
     assert [(change.previous_term, change.term) for change in changes] == [(2, 3), (3, 4), (4, 5), (5, 6)]

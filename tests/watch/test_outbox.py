@@ -46,7 +46,7 @@ def test_a_change_is_pending_for_each_sink_until_it_is_delivered(path: Path) -> 
     assert outbox.polity == POLITY
 
 
-def test_only_newer_terms_are_added_each_with_the_term_before(path: Path) -> None:
+def test_only_newer_terms_are_added_and_each_change_has_its_previous_term(path: Path) -> None:
     outbox = Outbox(str(path), ("a",))
     assert add(outbox, "backup", 3)
     assert not add(outbox, "backup", 3)

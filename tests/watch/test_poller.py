@@ -265,7 +265,7 @@ def test_after_an_error_all_roles_are_queried(roles, caplog) -> None:
         until(lambda: len(made.seen()) == 4, "both changes")
 
 
-def test_readings_before_an_error_count(roles):
+def test_changes_read_before_an_error_are_still_reported(roles):
     roles.move(backup=1, primary=1)
     made = set_up(roles.ask)
     made.poller.poll()

@@ -78,7 +78,7 @@ def test_a_closed_pipe_is_noticed_without_writing(pipe: tuple[int, int]) -> None
         sink.deliver(change())
 
 
-def test_a_file_is_never_closed(tmp_path: Path) -> None:
+def test_a_sink_that_writes_to_a_file_is_not_reported_as_closed(tmp_path: Path) -> None:
     with (tmp_path / "file").open("w") as file:
         assert not LineSink(file.fileno(), line_of).is_closed()
 

@@ -140,7 +140,7 @@ def test_a_message_that_is_too_long_is_not_encoded(message: m.Message | m.Reply,
 
 
 @given(st.binary(max_size=3 * codec.RESPONSE_BYTES))
-def test_random_bytes_are_garbled(data: bytes) -> None:
+def test_random_bytes_are_rejected_as_garbled(data: bytes) -> None:
     assert only_garbled(data)
 
 
@@ -151,12 +151,12 @@ def test_random_bytes_are_garbled(data: bytes) -> None:
         lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
     )
 )
-def test_msgpack_of_anything_else_is_garbled(value: object) -> None:
+def test_msgpack_of_anything_else_is_rejected_as_garbled(value: object) -> None:
     assert only_garbled(msgpack.packb(value))
     assert only_garbled(packed(codec.VERSION, value))
 
 
-def test_a_message_cut_short_at_any_byte_is_garbled() -> None:
+def test_a_message_cut_short_at_any_byte_is_rejected_as_garbled() -> None:
     for whole in SAMPLES:
         assert all(only_garbled(whole[:size]) for size in range(len(whole)))
 
@@ -239,17 +239,17 @@ def test_every_field_is_checked(kind: type) -> None:
         m.Offer(ID, DIGEST, 0, 1, b"x" * (codec.PAGE_BYTES + 1), False),
     ],
 )
-def test_absurd_numbers_and_names_are_garbled(message: m.Message | m.Reply) -> None:
+def test_absurd_numbers_and_names_are_rejected_as_garbled(message: m.Message | m.Reply) -> None:
     assert only_garbled(codec.encode(message))
 
 
 @pytest.mark.parametrize("kind", [0, 18, 32, 43, -1, 2**40, True, None, "1", [1], {}])
-def test_an_unknown_kind_is_garbled(kind: object) -> None:
+def test_an_unknown_kind_is_rejected_as_garbled(kind: object) -> None:
     assert only_garbled(packed(codec.VERSION, kind, ID, ID, 1, "r"))
 
 
 @pytest.mark.parametrize("kind", ALL_KINDS)
-def test_a_field_too_many_or_too_few_is_garbled(kind: type) -> None:
+def test_a_field_too_many_or_too_few_is_rejected_as_garbled(kind: type) -> None:
     fields = msgpack.unpackb(codec.encode(LARGEST[kind]))
     assert only_garbled(packed(*fields, None))
     assert only_garbled(packed(*fields[:-1]))
@@ -305,7 +305,7 @@ def test_the_no_check_entry_is_sent_in_every_attempt_however_many_voters_there_a
 @pytest.mark.parametrize(
     "serial_entries", [b"", b"x" * (SERIAL_ENTRY_BYTES + 1), "x" * SERIAL_ENTRY_BYTES, [], None, 16]
 )
-def test_invalid_serial_entries_are_garbled(serial_entries: object) -> None:
+def test_invalid_serial_entries_are_rejected_as_garbled(serial_entries: object) -> None:
     query = m.Fetch(ID, DIGEST, 1)
     with pytest.raises(codec.Garbled):
         codec.decode_message(packed(codec.VERSION, 7, *query, serial_entries))

@@ -30,7 +30,7 @@ def named_in_full(size: int) -> VoterSet:
 
 
 @given(some.records())
-def test_a_record_round_trips(record: Electorate) -> None:
+def test_a_voter_list_round_trips(record: Electorate) -> None:
     back = electorate_codec.decode_record(electorate_codec.encode_record(record))
     assert back == record
     assert all(
@@ -41,7 +41,7 @@ def test_a_record_round_trips(record: Electorate) -> None:
 
 @pytest.mark.slow
 @given(some.records(), some.records())
-def test_two_records_have_one_digest_only_if_they_are_equal(one: Electorate, two: Electorate) -> None:
+def test_two_voter_lists_have_one_digest_only_if_they_are_equal(one: Electorate, two: Electorate) -> None:
     digests = [electorate_codec.digest(electorate_codec.encode_record(record)) for record in (one, two)]
     assert (digests[0] == digests[1]) == (one == two)
     assert {len(digest) for digest in digests} == {codec.DIGEST_BYTES}
@@ -60,7 +60,7 @@ def test_two_records_have_one_digest_only_if_they_are_equal(one: Electorate, two
     ],
     ids=["100 voters", "100 voters, joint", "255 voters, joint"],
 )
-def test_the_record_of_many_voters_with_the_longest_names_travels_in_pages(record: Electorate) -> None:
+def test_the_voter_list_of_many_voters_with_the_longest_names_travels_in_pages(record: Electorate) -> None:
     data = electorate_codec.encode_record(record)
     pages = electorate_codec.pages(data)
     assert 1 < len(pages) <= codec.MAX_PAGES
@@ -76,7 +76,7 @@ def test_the_record_of_many_voters_with_the_longest_names_travels_in_pages(recor
     )
 
 
-def test_a_small_record_has_one_page_and_a_missing_record_has_none() -> None:
+def test_a_small_voter_list_has_one_page_and_a_missing_voter_list_has_none() -> None:
     data = electorate_codec.encode_record(Electorate(ID, 1, (voter_set(5),)))
     assert electorate_codec.pages(data) == [data]
     assert electorate_codec.pages(b"") == []
@@ -104,7 +104,7 @@ def test_a_small_record_has_one_page_and_a_missing_record_has_none() -> None:
         (Electorate(ID, 1, (voter_set(3), voter_set(3), voter_set(3))), "array"),
     ],
 )
-def test_an_invalid_record_is_neither_encoded_nor_decoded(record: Electorate, why: str) -> None:
+def test_an_invalid_voter_list_is_neither_encoded_nor_decoded(record: Electorate, why: str) -> None:
     voter_sets = [
         [[[e.voter, e.node] for e in voter_set.voters], voter_set.rule.millionths, voter_set.rule.min_votes]
         for voter_set in record.voter_sets
@@ -117,7 +117,7 @@ def test_an_invalid_record_is_neither_encoded_nor_decoded(record: Electorate, wh
         electorate_codec.encode_record(record)
 
 
-def test_a_record_has_one_encoding_only() -> None:
+def test_a_voter_list_has_one_encoding_only() -> None:
     """With a second encoding, one record would have two digests."""
     record = Electorate(ID, 1, (voter_set(3),))
     data = electorate_codec.encode_record(record)
@@ -129,7 +129,9 @@ def test_a_record_has_one_encoding_only() -> None:
 
 
 @given(some.records(), st.randoms(use_true_random=False))
-def test_a_mutated_record_is_garbled_or_another_valid_record(record: Electorate, rng: random.Random) -> None:
+def test_a_mutated_voter_list_is_garbled_or_another_valid_voter_list(
+    record: Electorate, rng: random.Random
+) -> None:
     data = flip(electorate_codec.encode_record(record), rng)
     try:
         other = electorate_codec.decode_record(data)

@@ -27,7 +27,7 @@ def test_a_delta_restores_any_data(base: bytes, data: bytes) -> None:
 
 @pytest.mark.slow
 @given(some.records(), some.records())
-def test_a_delta_restores_any_record_from_any_other(base: Electorate, record: Electorate) -> None:
+def test_a_delta_restores_any_voter_list_from_any_other(base: Electorate, record: Electorate) -> None:
     old, new = electorate_codec.encode_record(base), electorate_codec.encode_record(record)
     made = electorate_codec.delta(old, new)
     if made is not None:
@@ -61,7 +61,7 @@ def test_a_change_of_a_hundred_voters_is_one_message_in_both_its_steps(
         assert apply(base, made) == record
 
 
-def test_there_is_no_delta_between_unrelated_records() -> None:
+def test_there_is_no_delta_between_unrelated_voter_lists() -> None:
     old, new = (Electorate(b"polity-1", 1, (voters(*numbers),)) for numbers in (range(30), range(30, 60)))
     longer = electorate_codec.encode_record(new).replace(b"x" * 40, b"y" * 40)
     assert electorate_codec.delta(electorate_codec.encode_record(old), longer) is None
@@ -88,13 +88,13 @@ BASE = b"0123456789"
         [None],
     ],
 )
-def test_an_invalid_delta_is_garbled(pieces: object) -> None:
+def test_an_invalid_delta_is_rejected_as_garbled(pieces: object) -> None:
     with pytest.raises(codec.Garbled, match="delta"):
         apply(BASE, msgpack.packb(pieces))
 
 
 @given(st.binary(max_size=codec.PAGE_BYTES))
-def test_any_bytes_are_a_delta_or_garbled(data: bytes) -> None:
+def test_any_bytes_are_decoded_as_a_delta_or_rejected_as_garbled(data: bytes) -> None:
     try:
         made = apply(BASE, data)
     except codec.Garbled:
@@ -102,7 +102,7 @@ def test_any_bytes_are_a_delta_or_garbled(data: bytes) -> None:
     assert len(made) <= codec.MAX_PAGES * codec.PAGE_BYTES
 
 
-def test_a_delta_with_a_result_that_is_too_long_is_garbled() -> None:
+def test_a_delta_with_a_result_that_is_too_long_is_rejected_as_garbled() -> None:
     base = b"x" * 70_000
     assert apply(base, msgpack.packb([[0, 70_000]])) == base
     with pytest.raises(codec.Garbled, match="too long"):

@@ -24,13 +24,13 @@ from tests.wire.samples import (
 
 
 @pytest.mark.parametrize("text", [b"\xff\xfe", b"\xed\xa0\x80", b"\xc0\x80", b"\xf5\x80\x80\x80"])
-def test_a_text_that_is_not_utf8_is_garbled(text: bytes) -> None:
+def test_a_text_that_is_not_utf8_is_rejected_as_garbled(text: bytes) -> None:
     whole = codec.encode(m.Read(ID, ID, 1, "r" * len(text)))
     assert whole.endswith(b"r" * len(text))
     assert only_garbled(whole[: -len(text)] + text)
 
 
-def test_nothing_may_follow_but_one_newline() -> None:
+def test_only_a_single_newline_may_follow_a_message() -> None:
     for whole in SAMPLES:
         assert decode(whole + b"\n") == decode(whole)
         for tail in (b"\n\n", b"\r\n", b" ", b"\0", b"\xc0", b"\n\0", whole):
@@ -63,7 +63,7 @@ def test_a_message_of_the_previous_version_is_refused_by_its_version() -> None:
 
 
 @pytest.mark.parametrize("version", [0, -1, True, 1.0, "1", b"1", None, [1]])
-def test_an_invalid_version_is_garbled(version: object) -> None:
+def test_an_invalid_version_is_rejected_as_garbled(version: object) -> None:
     for whole in (*SAMPLES, electorate_codec.encode_record(Electorate(ID, 1, (voter_set(3),)))):
         data = with_field(whole, (0,), version)
         for decoder in (codec.decode_message, codec.decode_reply, electorate_codec.decode_record):
@@ -72,7 +72,7 @@ def test_an_invalid_version_is_garbled(version: object) -> None:
             assert caught.type is codec.Garbled
 
 
-def test_a_message_with_a_non_minimal_header_is_garbled() -> None:
+def test_a_message_with_a_non_minimal_header_is_rejected_as_garbled() -> None:
     """msgpack can write the same array in several ways, and polity uses the shortest."""
     data = codec.encode(LARGEST[m.BallotList])
     assert 0x90 <= data[0] <= 0x9F

@@ -231,7 +231,7 @@ def test_a_traceback_is_found():
     assert claims(checkers.tracebacks({"db1": "up\n"})) == ""
 
 
-def test_a_seed_and_a_record_give_the_same_step_again():
+def test_a_step_is_reproducible_from_its_seed_and_from_its_json():
     for seed in range(500):
         step = draw_step(random.Random(seed), seen())
         assert step == draw_step(random.Random(seed), seen()) == Step.from_json(json.dumps(step))

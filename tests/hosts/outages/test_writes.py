@@ -52,7 +52,7 @@ def test_a_write_that_misses_its_disk_is_reported(records, place):
     assert findings == [f"W1: a write of dump on db1 is on {place} instead of the shared disk"]
 
 
-def test_a_record_may_be_read_before_its_journal_entry():
+def test_a_write_may_appear_on_disk_before_its_journal_entry():
     checker = WriteChecker()
     assert checker.check([], {SHARED: ["7"]}) == []
     assert checker.check([DUMP._replace(record="7")], {}) == []

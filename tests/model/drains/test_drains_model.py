@@ -24,5 +24,5 @@ def test_an_injected_bug_is_found(case: Case) -> None:
     assert any(step.endswith("succeeds") for step in result.trace)
 
 
-def test_every_bug_has_a_case() -> None:
+def test_every_injected_bug_has_a_test_case() -> None:
     assert [case.bug for case in BUGS] == list(Bug)

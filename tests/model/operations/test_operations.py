@@ -145,7 +145,7 @@ def test_nothing_is_missed_where_reads_and_endings_take_no_steps(case):
     assert len(without.ledgers) >= 10
 
 
-def test_reads_that_settle_too_much_are_noticed(monkeypatch):
+def test_the_checker_finds_injected_bugs_that_treat_an_undecided_read_as_decided(monkeypatch):
     space = OperationSpace(ONE_ELECTION, next(ONE_ELECTION.orders()))
     Search(space, traced=False).run()
     shown = {voter.register._replace(promised=ZERO) for voter in space.voters.items}

@@ -73,7 +73,7 @@ EMPTIED = across("3-1", "a recall of nothing", recall("R", 2))
 
 @pytest.mark.release
 @pytest.mark.parametrize("case", [ALONE, UNTIL, EMPTIED, TWO_WAYS], ids=lambda case: case.name)
-def test_no_reduction_hides_anything(case):
+def test_state_space_reductions_reach_the_same_results_with_fewer_states(case):
     for order in case.orders():
         full, reduced = reached(case, order, reduced=False), reached(case, order, reduced=True)
         assert _without_count(full) == _without_count(reduced)

@@ -16,7 +16,7 @@ def daemon():
     return int(subprocess.check_output(["sh", "-c", "setsid sleep 60 >&- & echo $!"]))
 
 
-def test_only_orphans_that_appear_after_the_last_sign_of_the_watchdog_are_killed():
+def test_only_orphans_that_appear_after_the_watchdog_was_last_seen_alive_are_killed():
     def work(pipe):  # in a child, because it adopts orphans for good
         orphans = Orphans(watchdog=0)
         unrelated = daemon()

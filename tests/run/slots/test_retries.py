@@ -44,7 +44,7 @@ def test_a_supervisor_that_loses_its_work_lock_gives_that_reason(monkeypatch) ->
     assert working._stop_if_lost_or_exiting(None, facts).lost == "its work lock is lost: it is vacant"
 
 
-def test_a_log_with_a_gap_proves_nothing() -> None:
+def test_a_gap_in_the_log_makes_the_outcome_of_an_attempt_unknown() -> None:
     """The failure may be that of a use that only a minority accepted, and the gap may hide the real one."""
     tenure = VACANT._replace(term=4, claim=b"claim--4", slot="7")
     failed = log(("7", reasons.KILLED))

@@ -186,7 +186,7 @@ def test_a_slot_used_by_another_schedule_counts_as_missed(cluster) -> None:
 
 @pytest.mark.parametrize("line", ["", "@daily", f"{','.join(map(str, range(0, 60, 2)))} * * * *"])
 @pytest.mark.parametrize("reason", ["", "nightly", "\N{SNOWMAN}" * 100])
-def test_the_note_fits_into_any_reason(line: str, reason: str) -> None:
+def test_a_reason_is_shortened_to_leave_room_for_the_job_identifier(line: str, reason: str) -> None:
     job = BACKUP._replace(line=line)
     stored = usable_reason(noted(job, reason))
     text, user = split_note(stored)

@@ -56,7 +56,7 @@ def test_heartbeats_do_not_delay_failover_after_a_power_cut():
     assert sum(by_heartbeats) <= sum(without)
 
 
-def test_the_ledger_note_of_a_dead_agent_does_not_prevent_its_standby_from_taking_over():
+def test_the_heartbeat_ledger_entry_of_a_dead_agent_does_not_keep_its_standby_from_taking_over():
     runs = service(1.0, "n0", 4), service(2.0, "n1", 4, seconds=0.1)
     faults = Incident(6.0, "n1", Kind.KILL_AGENT), Incident(8.0, "n0", Kind.CRASH)
     assert spans(simulate(0, with_agents(*runs, *faults, shape="5")).events)[1].began < 8.0 + 4 + 6

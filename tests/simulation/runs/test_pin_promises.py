@@ -79,7 +79,7 @@ def _pin(state, form):
         ("disk pin, partly started", ON, REFUSED, "but db.service is running there"),
     ],
 )
-def test_the_outcome_matches_what_the_node_does(state, form, expected, message):
+def test_the_outcome_of_a_pin_matches_the_state_of_the_node(state, form, expected, message):
     outcome, said = _pin(state, form)
     assert outcome == expected, said
     assert message in said

@@ -74,7 +74,7 @@ def test_resuming_or_pinning_to_another_node_is_refused_while_pinned():
     assert "is pinned to n1" in second_pin
 
 
-def test_an_earlier_supervisor_gets_no_request(monkeypatch):
+def test_a_disk_pin_is_refused_if_the_supervisor_runs_an_older_version(monkeypatch):
     shipped = Reporter.describe
     monkeypatch.setattr(Reporter, "describe", lambda self, can_pin_disk=False, **rest: shipped(self, **rest))
     done = _play(PAUSE, PIN)

@@ -127,7 +127,7 @@ def test_with_two_seats_free_the_second_waiter_does_not_wait_for_the_first():
     assert (last.node, last.role, last.at) == ("n3", f"{ROLE}#2", pytest.approx(10, abs=0.2))
 
 
-def test_a_dead_waiter_costs_one_turn():
+def test_a_dead_waiter_delays_the_next_waiter_by_one_turn():
     runs = [waiter(1, 0, 30, 2), waiter(2, 1, 8, 2), waiter(3, 2, 1, 2), waiter(4, 3, 1, 2)]
     last = play(runs, [Incident(6, "n2", Kind.KILL_BOTH)]).starts()[-1]
     assert last.node == "n3"

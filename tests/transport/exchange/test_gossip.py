@@ -29,9 +29,9 @@ def gossiped(*changes):
     return sent
 
 
-def test_only_the_latest_term_of_a_role_is_sent_and_a_single_change_comes_first():
+def test_gossip_sends_only_the_latest_term_of_each_role_and_roles_that_changed_once_go_first():
     assert gossiped(("busy", 1), ("busy", 3), ("busy", 2), ("quiet", 1)) == ["quiet 1", "busy 3"]
 
 
-def test_after_a_burst_the_others_wait():
+def test_gossip_sends_only_one_burst_of_announcements_at_once():
     assert len(gossiped(*((f"role-{number}", 1) for number in range(100)))) == _BURST

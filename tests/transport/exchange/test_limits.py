@@ -222,7 +222,7 @@ def test_the_messages_of_a_guest_are_throttled(monkeypatch):
     ("before", "soft", "room"),
     [((1024, 524288), 8192, 2048), ((20000, 20000), 20000, 2048), ((100, 264), 264, 100), ((40, 40), 40, 4)],
 )
-def test_the_soft_limit_is_raised_and_shared(monkeypatch, before, soft, room):
+def test_the_open_file_limit_is_raised_and_only_a_share_of_it_is_claimed(monkeypatch, before, soft, room):
     current = [before]
     monkeypatch.setattr(resource, "getrlimit", lambda _: current[-1])
     monkeypatch.setattr(resource, "setrlimit", lambda _, new: current.append(new))

@@ -74,7 +74,7 @@ def test_an_address_that_appears_late_is_tried_again(fast, tmp_path, monkeypatch
 
 
 @pytest.mark.parametrize("node", ["n" * 86, "ü" * 64], ids=["86 bytes", "128 bytes"])
-def test_a_long_node_name_keeps_its_socket(tmp_path, node):
+def test_the_socket_path_can_be_reused_with_a_long_node_name(tmp_path, node):
     path = file_of(str(tmp_path), "polity", node, "socket")
     for _ in range(2):
         with listen_locally(path):

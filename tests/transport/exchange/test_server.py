@@ -130,7 +130,7 @@ def test_only_voters_stay_connected(fast, tmp_path, monkeypatch):
         assert voter._links["n2"].is_responsive
 
 
-def test_a_voter_has_time_for_its_handshake(fast, tmp_path, monkeypatch):
+def test_a_voter_is_not_reported_as_overdue_before_its_handshake_time_has_passed(fast, tmp_path, monkeypatch):
     monkeypatch.setattr("polity_cli.transport.exchange.silence.HUNG_S", 0.6)
     with socket.create_server(("127.0.0.1", 0)) as busy:
         serf = FakeSerf("n2")
