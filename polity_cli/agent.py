@@ -74,10 +74,10 @@ from polity_cli.voter.events import Voter
 from polity_cli.voter.heartbeats import HeartbeatVoter
 from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.watch.watcher import AgentWatcher
 
 if TYPE_CHECKING:
     from polity_cli.http.service import HttpService
+    from polity_cli.watch.watcher import AgentWatcher
 
 _TICK_S = 1.0
 """The agent notices a stop signal within this time."""
@@ -275,6 +275,8 @@ class Agent:
             self._watcher.join()
         self._watcher = None
         if self._settings.watch is not None:
+            from polity_cli.watch.watcher import AgentWatcher  # noqa: PLC0415 - its webhooks take memory
+
             watcher = AgentWatcher(self._settings, self._watch_component.stop)
             watcher.start()
             self._watcher = watcher

@@ -3,7 +3,6 @@
 import shlex
 from collections.abc import Collection, Mapping
 from math import inf
-from statistics import median_low
 from time import monotonic, time
 
 from polity_cli.client.session import Session
@@ -67,7 +66,8 @@ def cluster_time(reports: Mapping[str, NodeReport], voters: Collection[str]) -> 
     clocks = [report.clock_at for node, report in reports.items() if node in voters]
     if len(clocks) < 3:  # the median of two clocks may be the wrong one
         clocks = [report.clock_at for report in reports.values()]
-    return median_low(clocks) if clocks else time()
+    # `statistics.median_low` would load `decimal` and `fractions` into every agent and supervisor.
+    return sorted(clocks)[(len(clocks) - 1) // 2] if clocks else time()
 
 
 def clear_command(role: str, node: str) -> str:
