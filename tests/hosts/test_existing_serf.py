@@ -64,4 +64,5 @@ def test_a_generated_cron_line_reaches_the_users_serf(host):
     host.do(
         as_ops("setsid -f polity agent --vote >agent.log 2>&1; polity found --expect 1 --wait --timeout 50")
     )
-    assert host.do(host.run(as_ops(add)).stdout.partition(" root ")[2]) == "ran\n"
+    # The line does not run as root, because it reads a configuration file that belongs to ops.
+    assert host.do(as_ops(host.run(as_ops(add)).stdout.partition(" ops ")[2])) == "ran\n"
