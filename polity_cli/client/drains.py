@@ -88,7 +88,13 @@ class DrainWatch:
         self._local_mark = VACANT
         self._is_drained = False
         self._ask_at_s = -inf
-        self._check_tag_at_s = -inf
+        self._may_be_leaving = False
+
+    def check_not_leaving(self, session: Session) -> None:
+        """Raise Drained after `polity leave`. An idle standby skips this, because it lists Serf's members."""
+        self._may_be_leaving = True
+        session.check_not_leaving(session.node)
+        self._may_be_leaving = False
 
     def check(self, session: Session, role: str, deadline: Deadline, *, must_ask: bool = False) -> None:
         """Raise Drained if this node is drained or leaving.
@@ -97,10 +103,8 @@ class DrainWatch:
         raised too.
         """
         node = session.node
-        if must_ask or monotonic() >= self._check_tag_at_s:
-            self._check_tag_at_s = -inf  # a node that is leaving must fail every check
-            session.check_not_leaving(node)
-            self._check_tag_at_s = monotonic() + _CACHE_WITH_AGENT_S
+        if must_ask or self._may_be_leaving:
+            self.check_not_leaving(session)
         hint = own_voter.confirmed(session, mark_of(node))
         is_outdated = hint != self._local_mark or monotonic() >= self._ask_at_s
         if must_ask or (is_outdated and (self._is_drained or hint.holder == node)):

@@ -358,6 +358,7 @@ class Run:
         try:
             seat = self._waiter.choose_seat(session, self.job, priority, check_node)
             if seat:
+                self._drain.check_not_leaving(session)
                 self._check_no_shutdown(ask_systemd=self.why_waiting is not None)
         except NotFit as error:
             self._leave_as_unfit(session, error)

@@ -26,6 +26,7 @@ STATUS = {
         "quorum": 2,
         "population": 3,
         "may_fail": 0,
+        "spares": [],
         "may_fail_at_most": 1,
         "has_quorum": True,
         "is_changing": False,

@@ -59,9 +59,10 @@ class Crowd(Simulation):
     def note(self, node, what):
         self.log.append((self.environment.net.now_s, node, what))
 
-    def _broadcast(self, caller, way, number, data):
+    def _broadcast(self, caller, way, number, data, only=()):
         for node in self.environment.nodes if way is Way.NEWS else VOTERS:
-            self.environment.net.post(way, caller, number, caller.home, node, data)
+            if not only or node in only:
+                self.environment.net.post(way, caller, number, caller.home, node, data)
 
     def _set_faults(self, *faults):
         self.environment.net.faults = (self._observe, self._cut, *faults)

@@ -138,9 +138,11 @@ def test_the_injected_bug_of_treating_a_finished_holder_as_dead_is_found(
     ids=["power cut", "reboot", "killed"],
 )
 def test_only_one_of_two_commands_replaces_a_dead_holder(faults: list[Kind]) -> None:
+    # A voter's reboot between two of its replies looks like a renewal, so start while it is down.
+    start_s = 4.0 if Kind.RESTART in faults else 2.0
     schedule = plan_of(
         RunPlan(1.0, "n0", 60.0, bounds=Bounds()),
-        *(RunPlan(2.0, node, takes_over=True) for node in NODES[1:]),
+        *(RunPlan(start_s, node, takes_over=True) for node in NODES[1:]),
         *(Incident(3.0 + 5 * i, "n0", fault) for i, fault in enumerate(faults)),
     )
     assert len(commands(schedule._replace(has_direct_way=True))) == 2
