@@ -38,7 +38,7 @@ def measure_growth(report, rounds):
     costs = []
     for size in _SIZES:
         with _group(size) as (nodes, _):
-            time.sleep(20)  # the connections of the bootstrap close when they are idle
+            time.sleep(80)  # the connections of the bootstrap close after they have been idle for a minute
             before_s = nodes.agents_cpu_s()
             wrong = 0
             for _ in range(rounds):
