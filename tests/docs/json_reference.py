@@ -859,8 +859,8 @@ This page describes the output that scripts can rely on. The [glossary](glossary
 
 {codes}
 
-In a script, it is safe to retry after 5. After 6, check the result before you act on it. Codes 7 and 8 need
-an administrator's attention. After 1, run the command again with `POLITY_DEBUG=1` and report the bug.
+Codes 7 and 8 need an administrator's attention. After 1, run the command again with `POLITY_DEBUG=1` and
+report the bug.
 
 [`polity run`](locks.md#exit-codes) and `polity guard` pass on the exit code of the command that they run.
 Each command's `--help` lists the codes that it uses.
@@ -902,7 +902,7 @@ def document() -> str:
         *_sections(dict(sorted(commands.items()))),
         "### Voting keys",
         "Commands that change a role's holder include these keys. So does `polity who` without `--cached`.",
-        _key_table(OPERATION),
+        _key_list(OPERATION),
         "## Answers of `polity agent` by HTTP",
         *_sections(HTTP),
         "## Nested objects",
@@ -923,11 +923,11 @@ def _sections(groups: dict[str, tuple[Key, ...]]) -> Iterator[str]:
         if mentions:
             yield fill(f"Keys: {', '.join(mentions)}{', and:' if own else '.'}")
         if own:
-            yield _key_table(own)
+            yield _key_list(own)
 
 
 def _mention(key: Key) -> str:
-    """Return the entry for a common or constant key, or "" for a key that needs a table row."""
+    """Return the entry for a common or constant key, or "" for a key that needs its own description."""
     if key.name == "outcome" and "|" not in key.kind:
         return f"`outcome` (always `{key.kind}`)"
     for common in _COMMON_KEYS:
@@ -944,10 +944,20 @@ def _name_of(key: Key) -> str:
 
 
 def _key_table(keys: tuple[Key, ...]) -> str:
+    return table(("Key", "Type", "Description"), _described(keys))
+
+
+def _key_list(keys: tuple[Key, ...]) -> str:
+    return "\n".join(
+        f"- {name} ({kind}). {meaning[0].upper()}{meaning[1:]}." for name, kind, meaning in _described(keys)
+    )
+
+
+def _described(keys: tuple[Key, ...]) -> list[tuple[str, str, str]]:
+    """Return the name, type and description of each key, in Markdown."""
     if missing := [key.name for key in keys if not key.meaning]:
         raise ValueError(f"these keys need a description: {', '.join(missing)}")
-    rows = [(_name_of(key), _type_of(key.kind), key.meaning) for key in keys]
-    return table(("Key", "Type", "Description"), rows)
+    return [(_name_of(key), _type_of(key.kind), key.meaning) for key in keys]
 
 
 def _type_of(kind: str) -> str:
