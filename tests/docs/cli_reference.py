@@ -21,7 +21,8 @@ _HEAD = """\
 # Command reference
 
 This page describes every command and option. The [glossary](glossary.md) defines terms such as role, holder,
-term and quorum. To print the version, run `polity --version`.
+term and quorum. To print the version, run `polity --version`. Where a command links to a guide, read that
+guide or the command's `--help` before you use it, because this page does not repeat their explanations.
 
 For SECONDS and DURATION, use a number of seconds or a value with a unit, for example `30s`, `5m` or `2h`.
 Options without a default are off unless you specify them. An option that several commands share is described
@@ -104,14 +105,15 @@ _SUMMARY_ONLY = {
 }
 # The opening words of single paragraphs that the manual covers.
 _COVERED = {
-    "agent": ("Up to five such nodes",),
+    "agent": ("To add leader election", "Up to five such nodes"),
+    "transfer": ("ROLE is never vacant",),
     "elect": ("A holder keeps ROLE", "The old holder may"),
     "job remove": ("If all other nodes confirm",),
     "service remove": ("If all other nodes confirm",),
     "drain": ("Use this before", "If a service fails to start"),
     "rebalance": ("Services that are pinned",),
     "found": ("With three or more voters",),
-    "dissolve": ("Use this if two",),
+    "dissolve": ("Use this if two", "With --yes, it saves"),
     "unpin": ("Running units are left alone",),
 }
 # Meanings that only reword the general meaning of their exit code.
@@ -133,6 +135,11 @@ class Row(NamedTuple):
     @property
     def name(self) -> str:
         return re.search(r"--[\w-]+|-\w(?= )", self.option)[0]
+
+    def for_jobs(self) -> Row:
+        """Return the option as `polity job add` words it, where every run has a slot."""
+        text = re.sub(r"^With (?:a slot|--slot): (\w)", lambda found: found[1].upper(), self.text)
+        return self._replace(text=text)
 
 
 def commands(group: click.Group = cli, path: str = "polity") -> Iterator[tuple[str, click.Command]]:
@@ -163,6 +170,7 @@ def document() -> str:
             parts += _description(words, command, described_at)
             for row in _rows(command):
                 described_at.setdefault(row, _anchor(words))
+                described_at.setdefault(row.for_jobs(), _anchor(words))
     return "\n\n".join(part.strip() for part in [*parts, _FOOT]) + "\n"
 
 
@@ -183,10 +191,8 @@ def _description(words: str, command: click.Command, described_at: dict[Row, str
             yield f"```text\n{textwrap.dedent(paragraph[2:])}\n```"
         elif not paragraph.startswith(_COVERED.get(name, ())):
             yield fill(_marked(" ".join(paragraph.split())))
-    if name in _SUMMARY_ONLY:
-        yield f"Read [the guide]({_PAGES[name]}) or `--help` before you use it."
-    elif name in _PAGES:
-        yield f"See also [the guide]({_PAGES[name]})."
+    if name in _PAGES:
+        yield f"See [the guide]({_PAGES[name]})."
     example = command.example.strip()
     if example != words:
         yield f"```sh\n{example}\n```"
