@@ -16,7 +16,7 @@ from polity_cli.consensus.drain_marks import drained_in, mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.maintenance.node_checks import NodeChecks, check_no_pin_on
-from polity_cli.maintenance.retry_loop import Obstacle, decided, soon
+from polity_cli.maintenance.retry_loop import Obstacle, decided, operation_deadline
 from polity_cli.maintenance.rollback import remove_mark
 
 
@@ -44,7 +44,7 @@ class DrainAdmission:
 
     def write_drain_mark(self, session: Session) -> Obstacle | None:
         """Write the mark in a new term, so that no other drain of this node can roll it back."""
-        tenures = session.holders(deadline=soon())
+        tenures = session.holders(deadline=operation_deadline())
         earlier = drained_in(tenures).get(self._node)
         check_no_pin_on(session, self._node, tenures)
         if earlier is None:
@@ -53,7 +53,7 @@ class DrainAdmission:
         elif earlier.term == self._created_term:
             return self._undo_if_checks_fail(session, tenures)
         elif not self.reason:
-            log = session.tenures(self._mark, current=earlier, limit=1, deadline=soon())
+            log = session.tenures(self._mark, current=earlier, limit=1, deadline=operation_deadline())
             self.reason = log[0].reason if log else ""
         return self._create_mark(session)
 
@@ -61,21 +61,28 @@ class DrainAdmission:
         """Remove the mark because a service is pinned, unless another drain created it or took it over."""
         if self._created_term:
             remove_mark(session, self._node, "a service was pinned at the same time", self._created_term)
-        self.is_withdrawn = not is_drained(session, self._node, soon())
+        self.is_withdrawn = not is_drained(session, self._node, operation_deadline())
 
     def _create_mark(self, session: Session) -> Obstacle | None:
-        outcome = session.elect(self._mark, as_node=self._node, reason=self.reason, deadline=soon())
+        outcome = session.elect(
+            self._mark, as_node=self._node, reason=self.reason, deadline=operation_deadline()
+        )
         tenure = decided(session, Purpose.ELECT, self._mark, outcome)
         if outcome.verdict is not Verdict.WON:
             return self._start_own_term(session, tenure)
         self._created_term = tenure.term
         self.own_term = tenure.term
         self._undo_reason = None
-        return self._undo_if_checks_fail(session, session.holders(deadline=soon()))
+        return self._undo_if_checks_fail(session, session.holders(deadline=operation_deadline()))
 
     def _start_own_term(self, session: Session, earlier: Tenure) -> Obstacle | None:
         outcome = session.transfer(
-            self._mark, self._node, term=earlier.term, anew=True, reason=self.reason, deadline=soon()
+            self._mark,
+            self._node,
+            term=earlier.term,
+            anew=True,
+            reason=self.reason,
+            deadline=operation_deadline(),
         )
         self.own_term = decided(session, Purpose.TRANSFER, self._mark, outcome).term
         if outcome.verdict is not Verdict.TRANSFERRED:

@@ -20,7 +20,7 @@ from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import BadInput, StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.move import move_service
-from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, soon
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, operation_deadline
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline
@@ -131,7 +131,7 @@ class TargetStartup:
         unknown = ServiceProgress(ProgressState.UNKNOWN)
         if node is None or tenure.is_paused or tenure.term <= self.after_term:
             return unknown
-        leases = session.leases(self.seat, deadline=soon())
+        leases = session.leases(self.seat, deadline=operation_deadline())
         if any(lease.left_s or lease.older_s for lease in leases):
             # The service is starting, or is waiting for the previous holder to stop.
             self._start_deadline = Deadline(2 * FIRST_LEASE_S)
@@ -161,13 +161,15 @@ class TargetStartup:
         assumed = WorkReport(phase=Phase.UP, phase_s=monotonic() - self._leased_since_s)
         service_progress = progress_of_report(node, assumed)
         # A node that has just died also has a lease and sends no report.
-        if service_progress.state is ProgressState.STABLE and is_unreachable(session, node, soon()):
+        if service_progress.state is ProgressState.STABLE and is_unreachable(
+            session, node, operation_deadline()
+        ):
             return ServiceProgress(ProgressState.UNKNOWN)
         return service_progress
 
     def _read_failed_starts(self, session: Session, tenure: Tenure) -> list[tuple[str, str]]:
         """Read the failed starts from the role's log. A manual recall or another drain is not a failure."""
-        log = session.tenures(self.seat, current=tenure, deadline=soon())
+        log = session.tenures(self.seat, current=tenure, deadline=operation_deadline())
         failed_starts = [
             (run.holder, end.reason)
             for end, run in pairwise(log)
@@ -234,7 +236,14 @@ class MoveBack:
             return
         reason = "moved back, because no other node brought the service up"
         with suppress(BadInput):  # The node has just failed.
-            move_service(session, self._seat, to=self._node, term=tenure.term, reason=reason, deadline=soon())
+            move_service(
+                session,
+                self._seat,
+                to=self._node,
+                term=tenure.term,
+                reason=reason,
+                deadline=operation_deadline(),
+            )
 
 
 def reporting_nodes(view: View, seat: str) -> list[str]:

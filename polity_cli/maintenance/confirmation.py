@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import ASKER, Place
-from polity_cli.maintenance.retry_loop import soon
+from polity_cli.maintenance.retry_loop import operation_deadline
 from polity_cli.view.standbys import standbys
 from polity_cli.view.view import View
 
@@ -101,7 +101,7 @@ class StandbyConfirmation:
         """
         asked_s = monotonic()
         is_renewed = False
-        for lease in session.place_leases(role, place, deadline=soon()):
+        for lease in session.place_leases(role, place, deadline=operation_deadline()):
             left_s = lease.left_s if lease.term == place.ticket else 0
             before = self._readings.get((role, place, lease.voter), _PlaceReading())
             self._readings[role, place, lease.voter] = _PlaceReading(asked_s, monotonic() + left_s)
@@ -118,5 +118,7 @@ def ask_to_renew(session: Session, role: str) -> None:
     all waiters.
     """
     place = Place(ASKER, 0, 0, 0)
-    last = max(lease.term for lease in session.place_leases(role, place, deadline=soon()))
-    session.renew_place(role, place._replace(ticket=last + 2), _REQUEST_VALID_S, deadline=soon())
+    last = max(lease.term for lease in session.place_leases(role, place, deadline=operation_deadline()))
+    session.renew_place(
+        role, place._replace(ticket=last + 2), _REQUEST_VALID_S, deadline=operation_deadline()
+    )

@@ -17,7 +17,7 @@ from polity_cli.consensus.work_locks import is_lock
 from polity_cli.errors import NoQuorum, StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.moved_services import MovedServices, undrain_hint
-from polity_cli.maintenance.retry_loop import Obstacle, soon
+from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
@@ -89,7 +89,7 @@ class LeavingCommands:
         for role, tenure in roles_in(tenures).items():
             if tenure.released or tenure.term <= 1 or (role, tenure.term) in self._queried:
                 continue
-            for lease in session.leases(role, deadline=soon()):
+            for lease in session.leases(role, deadline=operation_deadline()):
                 if lease.node == self._node and lease.left_s:
                     self._seen.add((role, lease.term))
             self._queried.add((role, tenure.term))
@@ -99,11 +99,11 @@ class LeavingCommands:
         is_start_expected = departure.start_by is not None and departure.start_by.left_s() > 0
         if is_start_expected and _is_handover_in_progress(session, role, departure.term):
             return self._still_moving_obstacle(role)
-        tenure = session.tenure_of(role, deadline=soon())
+        tenure = session.tenure_of(role, deadline=operation_deadline())
         if tenure.term == departure.term:
             return None  # the recall has not taken effect, but it still may
         if departure.start_by is None or tenure.is_paused:
-            wait = wait_for_runs(session, role, tenure, ended_up_to=0, deadline=soon())
+            wait = wait_for_runs(session, role, tenure, ended_up_to=0, deadline=operation_deadline())
             if wait.left_s and wait.term <= departure.term:
                 return self._still_moving_obstacle(role)
         elif not _has_successor_started(session, role, departure.term):
@@ -132,12 +132,12 @@ def _is_handover_in_progress(session: Session, role: str, term: int) -> bool:
 
     This avoids quorum queries, each of which would prolong the downtime if the voters run as hooks.
     """
-    if not has_local_queues(session, soon()):
+    if not has_local_queues(session, operation_deadline()):
         return False
-    hint = queue_of(session, role, deadline=soon())
+    hint = queue_of(session, role, deadline=operation_deadline())
     return hint is not None and hint.lease_term <= term < hint.tenure.term and not hint.tenure.is_paused
 
 
 def _has_successor_started(session: Session, role: str, term: int) -> bool:
     """Return whether a later term has a lease, which is taken only after the previous command exits."""
-    return max(lease.term for lease in session.leases(role, deadline=soon())) > term
+    return max(lease.term for lease in session.leases(role, deadline=operation_deadline())) > term

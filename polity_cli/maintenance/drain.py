@@ -31,7 +31,7 @@ from polity_cli.maintenance.node_checks import (
     check_no_pin_on,
     check_quorum_without_node,
 )
-from polity_cli.maintenance.retry_loop import RetryLoop, soon
+from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline
 from polity_cli.maintenance.rollback import remove_mark, roll_back
 from polity_cli.run.nesting import enclosing_run
 from polity_cli.run.takeover import DeadRunDetector
@@ -74,7 +74,7 @@ class Drain:
 
     def _check_movable(self, session: Session) -> None:
         """Raise an error, before changing anything, if the node holds a role that a drain cannot move."""
-        tenures = session.holders(deadline=soon())
+        tenures = session.holders(deadline=operation_deadline())
         check_no_pin_on(session, self.node, tenures)
         if self.node not in drained_in(tenures):
             check_none_elected(session, self.node, tenures, self.kept)
@@ -95,7 +95,7 @@ class Drain:
 
     def _resolve_node(self, session: Session) -> None:
         """Resolve the node's name, and fail immediately if no quorum is possible without the node."""
-        tenures = session.holders(deadline=soon())
+        tenures = session.holders(deadline=operation_deadline())
         self._tenures_at_start = tenures
         known = {voter.node for voter in session.electorate().voters}
         known |= {member.name for member in session.members()}

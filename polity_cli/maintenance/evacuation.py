@@ -26,7 +26,7 @@ from polity_cli.maintenance.departures import LeavingCommands, ReleasedRole
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
 from polity_cli.maintenance.refusals import enforce
-from polity_cli.maintenance.retry_loop import Obstacle, blocked, decided, soon
+from polity_cli.maintenance.retry_loop import Obstacle, blocked, decided, operation_deadline
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import FIRST_LEASE_S, DeadRunDetector
@@ -82,7 +82,7 @@ class Evacuation:
         obstacle = self._departures.poll_departures(session)
         if obstacle or self._services.failure:
             return obstacle
-        tenures = session.holders(deadline=soon())
+        tenures = session.holders(deadline=operation_deadline())
         held = self._update_held_roles(session, tenures)
         if not held and (obstacle := self._blocked_service_obstacle(session, tenures)):
             return obstacle
@@ -125,10 +125,10 @@ class Evacuation:
             if not is_lock(name) or name == kept_lock:
                 continue
             may_be_here = lock.holder == self._node or not lock.released
-            if may_be_here and node_with_work(session, name, lock, soon()) == self._node:
+            if may_be_here and node_with_work(session, name, lock, operation_deadline()) == self._node:
                 return blocked(seats.get(name, name), self._node)
         managed = [seat for name, seat in seats.items() if name in tenures]
-        for seat, node in strays(session, managed, soon()):
+        for seat, node in strays(session, managed, operation_deadline()):
             if node == self._node:
                 return blocked(seat, node)
         return None
@@ -179,7 +179,7 @@ class Evacuation:
         Return an empty string on success, or else the reason, worded to follow the role's name.
         """
         tenure = tenures[role]
-        if self._dead_runs.has_lapsed(session, role, tenure, soon()):
+        if self._dead_runs.has_lapsed(session, role, tenure, operation_deadline()):
             return self._recall(session, role, tenure, reasons.lease_over(self._node))
         reason = reasons.drained(self._request.reason)
         if self._request.force:
@@ -202,7 +202,7 @@ class Evacuation:
         if kind is Kind.SERVICE:
             startup = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
             self._services.startups[role] = startup
-        left_s = max(lease.left_s for lease in session.leases(role, deadline=soon()))
+        left_s = max(lease.left_s for lease in session.leases(role, deadline=operation_deadline()))
         return self._recall(session, role, tenure, reason, start_by=Deadline(left_s + 2 * FIRST_LEASE_S))
 
     def _evaluate_objections(self, view: View, role: str) -> Ruling:
@@ -223,7 +223,9 @@ class Evacuation:
         self, session: Session, role: str, tenure: Tenure, reason: str, start_by: Deadline | None = None
     ) -> str:
         """Recall the role. Return an empty string on success, or else the reason."""
-        outcome = session.recall(role, term=tenure.term, if_slot=tenure.slot, reason=reason, deadline=soon())
+        outcome = session.recall(
+            role, term=tenure.term, if_slot=tenure.slot, reason=reason, deadline=operation_deadline()
+        )
         if outcome.verdict is Verdict.GUARD:  # Something else ended the term, so no start is expected.
             self._departures.pending[role] = ReleasedRole(tenure.term)
         elif outcome.verdict is not Verdict.NO_QUORUM:
@@ -272,9 +274,12 @@ def _why_waiting(objection: Objection) -> str:
 
 
 def _is_held_by_process(session: Session, role: str, tenure: Tenure, kind: Kind | None) -> bool:
-    return kind is Kind.SERVICE or is_held_by_run(session, role, tenure, soon())
+    return kind is Kind.SERVICE or is_held_by_run(session, role, tenure, operation_deadline())
 
 
 def _has_command(session: Session, role: str, tenure: Tenure) -> bool:
     """Return whether a command is running in an unleased tenure, as with --keep or an earlier version."""
-    return wait_for_runs(session, role, tenure.emptied(b""), ended_up_to=0, deadline=soon()).left_s > 0
+    return (
+        wait_for_runs(session, role, tenure.emptied(b""), ended_up_to=0, deadline=operation_deadline()).left_s
+        > 0
+    )

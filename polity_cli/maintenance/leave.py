@@ -21,7 +21,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NotFounded, StillWorking, Unfit
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.evacuation import elected_roles
-from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, decided, soon
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, decided, operation_deadline
 from polity_cli.membership.policy import can_shrink
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.membership.voters import answering_voters, carry_out
@@ -56,7 +56,7 @@ class NodeRetirement:
         self.node = session.node
         _check_replaceable(session)
         with suppress(NotFounded):
-            _, running = _held_roles(session, session.holders(deadline=soon()))
+            _, running = _held_roles(session, session.holders(deadline=operation_deadline()))
             if running:
                 raise StillWorking(
                     f"{self.node} cannot leave while it runs services, jobs or locks: {', '.join(running)}",
@@ -75,18 +75,23 @@ class NodeRetirement:
             return Obstacle(f"{self.node} is leaving")
         with suppress(NotFounded):
             # An empty change completes one that was proposed earlier, and that may add this node.
-            carry_out(session, VoterChange(), answering_voters(session, deadline=soon()), deadline=soon())
+            carry_out(
+                session,
+                VoterChange(),
+                answering_voters(session, deadline=operation_deadline()),
+                deadline=operation_deadline(),
+            )
         return self._release_all(session)
 
     def _release_all(self, session: Session) -> Obstacle | None:
         """Release the roles and the vote. Returns None once a quorum shows that the node has neither."""
         try:
-            elected, running = _held_roles(session, session.holders(deadline=soon()))
+            elected, running = _held_roles(session, session.holders(deadline=operation_deadline()))
         except NotFounded:
             return None
         electorate = session.electorate()
         for role, tenure in elected.items():
-            outcome = session.recall(role, term=tenure.term, reason=_REASON, deadline=soon())
+            outcome = session.recall(role, term=tenure.term, reason=_REASON, deadline=operation_deadline())
             decided(session, Purpose.RECALL, role, outcome)
             if outcome.verdict is Verdict.RECALLED:
                 self.released.append(role)

@@ -18,7 +18,7 @@ from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.maintenance.node_checks import MUST_STAY_UP
-from polity_cli.maintenance.retry_loop import Obstacle, soon
+from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline
 from polity_cli.run.reasons import NOT_STARTED, Cause, ending_of
 from polity_cli.run.spread import services_in
 from polity_cli.system.clock import Deadline
@@ -110,13 +110,13 @@ class MovedServices:
 
     def track_earlier_moves(self, session: Session) -> None:
         """Track the services moved by an earlier drain, which may have exited before they were up."""
-        tenures = session.holders(deadline=soon())
-        marks = session.tenures(mark_of(self._node), deadline=soon())
+        tenures = session.holders(deadline=operation_deadline())
+        marks = session.tenures(mark_of(self._node), deadline=operation_deadline())
         drained_at = min((mark.at for mark in takewhile(lambda mark: mark.holder, marks)), default=0)
         for seat, tenure in services_in(tenures).items():
             if tenure.holder == self._node:
                 continue
-            log = session.tenures(seat, current=tenure, deadline=soon())
+            log = session.tenures(seat, current=tenure, deadline=operation_deadline())
             if since_move := self._terms_since_move(tenure, log, drained_at):
                 self._adopt(session, seat, since_move, tenures)
 
@@ -150,7 +150,7 @@ class MovedServices:
             tenure = tenures.get(seat, VACANT)
             if tenure.term <= term or tenure.holder == self._node or seat in self.startups:
                 continue
-            log = session.tenures(seat, current=tenure, deadline=soon())
+            log = session.tenures(seat, current=tenure, deadline=operation_deadline())
             since_end = [entry for entry in log if entry.term > term]
             if since_end and self._should_be_up(session, seat, since_end):
                 self._adopt(session, seat, since_end, tenures)

@@ -16,7 +16,7 @@ from polity_cli.errors import StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.arrival import REJOIN_S
 from polity_cli.maintenance.refusals import enforce, refusal
-from polity_cli.maintenance.retry_loop import Obstacle, soon
+from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline
 from polity_cli.membership.voters import VoterStatus, voter_list
 from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.system.clock import Deadline
@@ -96,7 +96,7 @@ class NodeChecks:
         The drain marks in `tenures` must have been read before this method polls the voters.
         """
         drained = drained_in(tenures)
-        voter_status = voter_list(session, deadline=soon())
+        voter_status = voter_list(session, deadline=operation_deadline())
         listed = [voter for voter in voter_status.voters if voter.enrolled]
         if all(voter.node != self._node for voter in listed):
             return None
@@ -156,9 +156,9 @@ class NodeChecks:
         """
         if not tenure.is_leased:
             return False
-        if any(lease.term >= tenure.term for lease in session.leases(seat, deadline=soon())):
+        if any(lease.term >= tenure.term for lease in session.leases(seat, deadline=operation_deadline())):
             return False
-        return not self._dead_runs.has_lapsed(session, seat, tenure, soon())
+        return not self._dead_runs.has_lapsed(session, seat, tenure, operation_deadline())
 
     def _apply_policy(self, session: Session, view: View, state: str) -> Obstacle | None:
         """Enforce the objections about this node. Even a standby can have the only up-to-date replica."""

@@ -21,7 +21,14 @@ from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
 from polity_cli.maintenance.pin_cases import Case, running_service, unpin_command
 from polity_cli.maintenance.refusals import enforce
-from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
+from polity_cli.maintenance.retry_loop import (
+    Obstacle,
+    RetryLoop,
+    blocked,
+    decided,
+    first_obstacle,
+    operation_deadline,
+)
 from polity_cli.run import disk_pins, pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import DeadRunDetector
@@ -70,7 +77,9 @@ class Pause:
         for seat, tenure in reversed(self.paused.items()):
             if seat in self._already_paused:
                 continue
-            outcome = session.recall(seat, term=tenure.term, reason="a pin came first", deadline=soon())
+            outcome = session.recall(
+                seat, term=tenure.term, reason="a pin came first", deadline=operation_deadline()
+            )
             decided(session, Purpose.RECALL, seat, outcome)
 
     def _prepare(self, session: Session) -> Obstacle | None:
@@ -79,7 +88,7 @@ class Pause:
                 f"a node is named {PAUSED}, which is reserved for marking paused roles",
                 hint="rename that node",
             )
-        self.role, outcome = session.who_is_meant(self.role, deadline=soon())
+        self.role, outcome = session.who_is_meant(self.role, deadline=operation_deadline())
         if answered(self.role, outcome, session.electorate()).is_unused and not self._force:
             error = never_held(self.role)
             error.hint += Hint(
@@ -87,7 +96,7 @@ class Pause:
                 for_library="; force=True pauses a role before its first run",
             )
             raise error
-        seats = [self.role, *_additional_seats(session, self.role, 1, soon())]
+        seats = [self.role, *_additional_seats(session, self.role, 1, operation_deadline())]
         view = read_view(session, seats)
         self.warnings = []
         for seat in seats:
@@ -102,7 +111,7 @@ class Pause:
         Earlier versions did not record how a role is used, so a role with waiters also counts, unless it is
         known to be a job.
         """
-        kind = read_use_view(session, seat, held, soon()).kind_of(seat)
+        kind = read_use_view(session, seat, held, operation_deadline()).kind_of(seat)
         if kind in (Kind.SERVICE, Kind.JOB):
             return kind is Kind.SERVICE
         return bool(waiting(read_queue_view(session, self.role, Deadline(ANSWER_S)), self.role))
@@ -110,14 +119,14 @@ class Pause:
     def _pause_seats(self, session: Session) -> Obstacle | None:
         if obstacle := self._take(session, self.role):
             return obstacle
-        others = _additional_seats(session, self.role, self._seats, soon())
+        others = _additional_seats(session, self.role, self._seats, operation_deadline())
         return first_obstacle(self._take(session, seat) for seat in others)
 
     def _take(self, session: Session, seat: str) -> Obstacle | None:
         """Pause one seat. Reading first saves the voters a commit for each poll of a job in progress."""
-        tenure = session.tenure_of(seat, deadline=soon())
+        tenure = session.tenure_of(seat, deadline=operation_deadline())
         if tenure.is_vacant:
-            outcome = session.elect(seat, as_node=PAUSED, reason=self._reason, deadline=soon())
+            outcome = session.elect(seat, as_node=PAUSED, reason=self._reason, deadline=operation_deadline())
             tenure = decided(session, Purpose.ELECT, seat, outcome)
         elif not tenure.is_paused:
             return self._pause_held_seat(session, seat, tenure)
@@ -130,10 +139,10 @@ class Pause:
         """Pause a seat that a node holds, unless its work should finish first."""
         reason = self._reason
         has_slot = held.slot != held.after_slot
-        if is_held_by_run(session, seat, held, soon()) and (
+        if is_held_by_run(session, seat, held, operation_deadline()) and (
             has_slot or not self._runs_indefinitely(session, seat, held)
         ):
-            if self._dead_runs.has_lapsed(session, seat, held, soon()):
+            if self._dead_runs.has_lapsed(session, seat, held, operation_deadline()):
                 # The cause decides whether the job is retried, so the comment must not replace it.
                 reason = reasons.lease_over(held.holder) + (f": {reason}" if reason else "")
             elif not self._force:
@@ -144,7 +153,13 @@ class Pause:
                     + Hint(", or stop it now with --force", for_library=", or stop it now with force=True"),
                 )
         outcome = session.transfer(
-            seat, PAUSED, term=held.term, if_slot=held.slot, anew=True, reason=reason, deadline=soon()
+            seat,
+            PAUSED,
+            term=held.term,
+            if_slot=held.slot,
+            anew=True,
+            reason=reason,
+            deadline=operation_deadline(),
         )
         return self._note_result(seat, decided(session, Purpose.TRANSFER, seat, outcome))
 
@@ -160,7 +175,10 @@ class Pause:
         for seat, tenure in self.paused.items():
             if obstacle := self._still_running_obstacle(session, seat, tenure):
                 return obstacle
-        if any(session.tenure_of(seat, deadline=soon()) != tenure for seat, tenure in self.paused.items()):
+        if any(
+            session.tenure_of(seat, deadline=operation_deadline()) != tenure
+            for seat, tenure in self.paused.items()
+        ):
             if self._is_stopped_under_pin(session):
                 return None
             raise StillWorking(
@@ -174,10 +192,10 @@ class Pause:
 
         Raises Pinned if someone has since started the service by hand.
         """
-        if not _is_pause_replaced_by_pin(session, self.role, soon()):
+        if not _is_pause_replaced_by_pin(session, self.role, operation_deadline()):
             return False
         if running_service(Case(read_view(session, [self.role], depth=Depth.PROGRESS), self.role)):
-            pins.check_unpinned(session, self.role, soon())
+            pins.check_unpinned(session, self.role, operation_deadline())
         return True
 
     def _still_running_obstacle(self, session: Session, seat: str, pause: Tenure) -> Obstacle | None:
@@ -185,7 +203,7 @@ class Pause:
 
         Pins are checked first, because a pinned node renews its lease indefinitely.
         """
-        lock = session.tenure_of(lock_of(seat), deadline=soon())
+        lock = session.tenure_of(lock_of(seat), deadline=operation_deadline())
         if disk_pins.suspends_pause(lock):
             return blocked(seat, str(lock.holder))
         if lock.is_pinned:
@@ -202,7 +220,7 @@ def _await_race_with_pin(session: Session, seat: str, lock: Tenure) -> Obstacle:
     runs = read_view(session, [seat], depth=Depth.PROGRESS).work(seat).get(node, ())
     active = Phase.STARTING, Phase.UP, Phase.STOPPING, Phase.BLOCKED
     may_stop = any(work.phase in active and not work.is_pinned for work in runs)
-    pin = None if may_stop else pins.pin_of(session, seat, soon())
+    pin = None if may_stop else pins.pin_of(session, seat, operation_deadline())
     if pin is not None:
         raise pins.refusal(seat, pin)
     return blocked(seat, node)
@@ -225,7 +243,7 @@ def _check_resumable(session: Session, role: str, deadline: Deadline) -> None:
 
 
 def _running_command_obstacle(session: Session, seat: str, pause: Tenure) -> Obstacle | None:
-    wait = wait_for_runs(session, seat, pause, ended_up_to=0, deadline=soon())
+    wait = wait_for_runs(session, seat, pause, ended_up_to=0, deadline=operation_deadline())
     if not wait.left_s:
         return None
     where = f" on {wait.node}" if wait.node else ""
@@ -234,12 +252,12 @@ def _running_command_obstacle(session: Session, seat: str, pause: Tenure) -> Obs
 
 def _active_resource_obstacle(session: Session, seat: str) -> Obstacle | None:
     """Return an obstacle if a resource of the seat's managed service may still be active on any node."""
-    lock = session.tenure_of(lock_of(seat), deadline=soon())
-    if node := node_with_work(session, lock_of(seat), lock, soon()):
+    lock = session.tenure_of(lock_of(seat), deadline=operation_deadline())
+    if node := node_with_work(session, lock_of(seat), lock, operation_deadline()):
         return blocked(seat, node)
     if not lock.term:  # The role has never belonged to a managed service.
         return None
-    return first_obstacle(blocked(role, node) for role, node in strays(session, [seat], soon()))
+    return first_obstacle(blocked(role, node) for role, node in strays(session, [seat], operation_deadline()))
 
 
 def resume(session: Session, role: str, reason: str, deadline: Deadline) -> tuple[str, bool]:
@@ -264,7 +282,9 @@ def _settle(session: Session, seat: str) -> Tenure:
 
     No holder has the term 0, so this recall changes nothing.
     """
-    return decided(session, Purpose.RECALL, seat, session.recall(seat, term=0, final=True, deadline=soon()))
+    return decided(
+        session, Purpose.RECALL, seat, session.recall(seat, term=0, final=True, deadline=operation_deadline())
+    )
 
 
 def _additional_seats(session: Session, role: str, seats: int, deadline: Deadline) -> list[str]:

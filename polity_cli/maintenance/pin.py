@@ -24,7 +24,14 @@ from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance import pin_cases
 from polity_cli.maintenance.pin_cases import WAIT_FOR_NODE_HINT, Case, seat_moving_obstacle
 from polity_cli.maintenance.refusals import enforce
-from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, decided, first_obstacle, soon
+from polity_cli.maintenance.retry_loop import (
+    Obstacle,
+    RetryLoop,
+    blocked,
+    decided,
+    first_obstacle,
+    operation_deadline,
+)
 from polity_cli.run import disk_pins, pins
 from polity_cli.run.work_lock import is_in_use, node_with_work
 from polity_cli.view.objections import Concern, objections
@@ -122,7 +129,7 @@ class Pinning:
 
     def _obstacle_to_request(self, session: Session, case: Case, node: str) -> Obstacle | None:
         """Return what a disk pin must wait for, such as a service that may still be running on some node."""
-        if previous := node_with_work(session, lock_of(case.seat), case.lock, soon()):
+        if previous := node_with_work(session, lock_of(case.seat), case.lock, operation_deadline()):
             return blocked(case.seat, previous)
         return self._apply_policy(session, case, node)
 
@@ -145,7 +152,7 @@ class Pinning:
     def _pin(self, session: Session, case: Case) -> Obstacle | None:
         if not case.progress.is_up:
             self._unhealthy.add(case.seat)
-        outcome = pins.pin(session, lock_of(case.seat), case.lock, self._reason, soon())
+        outcome = pins.pin(session, lock_of(case.seat), case.lock, self._reason, operation_deadline())
         lock = decided(session, Purpose.TRANSFER, case.seat, outcome)
         if not lock.is_pinned or lock.holder != case.lock.holder:
             return seat_moving_obstacle(case.seat)
@@ -154,14 +161,14 @@ class Pinning:
     def _block_starts(self, session: Session, case: Case) -> Obstacle:
         """Add --no-start to an existing pin. Unpinning it first would start the service."""
         seat = case.seat
-        earlier = pins.pin_in(session, seat, case.lock, soon())
+        earlier = pins.pin_in(session, seat, case.lock, operation_deadline())
         reason = self._reason or (earlier.reason if earlier else "")
         mark = disk_pins.no_start_mark(case.lock)
         decided(
             session,
             Purpose.TRANSFER,
             seat,
-            pins.pin(session, lock_of(seat), case.lock, reason, soon(), mark=mark),
+            pins.pin(session, lock_of(seat), case.lock, reason, operation_deadline(), mark=mark),
         )
         return Obstacle(
             f"{case.lock.holder} has not confirmed --no-start for {seat}", hint=WAIT_FOR_NODE_HINT
@@ -172,7 +179,13 @@ class Pinning:
         self._requested.add(seat)
         if not (disk_pins.is_request(case.role) and case.role.holder == node):
             outcome = disk_pins.request(
-                session, seat, case.role, node, pins.logged(self._reason), soon(), no_start=self._no_start
+                session,
+                seat,
+                case.role,
+                node,
+                pins.logged(self._reason),
+                operation_deadline(),
+                no_start=self._no_start,
             )
             decided(session, Purpose.TRANSFER, seat, outcome)
         return Obstacle(f"{node} has not acquired {seat} yet", hint=WAIT_FOR_NODE_HINT)
@@ -228,10 +241,15 @@ class Pinning:
         for seat in self._requested:
             role = _finalize_tenure(session, seat)
             if disk_pins.is_request(role) and not _finalize_tenure(session, lock_of(seat)).is_pinned:
-                decided(session, Purpose.TRANSFER, seat, disk_pins.withdraw(session, seat, role, soon()))
+                decided(
+                    session,
+                    Purpose.TRANSFER,
+                    seat,
+                    disk_pins.withdraw(session, seat, role, operation_deadline()),
+                )
 
     def _add_risk_warnings(self, session: Session) -> None:
-        reports = read_reports(session, set(self.nodes.values()), fresh_s=None, deadline=soon())
+        reports = read_reports(session, set(self.nodes.values()), fresh_s=None, deadline=operation_deadline())
         pinned = {split_seat(seat)[0] for seat in self.nodes}
         self.warnings += [
             f"{seat} {why}, and is not pinned"
@@ -255,7 +273,9 @@ def _obstacle_to_pin(session: Session, case: Case, on: str | None) -> Obstacle |
     if obstacle := pin_cases.obstacle_to_pin(case, on):
         return obstacle
     return (
-        None if is_in_use(session, lock_of(case.seat), case.lock, soon()) else seat_moving_obstacle(case.seat)
+        None
+        if is_in_use(session, lock_of(case.seat), case.lock, operation_deadline())
+        else seat_moving_obstacle(case.seat)
     )
 
 
@@ -288,7 +308,9 @@ class Unpinning:
 
         This order ensures that the service cannot start between the steps.
         """
-        if not self._roles and disk_pins.blocks_starts(session.tenure_of(lock_of(seat), deadline=soon())):
+        if not self._roles and disk_pins.blocks_starts(
+            session.tenure_of(lock_of(seat), deadline=operation_deadline())
+        ):
             self.warnings.append(
                 f"{seat} stays pinned, because it was pinned with --no-start. "
                 f"When the work on its data is finished, run `{pin_cases.unpin_command(seat)}`"
@@ -297,19 +319,23 @@ class Unpinning:
         role = _finalize_tenure(session, seat)
         if disk_pins.is_request(role):
             self.nodes[seat] = str(role.holder)
-            role = decided(session, Purpose.TRANSFER, seat, disk_pins.withdraw(session, seat, role, soon()))
+            role = decided(
+                session, Purpose.TRANSFER, seat, disk_pins.withdraw(session, seat, role, operation_deadline())
+            )
             if disk_pins.is_request(role):
                 return seat_moving_obstacle(seat)
         name = lock_of(seat)
         lock = _finalize_tenure(session, name)
         if disk_pins.suspends_pause(lock) and not role.is_paused:
-            outcome = disk_pins.restore_pause(session, seat, role, soon())
+            outcome = disk_pins.restore_pause(session, seat, role, operation_deadline())
             role = decided(session, Purpose.TRANSFER, seat, outcome)
             if not role.is_paused:
                 return seat_moving_obstacle(seat)
         if lock.is_pinned:
             self.nodes[seat] = str(lock.holder)
-            lock = decided(session, Purpose.TRANSFER, seat, pins.unpin(session, name, lock, soon()))
+            lock = decided(
+                session, Purpose.TRANSFER, seat, pins.unpin(session, name, lock, operation_deadline())
+            )
         if role.is_paused:
             self.paused.add(seat)
         return None if lock.is_vacant else self._await_holder(_read_holder(session, seat, role, lock))
@@ -342,10 +368,12 @@ class Unpinning:
 
 def _known_name(session: Session, role: str) -> str:
     """Return the role's name as the voters know it. A seat name resolves to its role."""
-    name, outcome = session.who_is_meant(role, deadline=soon())
+    name, outcome = session.who_is_meant(role, deadline=operation_deadline())
     if answered(name, outcome, session.electorate()).is_unused:
         raise never_held(name)
-    if session.tenure_of(lock_of(name), deadline=soon()).is_unused and not _has_supervisor(session, name):
+    if session.tenure_of(lock_of(name), deadline=operation_deadline()).is_unused and not _has_supervisor(
+        session, name
+    ):
         raise BadInput(
             f"{name} cannot be pinned, because it has never run as a managed service",
             hint="you can only pin a service that was set up with `polity service add` and has run with "
@@ -361,7 +389,7 @@ def _has_supervisor(session: Session, seat: str) -> bool:
 
 def _seats_of(session: Session, roles: Sequence[str]) -> list[str]:
     """Return the seats of these roles, or of all managed services. A seat has no lock until it starts."""
-    tenures = session.holders(deadline=soon())
+    tenures = session.holders(deadline=operation_deadline())
     view = read_view(session, roles or None, depth=Depth.PROGRESS, all_nodes=True, registers=tenures)
     seats = {seat for seat in tenures if not view.lock(seat).is_vacant}
     seats |= {seat for seat, role in tenures.items() if lock_of(seat) in tenures and not role.is_vacant}
@@ -374,12 +402,12 @@ def _seats_of(session: Session, roles: Sequence[str]) -> list[str]:
 
 def _read_cases(session: Session, seats: Sequence[str]) -> list[Case]:
     """Return a `Case` for each seat, from one view whose work locks were confirmed by `_finalize_tenure`."""
-    registers = session.holders(deadline=soon())
+    registers = session.holders(deadline=operation_deadline())
     logs = {}
     for seat in seats:
-        registers[seat] = session.tenure_of(seat, deadline=soon())
+        registers[seat] = session.tenure_of(seat, deadline=operation_deadline())
         registers[lock_of(seat)] = _finalize_tenure(session, lock_of(seat))
-        logs[seat] = session.tenures(seat, current=registers[seat], deadline=soon())
+        logs[seat] = session.tenures(seat, current=registers[seat], deadline=operation_deadline())
     view = read_view(session, seats, all_nodes=True, registers=registers)
     return [Case(view, seat, logs[seat]) for seat in seats]
 
@@ -396,5 +424,5 @@ def _finalize_tenure(session: Session, name: str) -> Tenure:
     No holder has the term 0, so this recall changes nothing.
     """
     with session.changing_work_locks():
-        outcome = session.recall(name, term=0, final=True, deadline=soon())
+        outcome = session.recall(name, term=0, final=True, deadline=operation_deadline())
     return decided(session, Purpose.RECALL, name, outcome)

@@ -21,7 +21,7 @@ from polity_cli.maintenance.layout import Layout
 from polity_cli.maintenance.move import move_service
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.refusals import warning
-from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, decided, soon
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, decided, operation_deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.view.objections import objections
 from polity_cli.view.policy import Operation, ruling
@@ -131,7 +131,7 @@ class Rebalance:
         if self._pending_move is None:
             return False
         move, term, _ = self._pending_move
-        if session.tenure_of(move.seat, deadline=soon()).term == term:
+        if session.tenure_of(move.seat, deadline=operation_deadline()).term == term:
             return False
         self._plan = []
         return True
@@ -157,7 +157,7 @@ class Rebalance:
         self._pending_move = _PendingMove(_seat_move(layout, move), term, layout.view)
         transfer = partial(move_service, session, to=move.target, term=term, reason=_REASON)
         try:
-            outcome = unless_pinned(session, transfer)(seat, deadline=soon(), retry=False)
+            outcome = unless_pinned(session, transfer)(seat, deadline=operation_deadline(), retry=False)
         except (Pinned, BadInput) as refusal:  # The service was just pinned, or the target has failed.
             self._pending_move = None
             return Obstacle(str(refusal), hint=_WAIT_OR_REPEAT_HINT)

@@ -4,7 +4,7 @@ from polity_cli.client.drains import drained
 from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.hints import Hint
-from polity_cli.maintenance.retry_loop import soon
+from polity_cli.maintenance.retry_loop import operation_deadline
 from polity_cli.run import pins
 from polity_cli.view.objections import Concern, Objection
 from polity_cli.view.policy import Ruling
@@ -27,7 +27,9 @@ def refusal(session: Session, view: View, seat: str, objection: Objection) -> Po
     """Return the error for an objection that stops a command. Reading the reason of a pin costs a query."""
     node = objection.node
     if objection.concern is Concern.PINNED:
-        return pins.refusal(seat, pins.pin_in(session, seat, view.lock(seat), soon()) or pins.Pin(node))
+        return pins.refusal(
+            seat, pins.pin_in(session, seat, view.lock(seat), operation_deadline()) or pins.Pin(node)
+        )
     if objection.concern is Concern.TARGET_DRAINED:
         return drained(node)
     if objection.concern is Concern.TARGET_ABSENT:

@@ -127,7 +127,7 @@ def first_obstacle(obstacles: Iterable[Obstacle | None]) -> Obstacle | None:
     return None
 
 
-def soon() -> Deadline:
+def operation_deadline() -> Deadline:
     """Return the deadline for a single operation.
 
     It ignores the overall time limit, because finishing late is better than an unknown outcome.

@@ -14,7 +14,7 @@ from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.errors import StillWorking
 from polity_cli.maintenance.arrival import MoveBack
 from polity_cli.maintenance.moved_services import Failure, undrain_hint
-from polity_cli.maintenance.retry_loop import RetryLoop, decided, soon
+from polity_cli.maintenance.retry_loop import RetryLoop, decided, operation_deadline
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 
@@ -38,7 +38,7 @@ def _undrain_if_safe(node: str, mark_term: int, failure: Failure, session: Sessi
     """
     if not failure.was_settled and session.status_of([node]).get(node) == MemberStatus.ALIVE:
         remove_mark(session, node, f"{failure.arrival.seat} has not come up elsewhere", mark_term)
-    if is_drained(session, node, soon()):
+    if is_drained(session, node, operation_deadline()):
         raise StillWorking(
             f"{node} is drained, but {failure.text}",
             hint=f"before you shut down {node}, check that the service is up on another node: "
@@ -55,6 +55,8 @@ def remove_mark(
     unknown outcome cannot mark the node later.
     """
     mark = mark_of(node)
-    outcome = session.recall(mark, term=term, final=True, reason=reason, deadline=deadline or soon())
+    outcome = session.recall(
+        mark, term=term, final=True, reason=reason, deadline=deadline or operation_deadline()
+    )
     decided(session, Purpose.RECALL, mark, outcome)
     return outcome.verdict is Verdict.RECALLED

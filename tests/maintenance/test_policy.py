@@ -11,7 +11,7 @@ from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.node_checks import NodeChecks
 from polity_cli.maintenance.pause import Pause
 from polity_cli.maintenance.pin import Pinning
-from polity_cli.maintenance.retry_loop import soon
+from polity_cli.maintenance.retry_loop import operation_deadline
 from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.view import policy, reader
 from polity_cli.view.objections import Concern
@@ -27,11 +27,11 @@ JOB = WorkReport("dump", kind=Kind.JOB, with_service="db")
 @pytest.fixture
 def session(simulated, monkeypatch):
     n1 = simulated(3).session("n1")
-    uses.record(n1, "db", RoleUse(Kind.SERVICE), n1.elect("db", leased=True).tenure, soon())
+    uses.record(n1, "db", RoleUse(Kind.SERVICE), n1.elect("db", leased=True).tenure, operation_deadline())
     n1.elect("dump", leased=True)
     with n1.changing_work_locks():
         n1.elect(lock_of("db"), leased=True)
-    n1.renew(lock_of("db"), 1, 60, deadline=soon())
+    n1.renew(lock_of("db"), 1, 60, deadline=operation_deadline())
 
     def read_reports(*_, roles, **__):
         return {"n1": NodeReport(work=(SERVICE,) if roles else (SERVICE, JOB))}

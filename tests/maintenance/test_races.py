@@ -16,7 +16,7 @@ from polity_cli.maintenance import retry_loop, transfer_target
 from polity_cli.maintenance.drain import Drain
 from polity_cli.maintenance.pause import Pause
 from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.maintenance.retry_loop import RetryLoop, soon
+from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.run import pins
 from polity_cli.run.reasons import ending_of
@@ -31,7 +31,7 @@ def cluster(simulated):
     made = simulated(3)
     made.keep_time_of(retry_loop, transfer_target)
     n1 = made.session("n1")
-    uses.record(n1, "db", RoleUse(Kind.SERVICE, 1), n1.elect("db", leased=True).tenure, soon())
+    uses.record(n1, "db", RoleUse(Kind.SERVICE, 1), n1.elect("db", leased=True).tenure, operation_deadline())
     with n1.changing_work_locks():
         n1.elect(LOCK, leased=True)
     return made
@@ -39,7 +39,7 @@ def cluster(simulated):
 
 def pin(cluster):
     n3 = cluster.session("n3")
-    pins.pin(n3, LOCK, n3.tenure_of(LOCK), "", soon())
+    pins.pin(n3, LOCK, n3.tenure_of(LOCK), "", operation_deadline())
 
 
 def drain(cluster, *, force=False):
@@ -51,7 +51,7 @@ def test_a_drain_that_loses_a_race_with_a_pin_leaves_the_node_undrained(cluster,
     cluster.before("elect", pin, cluster)
     with pytest.raises(Pinned, match="n1 is not drained: db is pinned"):
         drain(cluster, force=force)
-    assert not is_drained(cluster.session("n2"), "n1", soon())
+    assert not is_drained(cluster.session("n2"), "n1", operation_deadline())
 
 
 def test_a_refused_drain_leaves_an_earlier_drain_in_effect(cluster):
@@ -67,7 +67,9 @@ def test_a_refused_drain_leaves_an_earlier_drain_in_effect(cluster):
 def transfer_beside_a_pin(cluster):
     n2 = cluster.session("n2")
     cluster.before("transfer", pin, cluster)
-    return unless_pinned(n2, partial(n2.transfer, to="n2"), to="n2")("db", deadline=soon(), retry=False)
+    return unless_pinned(n2, partial(n2.transfer, to="n2"), to="n2")(
+        "db", deadline=operation_deadline(), retry=False
+    )
 
 
 def test_a_transfer_is_refused_if_the_holder_obeys_a_late_pin(cluster):
@@ -93,22 +95,22 @@ def test_a_service_that_is_paused_or_moving_needs_a_standby_too(cluster, holder)
     n1 = cluster.session("n1")
     n1.transfer("db", holder, anew=True)
     with pytest.raises(BadInput, match="n3 is not a standby for db"):
-        Transfer(TransferRequest("n3")).attempt(n1, "db", deadline=soon())
+        Transfer(TransferRequest("n3")).attempt(n1, "db", deadline=operation_deadline())
 
 
 def test_a_repeated_forget_frees_the_name(cluster):
     n1 = cluster.session("n1")
     n1.recall("db")
     n1.forget("db")
-    uses.forget(n1, "db", deadline=soon(), retry=False, reason="")
-    assert uses.read(n1, "db", soon()) is None
+    uses.forget(n1, "db", deadline=operation_deadline(), retry=False, reason="")
+    assert uses.read(n1, "db", operation_deadline()) is None
 
 
 @pytest.mark.parametrize("reason", ["", "the NAS is being replaced"])
 def test_a_pause_records_that_a_job_has_died_whatever_its_reason(cluster, reason):
     n1 = cluster.session("n1")
     n1.elect("backup", leased=True, slot="1")
-    n1.renew("backup", 1, 2, deadline=soon())
+    n1.renew("backup", 1, 2, deadline=operation_deadline())
     cluster.sleep(5)
     Pause("backup", 1, reason, force=False).run(
         RetryLoop(cluster.client("n2").session, Deadline(60), Stop(), print)

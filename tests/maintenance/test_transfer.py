@@ -11,7 +11,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.maintenance import arrival, retry_loop, transfer_target
 from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.maintenance.retry_loop import RetryLoop, soon
+from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.run import pins
 from polity_cli.status.role_log import LoggedMove, move_of
@@ -39,8 +39,8 @@ def cluster(simulated, reports):
     made = simulated(3)
     made.keep_time_of(arrival, retry_loop, transfer_target)
     n1 = made.session("n1")
-    uses.record(n1, "db", RoleUse(Kind.SERVICE), n1.elect("db", leased=True).tenure, soon())
-    made.session("n2").renew_place("db", Place("n2", 0, 2, 0), 600, deadline=soon())
+    uses.record(n1, "db", RoleUse(Kind.SERVICE), n1.elect("db", leased=True).tenure, operation_deadline())
+    made.session("n2").renew_place("db", Place("n2", 0, 2, 0), 600, deadline=operation_deadline())
     return made
 
 
@@ -51,7 +51,7 @@ def transfer(cluster, to="n2", role="db", **options):
     if options.get("wait_for_jobs"):
         outcome = work.attempt_after_jobs(retries, role)
     else:
-        outcome = work.attempt(cluster.session("n3"), role, deadline=soon())
+        outcome = work.attempt(cluster.session("n3"), role, deadline=operation_deadline())
     if options.get("until_up"):
         work.await_service(retries, outcome)
     return outcome.tenure, work.warnings
@@ -112,14 +112,14 @@ def test_an_unresponsive_holder_may_be_running_a_job(cluster, reports):
 
 def test_a_target_that_stops_responding_is_not_up_although_it_has_a_lease(cluster, reports):
     cluster.before("transfer", reports.clear)
-    cluster.at(cluster.now_s + 2, cluster.session("n2").renew, "db", 3, 60, deadline=soon())
+    cluster.at(cluster.now_s + 2, cluster.session("n2").renew, "db", 3, 60, deadline=operation_deadline())
     with pytest.raises(StillWorking, match="db is not up yet on n2"):
         transfer(cluster, until_up=True)
 
 
 def test_a_holder_that_has_just_died_is_not_up_although_it_has_a_lease(cluster, reports, monkeypatch):
     reports.clear()
-    cluster.session("n1").renew("db", 1, 60, deadline=soon())
+    cluster.session("n1").renew("db", 1, 60, deadline=operation_deadline())
     transfer(cluster, to="n1", until_up=True)
     monkeypatch.setattr(SimSerf, "query", lambda *_, **__: [])
     with pytest.raises(StillWorking, match="db is not up yet on n1"):
@@ -130,16 +130,16 @@ def test_the_recall_of_an_elected_role_reads_no_work_lock(cluster, monkeypatch):
     n1 = cluster.session("n1")
     n1.elect("leader")
     monkeypatch.delattr(Session, "query")
-    assert unless_pinned(n1, n1.recall)("leader", deadline=soon(), retry=False).tenure.is_vacant
+    assert unless_pinned(n1, n1.recall)("leader", deadline=operation_deadline(), retry=False).tenure.is_vacant
 
 
 def test_a_recall_reports_a_pin_that_this_ledger_has_missed(cluster, monkeypatch):
     n1, n2 = cluster.session("n1"), cluster.session("n2")
     with n1.changing_work_locks():
         lock = n1.elect(lock_of("db")).tenure
-    pins.pin(n1, lock_of("db"), lock, "", soon())
+    pins.pin(n1, lock_of("db"), lock, "", operation_deadline())
     outdated = {"db": VACANT.filled_by("n3", b"long ago")}
     monkeypatch.setattr(own_voter, "latest", lambda _, name: outdated.get(name, VACANT))
     cluster.at(cluster.now_s + 3, n1.elect, "db")  # The supervisor acquires its role again.
     with pytest.raises(Pinned):
-        unless_pinned(n2, n2.recall)("db", deadline=soon(), retry=False)
+        unless_pinned(n2, n2.recall)("db", deadline=operation_deadline(), retry=False)

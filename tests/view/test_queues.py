@@ -7,7 +7,7 @@ from polity_cli.client import uses
 from polity_cli.client.merged_queues import merged_places
 from polity_cli.consensus.places import Place, UnfitNote
 from polity_cli.consensus.uses import Kind, RoleUse
-from polity_cli.maintenance.retry_loop import soon
+from polity_cli.maintenance.retry_loop import operation_deadline
 from polity_cli.run.pins import contenders
 from polity_cli.run.reasons import STILL_HERE
 from polity_cli.run.work_lock import strays
@@ -15,10 +15,10 @@ from polity_cli.view.reader import read_use_view, read_view
 from polity_cli.view.standbys import waiting
 
 READERS = {
-    "who": lambda session: who._waiting(session, "web", session.tenure_of("web"), soon()),
+    "who": lambda session: who._waiting(session, "web", session.tenure_of("web"), operation_deadline()),
     "one seat": lambda session: waiting(read_view(session, ["web"]), "web"),
     "all roles": lambda session: waiting(read_view(session), "web"),
-    "supervisor": lambda session: sorted(contenders(session, "web", soon()) - {"n1"}),
+    "supervisor": lambda session: sorted(contenders(session, "web", operation_deadline()) - {"n1"}),
 }
 
 
@@ -27,12 +27,14 @@ def cluster(simulated):
     made = simulated(3, 4)
     n1 = made.session("n1")
     with made.without("n3"):
-        uses.record(n1, "web", RoleUse(Kind.SERVICE), n1.elect("web", leased=True).tenure, soon())
+        uses.record(
+            n1, "web", RoleUse(Kind.SERVICE), n1.elect("web", leased=True).tenure, operation_deadline()
+        )
     return made
 
 
 def renew(cluster, place, lasts_s=90):
-    cluster.session(place.node).renew_place("web", place, lasts_s, deadline=soon())
+    cluster.session(place.node).renew_place("web", place, lasts_s, deadline=operation_deadline())
     cluster.sleep(1)
 
 
@@ -59,7 +61,10 @@ def test_a_standby_that_moved_back_in_the_queue_keeps_only_its_new_entry(cluster
     renew(cluster, Place("n4", 0, 4, 0))
     with cluster.without("n3"):
         renew(cluster, Place("n2", 0, 6, 0))
-    assert [place.node for place in merged_places(cluster.session("n3"), "web", soon())] == ["n4", "n2"]
+    assert [place.node for place in merged_places(cluster.session("n3"), "web", operation_deadline())] == [
+        "n4",
+        "n2",
+    ]
 
 
 def test_a_report_of_a_running_resource_that_this_voter_missed_applies_until_it_is_withdrawn(cluster):
@@ -68,14 +73,14 @@ def test_a_report_of_a_running_resource_that_this_voter_missed_applies_until_it_
     n3.holders()
     with cluster.without("n3"):
         renew(cluster, note)
-    assert list(strays(n3, ["web"], soon())) == [("web", "n2")]
+    assert list(strays(n3, ["web"], operation_deadline())) == [("web", "n2")]
     renew(cluster, note)
     with cluster.without("n3"):
         renew(cluster, note, lasts_s=0)
-    assert list(strays(n3, ["web"], soon())) == []
+    assert list(strays(n3, ["web"], operation_deadline())) == []
 
 
 @pytest.mark.parametrize("seat", ["web", "web#2"])
 def test_a_service_is_recognised_although_this_voter_has_missed_its_usage_record(cluster, seat):
     n3 = cluster.session("n3")
-    assert read_use_view(n3, seat, n3.tenure_of(seat), soon()).is_service(seat)
+    assert read_use_view(n3, seat, n3.tenure_of(seat), operation_deadline()).is_service(seat)

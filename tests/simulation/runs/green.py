@@ -25,7 +25,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.reports import clear_role
 from polity_cli.errors import PolityError
 from polity_cli.maintenance.drain import Drain, undrain
-from polity_cli.maintenance.retry_loop import RetryLoop, soon
+from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline
 from polity_cli.run.job import Bounds, HealthCheck
 from polity_cli.run.slots.cron import slot_of
 from polity_cli.status.status import Status
@@ -252,7 +252,7 @@ class Trusting(Simulation):
                 self._now(node, Kind.RESTART)
                 self._helpers.append(self._reporting.start(node))
         for node in self.environment.nodes * self.script.drains:
-            self._ask("n0", lambda session, node=node: undrain(session, node, "", soon()))
+            self._ask("n0", lambda session, node=node: undrain(session, node, "", operation_deadline()))
         self._expect("V4: all faults have ended, but")
         self._ask("n0", lambda session: clear_role(session, SERVICE))
         limit_s = self._net.now_s + _MINUTE_S + 1  # logs have whole seconds

@@ -22,7 +22,7 @@ from polity_cli.maintenance.departures import LeavingCommands
 from polity_cli.maintenance.evacuation import Evacuation
 from polity_cli.maintenance.node_checks import NodeChecks
 from polity_cli.maintenance.pause import Pause
-from polity_cli.maintenance.retry_loop import soon
+from polity_cli.maintenance.retry_loop import operation_deadline
 from polity_cli.run import lifecycle, nesting
 from polity_cli.run.handover import Wait
 from polity_cli.run.lifecycle import Run
@@ -149,8 +149,11 @@ def _roll_call_comes_first(patch: Patch) -> None:
     shipped = NodeChecks._needed_for_quorum
 
     def lack(self: NodeChecks, session: Session, _, state: str):
-        found, roll_call = node_checks.voter_list(session, deadline=soon()), node_checks.voter_list
-        tenures = session.holders(deadline=soon())
+        found, roll_call = (
+            node_checks.voter_list(session, deadline=operation_deadline()),
+            node_checks.voter_list,
+        )
+        tenures = session.holders(deadline=operation_deadline())
         node_checks.voter_list = lambda *_, **__: (
             found
         )  # `shipped` never sleeps now, so no other drain sees it
@@ -189,7 +192,7 @@ def _roles_before_mark(patch: Patch) -> None:
     shipped, early = DrainAdmission.write_drain_mark, {}
 
     def mark(self: DrainAdmission, session: Session):
-        early.update(session.holders(deadline=soon()))
+        early.update(session.holders(deadline=operation_deadline()))
         return shipped(self, session)
 
     patch.setattr(DrainAdmission, "write_drain_mark", mark)
@@ -202,7 +205,7 @@ def _run_reads_first(patch: Patch) -> None:
     shipped = Run._win
 
     def win(self: Run, session: Session, lock):
-        self._drain.check(session, self._role, soon(), must_ask=True)
+        self._drain.check(session, self._role, operation_deadline(), must_ask=True)
         return shipped(self, session, lock)
 
     patch.setattr(Run, "_win", win)
@@ -345,7 +348,7 @@ def a_pause_takes_only_the_first_seat(patch: Patch) -> None:
 @bug("P1", script_of(*_TWO_SEATS, pause_of(SERVICE, 1.5, stalls=(Stall("transfer", 5.0),))))
 def a_pause_takes_the_first_seat_last(patch: Patch) -> None:
     def take_seats(self: Pause, session: Session):
-        seats = *pause._additional_seats(session, self.role, 1, soon()), self.role
+        seats = *pause._additional_seats(session, self.role, 1, operation_deadline()), self.role
         return next(filter(None, (self._take(session, seat) for seat in seats)), None)
 
     patch.setattr(Pause, "_pause_seats", take_seats)

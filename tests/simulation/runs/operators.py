@@ -9,7 +9,7 @@ from polity_cli.client.client import Client
 from polity_cli.errors import PolityError
 from polity_cli.maintenance.drain import Drain, undrain
 from polity_cli.maintenance.pause import Pause, resume
-from polity_cli.maintenance.retry_loop import RetryLoop, soon
+from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from tests.simulation.runs.call import Stalls
@@ -70,7 +70,9 @@ class Operator:
             Pause(order.target, 1, "", force=order.force).run(retry_loop)
         else:
             with open_session() as session:
-                (undrain if order.verb is Verb.UNDRAIN else resume)(session, order.target, "", soon())
+                (undrain if order.verb is Verb.UNDRAIN else resume)(
+                    session, order.target, "", operation_deadline()
+                )
 
     def _end(self) -> None:
         self.ended_s = self._environment.net.now_s
