@@ -16,7 +16,7 @@ from polity_cli.consensus.drain_marks import drained_in, mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.maintenance.node_checks import NodeChecks, check_no_pin_on
-from polity_cli.maintenance.retry_loop import Obstacle, decided, operation_deadline
+from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline, tenure_or_raise
 from polity_cli.maintenance.rollback import remove_mark
 
 
@@ -67,7 +67,7 @@ class DrainAdmission:
         outcome = session.elect(
             self._mark, as_node=self._node, reason=self.reason, deadline=operation_deadline()
         )
-        tenure = decided(session, Purpose.ELECT, self._mark, outcome)
+        tenure = tenure_or_raise(session, Purpose.ELECT, self._mark, outcome)
         if outcome.verdict is not Verdict.WON:
             return self._start_own_term(session, tenure)
         self._created_term = tenure.term
@@ -84,7 +84,7 @@ class DrainAdmission:
             reason=self.reason,
             deadline=operation_deadline(),
         )
-        self.own_term = decided(session, Purpose.TRANSFER, self._mark, outcome).term
+        self.own_term = tenure_or_raise(session, Purpose.TRANSFER, self._mark, outcome).term
         if outcome.verdict is not Verdict.TRANSFERRED:
             return Obstacle(f"somebody else is draining or undraining {self._node}")
         return None

@@ -26,7 +26,7 @@ from polity_cli.maintenance.departures import LeavingCommands, ReleasedRole
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
 from polity_cli.maintenance.refusals import enforce
-from polity_cli.maintenance.retry_loop import Obstacle, blocked, decided, operation_deadline
+from polity_cli.maintenance.retry_loop import Obstacle, blocked, operation_deadline, tenure_or_raise
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import FIRST_LEASE_S, DeadRunDetector
@@ -230,7 +230,7 @@ class Evacuation:
             self._departures.pending[role] = ReleasedRole(tenure.term)
         elif outcome.verdict is not Verdict.NO_QUORUM:
             self._departures.pending[role] = ReleasedRole(tenure.term, start_by)
-        decided(session, Purpose.RECALL, role, outcome)
+        tenure_or_raise(session, Purpose.RECALL, role, outcome)
         if outcome.verdict is not Verdict.RECALLED:
             return "is moving between nodes"
         self.moved.append(role)

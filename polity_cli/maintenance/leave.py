@@ -21,7 +21,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NotFounded, StillWorking, Unfit
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.evacuation import elected_roles
-from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, decided, operation_deadline
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, operation_deadline, tenure_or_raise
 from polity_cli.membership.policy import can_shrink
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.membership.voters import answering_voters, carry_out
@@ -92,7 +92,7 @@ class NodeRetirement:
         electorate = session.electorate()
         for role, tenure in elected.items():
             outcome = session.recall(role, term=tenure.term, reason=_REASON, deadline=operation_deadline())
-            decided(session, Purpose.RECALL, role, outcome)
+            tenure_or_raise(session, Purpose.RECALL, role, outcome)
             if outcome.verdict is Verdict.RECALLED:
                 self.released.append(role)
         if running:

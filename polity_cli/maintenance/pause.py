@@ -25,9 +25,9 @@ from polity_cli.maintenance.retry_loop import (
     Obstacle,
     RetryLoop,
     blocked,
-    decided,
     first_obstacle,
     operation_deadline,
+    tenure_or_raise,
 )
 from polity_cli.run import disk_pins, pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
@@ -80,7 +80,7 @@ class Pause:
             outcome = session.recall(
                 seat, term=tenure.term, reason="a pin came first", deadline=operation_deadline()
             )
-            decided(session, Purpose.RECALL, seat, outcome)
+            tenure_or_raise(session, Purpose.RECALL, seat, outcome)
 
     def _prepare(self, session: Session) -> Obstacle | None:
         if any(node.name == PAUSED for node in session.members()):
@@ -127,7 +127,7 @@ class Pause:
         tenure = session.tenure_of(seat, deadline=operation_deadline())
         if tenure.is_vacant:
             outcome = session.elect(seat, as_node=PAUSED, reason=self._reason, deadline=operation_deadline())
-            tenure = decided(session, Purpose.ELECT, seat, outcome)
+            tenure = tenure_or_raise(session, Purpose.ELECT, seat, outcome)
         elif not tenure.is_paused:
             return self._pause_held_seat(session, seat, tenure)
         elif tenure != self.paused.get(seat):
@@ -161,7 +161,7 @@ class Pause:
             reason=reason,
             deadline=operation_deadline(),
         )
-        return self._note_result(seat, decided(session, Purpose.TRANSFER, seat, outcome))
+        return self._note_result(seat, tenure_or_raise(session, Purpose.TRANSFER, seat, outcome))
 
     def _note_result(self, seat: str, tenure: Tenure) -> Obstacle | None:
         if not tenure.is_paused:
@@ -270,7 +270,7 @@ def resume(session: Session, role: str, reason: str, deadline: Deadline) -> tupl
     for seat in (*_additional_seats(session, role, 1, deadline), role):
         # Do not mark the role as released, because the paused command may still be running.
         outcome = session.recall(seat, holder=PAUSED, reason=reason or "resumed", deadline=deadline)
-        decided(session, Purpose.RECALL, seat, outcome)
+        tenure_or_raise(session, Purpose.RECALL, seat, outcome)
         was_paused |= outcome.verdict is Verdict.RECALLED
     if not was_paused:  # The role may have been pinned in the meantime.
         _check_resumable(session, role, deadline)
@@ -282,7 +282,7 @@ def _settle(session: Session, seat: str) -> Tenure:
 
     No holder has the term 0, so this recall changes nothing.
     """
-    return decided(
+    return tenure_or_raise(
         session, Purpose.RECALL, seat, session.recall(seat, term=0, final=True, deadline=operation_deadline())
     )
 

@@ -28,9 +28,9 @@ from polity_cli.maintenance.retry_loop import (
     Obstacle,
     RetryLoop,
     blocked,
-    decided,
     first_obstacle,
     operation_deadline,
+    tenure_or_raise,
 )
 from polity_cli.run import disk_pins, pins
 from polity_cli.run.work_lock import is_in_use, node_with_work
@@ -153,7 +153,7 @@ class Pinning:
         if not case.progress.is_up:
             self._unhealthy.add(case.seat)
         outcome = pins.pin(session, lock_of(case.seat), case.lock, self._reason, operation_deadline())
-        lock = decided(session, Purpose.TRANSFER, case.seat, outcome)
+        lock = tenure_or_raise(session, Purpose.TRANSFER, case.seat, outcome)
         if not lock.is_pinned or lock.holder != case.lock.holder:
             return seat_moving_obstacle(case.seat)
         return self._confirm(_read_holder(session, case.seat, case.role, lock)._replace(log=case.log))
@@ -164,7 +164,7 @@ class Pinning:
         earlier = pins.pin_in(session, seat, case.lock, operation_deadline())
         reason = self._reason or (earlier.reason if earlier else "")
         mark = disk_pins.no_start_mark(case.lock)
-        decided(
+        tenure_or_raise(
             session,
             Purpose.TRANSFER,
             seat,
@@ -187,7 +187,7 @@ class Pinning:
                 operation_deadline(),
                 no_start=self._no_start,
             )
-            decided(session, Purpose.TRANSFER, seat, outcome)
+            tenure_or_raise(session, Purpose.TRANSFER, seat, outcome)
         return Obstacle(f"{node} has not acquired {seat} yet", hint=WAIT_FOR_NODE_HINT)
 
     def _confirm(self, case: Case) -> Obstacle | None:
@@ -241,7 +241,7 @@ class Pinning:
         for seat in self._requested:
             role = _finalize_tenure(session, seat)
             if disk_pins.is_request(role) and not _finalize_tenure(session, lock_of(seat)).is_pinned:
-                decided(
+                tenure_or_raise(
                     session,
                     Purpose.TRANSFER,
                     seat,
@@ -319,7 +319,7 @@ class Unpinning:
         role = _finalize_tenure(session, seat)
         if disk_pins.is_request(role):
             self.nodes[seat] = str(role.holder)
-            role = decided(
+            role = tenure_or_raise(
                 session, Purpose.TRANSFER, seat, disk_pins.withdraw(session, seat, role, operation_deadline())
             )
             if disk_pins.is_request(role):
@@ -328,12 +328,12 @@ class Unpinning:
         lock = _finalize_tenure(session, name)
         if disk_pins.suspends_pause(lock) and not role.is_paused:
             outcome = disk_pins.restore_pause(session, seat, role, operation_deadline())
-            role = decided(session, Purpose.TRANSFER, seat, outcome)
+            role = tenure_or_raise(session, Purpose.TRANSFER, seat, outcome)
             if not role.is_paused:
                 return seat_moving_obstacle(seat)
         if lock.is_pinned:
             self.nodes[seat] = str(lock.holder)
-            lock = decided(
+            lock = tenure_or_raise(
                 session, Purpose.TRANSFER, seat, pins.unpin(session, name, lock, operation_deadline())
             )
         if role.is_paused:
@@ -425,4 +425,4 @@ def _finalize_tenure(session: Session, name: str) -> Tenure:
     """
     with session.changing_work_locks():
         outcome = session.recall(name, term=0, final=True, deadline=operation_deadline())
-    return decided(session, Purpose.RECALL, name, outcome)
+    return tenure_or_raise(session, Purpose.RECALL, name, outcome)

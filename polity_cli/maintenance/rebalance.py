@@ -21,7 +21,7 @@ from polity_cli.maintenance.layout import Layout
 from polity_cli.maintenance.move import move_service
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.refusals import warning
-from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, decided, operation_deadline
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, operation_deadline, tenure_or_raise
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.view.objections import objections
 from polity_cli.view.policy import Operation, ruling
@@ -161,7 +161,7 @@ class Rebalance:
         except (Pinned, BadInput) as refusal:  # The service was just pinned, or the target has failed.
             self._pending_move = None
             return Obstacle(str(refusal), hint=_WAIT_OR_REPEAT_HINT)
-        decided(session, Purpose.TRANSFER, seat, outcome)
+        tenure_or_raise(session, Purpose.TRANSFER, seat, outcome)
         if outcome.verdict is not Verdict.TRANSFERRED:
             self._pending_move = None
             return Obstacle(f"{seat} is moving between nodes", hint=_WAIT_OR_REPEAT_HINT)

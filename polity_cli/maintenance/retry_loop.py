@@ -135,7 +135,7 @@ def operation_deadline() -> Deadline:
     return Deadline(DEFAULT_TIMEOUT_S)
 
 
-def decided(session: Session, purpose: Purpose, role: str, outcome: Outcome) -> Tenure:
+def tenure_or_raise(session: Session, purpose: Purpose, role: str, outcome: Outcome) -> Tenure:
     """Return the tenure that a quorum reported in `outcome`. Raises NoQuorum, OutcomeUnknown."""
     error = error_of((purpose, role), outcome, session.electorate())
     if isinstance(error, NoQuorum | OutcomeUnknown):

@@ -14,7 +14,7 @@ from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.errors import StillWorking
 from polity_cli.maintenance.arrival import MoveBack
 from polity_cli.maintenance.moved_services import Failure, undrain_hint
-from polity_cli.maintenance.retry_loop import RetryLoop, decided, operation_deadline
+from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline, tenure_or_raise
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 
@@ -58,5 +58,5 @@ def remove_mark(
     outcome = session.recall(
         mark, term=term, final=True, reason=reason, deadline=deadline or operation_deadline()
     )
-    decided(session, Purpose.RECALL, mark, outcome)
+    tenure_or_raise(session, Purpose.RECALL, mark, outcome)
     return outcome.verdict is Verdict.RECALLED

@@ -19,7 +19,7 @@ from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes, wait_
 from polity_cli.maintenance.move import move_service
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.refusals import enforce
-from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, decided, operation_deadline
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, operation_deadline, tenure_or_raise
 from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_be_unqueued_standby, read_target
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
@@ -89,7 +89,7 @@ class Transfer:
                 outcome = self.attempt(session, seat, deadline=operation_deadline())
             except _JobRunning as running:
                 return Obstacle(str(running), running.hint)
-            decided(session, Purpose.TRANSFER, seat, outcome)
+            tenure_or_raise(session, Purpose.TRANSFER, seat, outcome)
             outcomes.append(outcome)
             return None
 
