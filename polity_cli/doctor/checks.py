@@ -20,7 +20,7 @@ from polity_cli.doctor.exposure import check_encryption, check_tags_file
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.doctor.handlers import check_handlers
 from polity_cli.doctor.holders import check_holders
-from polity_cli.doctor.identity import suspicion
+from polity_cli.doctor.identity import suspected_clone_error
 from polity_cli.doctor.jobs import check_jobs
 from polity_cli.doctor.keys import check_keys
 from polity_cli.doctor.node import (
@@ -97,7 +97,7 @@ def _check_absent_serf(settings: Settings, error: SerfError) -> Iterator[Finding
     if not (isinstance(error, SerfUnreachable) and is_configured):
         yield Finding("serf", FAIL, str(error), error.hint)
         return
-    if clone_error := suspicion(settings, config):
+    if clone_error := suspected_clone_error(settings, config):
         causes = [Finding("machine", FAIL, str(clone_error), clone_error.hint)]
     else:
         causes = list(check_address(config, address)) if (address := configured_address(config)) else []
@@ -121,7 +121,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
     # Serf's configuration files may belong to another Serf agent, or be unreadable for this user.
     clone_error = Identity(settings.state_dir, settings.namespace, node).copy_error(join_command(config))
     if clone_error := clone_error or (
-        suspicion(settings, config) if config.text("node_name") == node else None
+        suspected_clone_error(settings, config) if config.text("node_name") == node else None
     ):
         yield Finding("machine", FAIL, str(clone_error), clone_error.hint)
         return

@@ -27,7 +27,7 @@ def has_lost_address(config: SerfConfig) -> bool:
     return address is not None and not is_local(address[0])
 
 
-def suspicion(settings: Settings, config: SerfConfig) -> Unfit | None:
+def suspected_clone_error(settings: Settings, config: SerfConfig) -> Unfit | None:
     """Return an error if this machine is, or may be, a clone.
 
     A machine without the node's address may also have been moved, or have inherited a dead machine's disk.

@@ -9,7 +9,7 @@ from contextlib import suppress
 from polity_cli.client.connect import is_agent_up
 from polity_cli.config.paths import escaped
 from polity_cli.doctor.address import configured_address
-from polity_cli.doctor.identity import has_lost_address, identity_of, suspicion
+from polity_cli.doctor.identity import has_lost_address, identity_of, suspected_clone_error
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.setup.machine import LocalMachine, Original
 from polity_cli.system.files import make_private_folder
@@ -20,7 +20,7 @@ def check_identity(machine: LocalMachine, name: str | None) -> None:
     """Raise Unfit if the machine may be a clone, unless `name` confirms that it is the original node."""
     if machine.original is not None or name == identity_of(machine.settings, machine.config).node:
         return
-    if error := suspicion(machine.settings, machine.config):
+    if error := suspected_clone_error(machine.settings, machine.config):
         raise error
 
 
@@ -34,7 +34,7 @@ def as_new_node(machine: LocalMachine, name: str | None, *, is_asked: bool) -> L
     config, settings = machine.config, machine.settings
     record = identity_of(settings, config)
     old = record.node
-    is_suspect = suspicion(settings, config) is not None
+    is_suspect = suspected_clone_error(settings, config) is not None
     has_other_name = name not in (None, old)
     if not config.text("node_name") or not (is_asked or (is_suspect and has_other_name)):
         return machine
