@@ -157,7 +157,7 @@ def carry_out(
         kept, record = f"{path}.before-{suffix}", f"{path.removesuffix('.ledger')}.{suffix}.json"
         try:
             copy_ledger(path, kept)
-            transaction.become(new.me, new.record, dict(new.registers))
+            transaction.reset_to(new.me, new.record, dict(new.registers))
             rescued = Rescued(before, _read_content(ledger, node), kept, record)
             _write(record, _report(rescued, strftime("%Y-%m-%dT%H:%M:%SZ", now)))
         except PolityError:

@@ -68,4 +68,4 @@ def replace_voter(ledger: Ledger, backup: str, *, polity: bytes) -> None:
                 hint="check `polity voters` before you try again",
             )
         copy_ledger(ledger.path, backup)
-        transaction.become(VoterIdentity(os.urandom(ID_BYTES), NO_POLITY, 0, b""), b"", {})
+        transaction.reset_to(VoterIdentity(os.urandom(ID_BYTES), NO_POLITY, 0, b""), b"", {})

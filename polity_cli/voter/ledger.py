@@ -418,7 +418,7 @@ class Transaction:
         register_table.save(self._db, {self._role: self.register}, {self._role: register}, reason)
         self.register = register
 
-    def become(self, identity: VoterIdentity, record: bytes, registers: Mapping[str, Register]) -> None:
+    def reset_to(self, identity: VoterIdentity, record: bytes, registers: Mapping[str, Register]) -> None:
         """Reset the ledger to the voter `identity`, the voter list `record` (if any) and these registers.
 
         The stored serials of other voters are kept, because they do not depend on this voter's identity.

@@ -359,7 +359,7 @@ def test_a_lease_carried_over_by_a_voter_change_survives_a_temporary_expiry_boun
 def test_a_new_voter_waits_for_the_expiry_bound_and_inherits_no_term(agent, hook, machine):
     agent.keep(JOB)
     with hook.transaction(ELECTORATE) as transaction:
-        transaction.become(VoterIdentity(b"voter--2", NO_POLITY, 0, b""), b"", {})
+        transaction.reset_to(VoterIdentity(b"voter--2", NO_POLITY, 0, b""), b"", {})
     assert agent.heartbeat(JOB) == [False]
     machine.now_s += 10
     agent.save_due()
@@ -369,7 +369,7 @@ def test_a_new_voter_waits_for_the_expiry_bound_and_inherits_no_term(agent, hook
 def test_a_heartbeat_lease_that_another_process_has_unregistered_is_not_kept(agent, hook):
     agent.keep(JOB)
     with hook.transaction(ELECTORATE) as transaction:
-        transaction.become(transaction.me._replace(voter=b"voter--2"), b"", {})
+        transaction.reset_to(transaction.me._replace(voter=b"voter--2"), b"", {})
     assert agent.heartbeat(JOB) == [False]
 
 

@@ -124,7 +124,7 @@ def test_a_replaced_voter_knows_how_long_commands_may_still_run(tmp_path, monkey
     found(ledger)
     ask(ledger, renew("n1", 3, 41))
     with ledger.transaction(ELECTORATE) as transaction:
-        transaction.become(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", {})
+        transaction.reset_to(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", {})
     assert ledger.lease("job") == m.Leased(None, 0, 0, 41)
     ledger.close()
 
@@ -136,7 +136,7 @@ def test_a_replaced_voter_ignores_leases_of_released_roles(tmp_path):
     vacant = VACANT.filled_by("n1", b"claim--1").emptied(b"claim--2", released=True)
     handler.answer(ledger, codec.encode(m.Announce(POLITY, 1, "job", Ballot(9, b"attempt9"), vacant)))
     with ledger.transaction(ELECTORATE) as transaction:
-        transaction.become(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", {})
+        transaction.reset_to(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", {})
     assert ledger.leased_s() == 0
     ledger.close()
 

@@ -517,7 +517,7 @@ def test_a_replaced_voter_may_keep_more_roles_than_sqlite_takes_variables(tmp_pa
         transaction.save(register)
     kept = {f"role {number}": register for number in range(50)}
     with ledger.transaction(ELECTORATE) as transaction:
-        transaction.become(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", kept)
+        transaction.reset_to(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", kept)
     assert set(ledger.roles(limit=-1)) == set(kept)
     assert ledger.history("left out", 9, -1) == []
     ledger.close()
