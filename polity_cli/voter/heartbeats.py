@@ -126,7 +126,7 @@ class HeartbeatVoter:
         with reader.snapshot() as version:
             if (view := self._view) is None or view.version != version:
                 now_ms = _now_ms()
-                notes, left_ms = reader.noted_leases()
+                notes, left_ms = reader.in_memory_leases()
                 view = self._view = _LedgerCache(
                     version, reader.me(), frozenset(notes), now_ms + left_ms, {}, set()
                 )
@@ -198,7 +198,7 @@ class HeartbeatVoter:
         The next commit turns these leases into plain rows, which age. If the notes stayed, each crash would
         give a dead holder its whole lease again. A live holder gets a new note with its next heartbeat.
         """
-        notes, left_ms = writer.noted_leases()
+        notes, left_ms = writer.in_memory_leases()
         self.memory.kept = {
             note.role: KeptLease(note, _now_ms() + min(note.left_ms, left_ms)) for note in notes
         }

@@ -298,7 +298,7 @@ class Ledger:
         """Give all reads in a `with` block one consistent view, and yield the version of that view."""
         return self._db.snapshot()
 
-    def noted_leases(self) -> tuple[list[RunningLease], int]:
+    def in_memory_leases(self) -> tuple[list[RunningLease], int]:
         """Return the leases that an agent may renew in memory, and the milliseconds until all expire."""
         return leases.noted(self._db)
 

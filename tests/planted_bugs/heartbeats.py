@@ -187,7 +187,7 @@ def _after_adopting(patch, left_ms):
 
     def adopt(self, writer, reader):
         shipped(self, writer, reader)
-        notes, bound_ms = writer.noted_leases()
+        notes, bound_ms = writer.in_memory_leases()
         self.memory.kept = {
             it.role: KeptLease(it, heartbeats._now_ms() + left_ms(it, bound_ms)) for it in notes
         }

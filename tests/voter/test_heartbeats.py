@@ -58,7 +58,7 @@ def agent(machine, start_agent):
 
 def bound_s(ledger):
     """What earlier versions add to every answer."""
-    return ledger.noted_leases()[1] / 1000
+    return ledger.in_memory_leases()[1] / 1000
 
 
 def enter(ledger, epoch):
@@ -77,7 +77,7 @@ def test_a_heartbeat_is_accepted_only_once_its_lease_is_registered_in_the_ledger
     assert agent.heartbeat(JOB, OTHER) == [False, False]
     agent.save_due()
     assert agent.heartbeat(JOB, JOB._replace(role="new"), OTHER) == [True, False, True]
-    assert (set(hook.noted_leases()[0]), bound_s(hook)) == ({JOB, OTHER}, BOUND_S)
+    assert (set(hook.in_memory_leases()[0]), bound_s(hook)) == ({JOB, OTHER}, BOUND_S)
     assert (hook.has_heartbeats("job"), hook.has_heartbeats("new")) == (True, False)
 
 
@@ -133,7 +133,7 @@ def test_a_heartbeat_sees_a_later_tenure_that_another_process_has_saved(agent, h
 def test_an_unusual_lease_is_never_kept_in_memory(agent, hook, lease):
     agent.heartbeat(lease)
     agent.save_due()
-    assert (agent.heartbeat(lease), hook.noted_leases()) == ([False], ([], 0))
+    assert (agent.heartbeat(lease), hook.in_memory_leases()) == ([False], ([], 0))
 
 
 def test_no_heartbeat_is_accepted_in_another_epoch_or_a_joint_one(agent, hook):
@@ -149,7 +149,7 @@ def test_a_heartbeat_lease_requested_before_a_voter_change_is_not_registered_dur
     agent.heartbeat(JOB)
     enter(hook, 2)
     agent.save_due()
-    assert hook.noted_leases() == ([], 0)
+    assert hook.in_memory_leases() == ([], 0)
 
 
 def test_a_rolled_back_ledger_accepts_no_heartbeat(agent, hook):
@@ -210,7 +210,7 @@ def test_an_expired_lease_is_stored_as_a_row_and_the_last_one_removes_the_expiry
     assert bound_s(hook) == BOUND_S - 4
     machine.now_s += 6
     assert agent.save_due() == float("inf")
-    assert (hook.lease("job"), hook.noted_leases()) == (("n1", 3, 0, 0), ([], 0))
+    assert (hook.lease("job"), hook.in_memory_leases()) == (("n1", 3, 0, 0), ([], 0))
 
 
 def test_the_heartbeat_lease_of_a_released_role_is_unregistered(agent, hook):
@@ -220,7 +220,7 @@ def test_the_heartbeat_lease_of_a_released_role_is_unregistered(agent, hook):
         transaction.save(m.Register(ballot(1), ballot(1), vacancy, ballot(1), vacancy))
     assert hook.running_leases() == agent.ledger.running_leases() == []
     agent.save_due()
-    assert hook.noted_leases() == ([], 0)
+    assert hook.in_memory_leases() == ([], 0)
 
 
 def test_a_recalled_role_keeps_its_lease(agent, hook):
@@ -240,7 +240,7 @@ def test_a_stopping_agent_stores_its_leases_as_ordinary_rows(agent, hook, machin
     agent.keep(JOB)
     machine.now_s += 4
     agent.save_due(is_last=True)
-    assert (hook.lease("job"), hook.noted_leases()) == (("n1", 3, 6, 0), ([], 0))
+    assert (hook.lease("job"), hook.in_memory_leases()) == (("n1", 3, 6, 0), ([], 0))
     assert agent.heartbeat(JOB) == [False]
 
 
@@ -280,7 +280,7 @@ def test_a_failed_commit_is_retried(agent, hook, machine, monkeypatch):
         with pytest.raises(LedgerError):
             agent.save_due()
     agent.save_due()
-    assert (hook.noted_leases(), agent.ended) == (([], 0), [key_of("job")])
+    assert (hook.in_memory_leases(), agent.ended) == (([], 0), [key_of("job")])
 
 
 def fail(*_):
@@ -300,7 +300,7 @@ def test_after_a_crash_a_lease_counts_as_just_renewed_within_the_expiry_bound(
     assert again.ledger.lease("job") == ("n1", 3, left_s, 0)
     machine.now_s += left_s
     again.save_due()
-    assert again.ledger.noted_leases() == ([], 0)
+    assert again.ledger.in_memory_leases() == ([], 0)
 
 
 def test_after_a_reboot_a_lease_counts_as_just_renewed(agent, start_agent, hook, machine):
@@ -458,5 +458,5 @@ def test_an_earlier_version_reports_the_expiry_bound_and_preserves_registered_he
     passed_s = boottime_s() - began_s + 0.01
     assert source.startswith(str(tmp_path))
     assert BOUND_S - passed_s <= leased_s <= older_s <= BOUND_S
-    assert (hook.noted_leases()[0], node, term, left_s) == ([JOB], "n1", 3, 10)
+    assert (hook.in_memory_leases()[0], node, term, left_s) == ([JOB], "n1", 3, 10)
     assert 40 - passed_s <= whole_s <= real_s <= 40, "the lease of its change has replaced the bound"
