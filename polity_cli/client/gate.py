@@ -193,7 +193,7 @@ class _Gate:
                     0,
                 )
 
-    def sign(self) -> _Heartbeat:
+    def read_heartbeat(self) -> _Heartbeat:
         """Return the latest heartbeat in the file. Raises OSError."""
         return _Heartbeat(
             *_HEARTBEAT_FORMAT.unpack(
@@ -203,7 +203,7 @@ class _Gate:
 
     def replace_if_stalled(self) -> None:
         """Replace the file if the admitted command has stalled, and queue in the new one. Raises OSError."""
-        if (heartbeat := self.sign()) != self._heartbeat or not self.has_others():
+        if (heartbeat := self.read_heartbeat()) != self._heartbeat or not self.has_others():
             self._heartbeat = heartbeat
             self._heartbeat_seen_at_s = monotonic()
         fd = self._file()
@@ -271,13 +271,13 @@ class _Precedence:
         Call this at each poll. Raises OSError.
         """
         now_s = monotonic()
-        if (heartbeat := self._main_gate.sign()) != self._main_heartbeat and heartbeat.is_candidate:
+        if (heartbeat := self._main_gate.read_heartbeat()) != self._main_heartbeat and heartbeat.is_candidate:
             self._main_heartbeat = heartbeat
             self._candidate_seen_at_s = now_s
         is_busy = self._holders_gate.has_others()
         if (
             is_busy
-            and (heartbeat := self._holders_gate.sign()) != self._holders_heartbeat
+            and (heartbeat := self._holders_gate.read_heartbeat()) != self._holders_heartbeat
             and heartbeat.stay_s > _HOLDER_LATE_S
         ):
             self._holders_heartbeat = heartbeat

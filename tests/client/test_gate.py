@@ -169,7 +169,7 @@ def test_a_candidate_leaves_the_queue_when_holders_arrive(node):
 def test_a_holder_whose_wait_timed_out_signals_that_it_is_late(node):
     inside = node.inside("holders")
     with node.admitted(Caller.HOLDER, wait_s=3):
-        assert inside.sign().stay_s == pytest.approx(3)
+        assert inside.read_heartbeat().stay_s == pytest.approx(3)
 
 
 @pytest.mark.parametrize(("call", "wait_s"), [("open", 0), ("pwrite", 5)])
