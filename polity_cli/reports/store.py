@@ -88,13 +88,13 @@ class ReportStore:
         """
         key = object()
         try:
-            yield lambda body, reply: self._tell(key, WorkReport.of(body), reply)
+            yield lambda body, reply: self._receive_report(key, WorkReport.of(body), reply)
         finally:
             if key in self._entries:
                 with self._lock:
                     self._settle([self._entries.pop(key)])
 
-    def _tell(self, key: object, work: WorkReport, reply: Reply) -> None:
+    def _receive_report(self, key: object, work: WorkReport, reply: Reply) -> None:
         if not work.role:
             return
         with self._lock:

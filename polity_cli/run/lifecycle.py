@@ -366,7 +366,7 @@ class Run:
             if self.job.slot and self.job.wait and (used := self._slot_error(session)):
                 raise used from None
             raise
-        self._reporter.tell(Phase.STANDBY)
+        self._reporter.report_phase(Phase.STANDBY)
         self._unfit_standby.withdraw(session)
         if not seat:
             return False
@@ -399,10 +399,10 @@ class Run:
         """Leave the queue, and tell the agent and the voters why."""
         if isinstance(error, CheckFailed):
             why = error.why
-            self._reporter.tell(Phase.UNFIT, why)
+            self._reporter.report_phase(Phase.UNFIT, why)
         else:
             why = reasons.DRAINED
-            self._reporter.tell(Phase.STANDBY)
+            self._reporter.report_phase(Phase.STANDBY)
         self._waiter.leave_queue(session)
         if not self._stop.is_set():
             self._unfit_standby.on_unfit(session, self.job, why)
@@ -450,9 +450,9 @@ class Run:
             tenure,
             session.electorate(),
             lock,
-            on_phase=self._reporter.tell,
+            on_phase=self._reporter.report_phase,
         )
-        self._reporter.tell(Phase.STARTING, seat=self.job.role, term=tenure.term)
+        self._reporter.report_phase(Phase.STARTING, seat=self.job.role, term=tenure.term)
         self._earlier_until_s = 0.0
         self._has_passed_drain_check = False
         self.was_released = False

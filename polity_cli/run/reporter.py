@@ -92,7 +92,7 @@ class Reporter:
                 self._client.dialer.start_thread("polity reporter", self._stay_connected)
                 self._has_thread = True
 
-    def tell(self, phase: Phase, why: str = "", *, seat: str = "", term: int = 0) -> None:
+    def report_phase(self, phase: Phase, why: str = "", *, seat: str = "", term: int = 0) -> None:
         """Report the current phase of a service.
 
         `seat` and `term` keep their previous values if omitted. Passing a `term` restarts the phase's timer.
@@ -144,7 +144,7 @@ class Reporter:
 
     def on_end(self, failure: str, *, has_succeeded: bool = False) -> None:
         """Report that the work has stopped. `failure` is empty unless the work itself failed."""
-        self.tell(Phase.STOPPING)
+        self.report_phase(Phase.STOPPING)
         if self._work.kind == Kind.SERVICE and failure and not self._was_stable:
             self.on_failed_start(failure)
         elif self._work.kind == Kind.JOB and has_succeeded:

@@ -217,7 +217,7 @@ class Mirrored(ServiceSimulation):
         if after is None:
             return False
         if after.own.replica != self._replica(node):
-            self.environment.tell(node, f"DRBD shows {after.own.replica}")
+            self.environment.log_event(node, f"DRBD shows {after.own.replica}")
         self.pair = after if node == "n0" else after.swapped()
         return True
 

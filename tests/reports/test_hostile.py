@@ -72,8 +72,8 @@ def test_arbitrary_reports_are_evaluated_and_shown_as_text(answers):
 @given(WORK, st.fixed_dictionaries({}, optional=dict.fromkeys(("roles", "role", "fresh_s"), _VALUE)))
 def test_the_report_store_survives_arbitrary_runs_and_requests(told, question):
     report_store = ReportStore()
-    with report_store.connection() as tell:
-        tell(told, lambda reply: None)
+    with report_store.connection() as send_report:
+        send_report(told, lambda reply: None)
         assert all(
             decode(encode(topic.answer(question))) is not None for topic in report_store.topics.values()
         )

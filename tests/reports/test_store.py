@@ -37,8 +37,8 @@ def report(report_store, **question):
 
 def run(report_store, work):
     heard = []
-    with report_store.connection() as tell:
-        tell(work.data(), heard.append)
+    with report_store.connection() as send_report:
+        send_report(work.data(), heard.append)
     return heard
 
 
@@ -47,8 +47,8 @@ def test_recent_quorum_losses_are_remembered_after_their_runs_exit(report_store)
     for loss in losses:
         for _ in range(2):  # each report of a run repeats it
             run(report_store, WEB._replace(lost_quorums=(loss,)))
-    with report_store.connection() as tell:
-        tell(WEB.data(), print)
+    with report_store.connection() as send_report:
+        send_report(WEB.data(), print)
         [work] = report(report_store).work
     assert list(work.lost_quorums) == losses[-10:]
 
@@ -58,8 +58,8 @@ def test_a_double_mount_is_remembered_across_changes_and_restarts_until_cleared(
     run(report_store, service._replace(mounted_beside="db2"))
     restarted = ReportStore()
     restarted.restore(report_store.remembered().values())
-    with restarted.connection() as tell:
-        tell(service._replace(phase="up", members=("srv.mount", "web.service")).data(), print)
+    with restarted.connection() as send_report:
+        send_report(service._replace(phase="up", members=("srv.mount", "web.service")).data(), print)
         clock[0] += STEADY_S
         assert [work.mounted_beside for work in report(restarted).work] == ["db2"]
         restarted.topics[CLEAR].answer({"role": "web", "keeps_tie": True})
@@ -70,8 +70,8 @@ def test_only_supervisors_receive_the_log_level_and_its_changes(report_store):
     report_store.announce_log_level("info")
     assert run(report_store, WEB) == [{"is_unfit": False}]
     heard = []
-    with report_store.connection() as tell:
-        tell(WEB._replace(origin="tie", failure="no file").data(), heard.append)
+    with report_store.connection() as send_report:
+        send_report(WEB._replace(origin="tie", failure="no file").data(), heard.append)
         report_store.announce_log_level("debug")
     assert heard == [{"is_unfit": True, "log_level": "info"}, {"is_unfit": True, "log_level": "debug"}]
 
@@ -79,8 +79,8 @@ def test_only_supervisors_receive_the_log_level_and_its_changes(report_store):
 @pytest.mark.parametrize(("up_s", "failure"), [(STEADY_S - 1, "no file"), (STEADY_S, "")])
 def test_a_failed_start_is_remembered_until_a_later_start_is_stable(report_store, clock, up_s, failure):
     run(report_store, WEB._replace(failure="no file"))
-    with report_store.connection() as tell:
-        tell(WEB._replace(phase="up").data(), print)
+    with report_store.connection() as send_report:
+        send_report(WEB._replace(phase="up").data(), print)
         clock[0] += up_s
     assert [it.failure for it in report(report_store).work] == [failure]
     assert run(report_store, WEB) == [{"is_unfit": bool(failure)}]
@@ -99,8 +99,8 @@ def test_changing_the_command_clears_a_recorded_failure(report_store):
 
 def test_a_standby_is_notified_of_each_change_in_its_eligibility(report_store):
     heard = []
-    with report_store.connection() as tell:
-        tell(WEB._replace(failure="no file").data(), heard.append)
+    with report_store.connection() as send_report:
+        send_report(WEB._replace(failure="no file").data(), heard.append)
         report_store.topics[CLEAR].answer({"role": "web"})
         for error in ("full", "full", ""):
             report_store.inspect(lambda error=error: NodeReport(write_error=error))

@@ -97,14 +97,14 @@ class StatusPublisher:
         is_running = decision.state.mode in _RUNNING_MODES
         if is_running and self._record is not None and self._record.mode not in _RUNNING_MODES:
             role, _ = facts.leases
-            self.reporter.tell(Phase.STARTING, term=role.tenure.term)  # time the start from here
+            self.reporter.report_phase(Phase.STARTING, term=role.tenure.term)  # time the start from here
         elif is_running and status.phase is Phase.STARTING and self._ends_maintenance(decision):
             role, _ = facts.leases
-            self.reporter.tell(Phase.STARTING, term=role.tenure.term)
+            self.reporter.report_phase(Phase.STARTING, term=role.tenure.term)
         if self._status.phase is Phase.UP and status.phase is Phase.STARTING:
             logger.info("%s is no longer up: %s", facts.job.role, status.why)
         if status.phase is not None:
-            self.reporter.tell(status.phase, "" if is_running else status.why)
+            self.reporter.report_phase(status.phase, "" if is_running else status.why)
 
     def _ends_maintenance(self, decision: Decision) -> bool:
         """Return whether a pin or a deliberate stop ends now. That time does not count as a slow start."""

@@ -130,7 +130,9 @@ class SupervisorReplacement:
             is_stop_unrecorded = inherited.was_stopped and not state.stopped_s
             return state._replace(stopped_s=monotonic()) if is_stop_unrecorded else state
         phase = Phase.UP if inherited_role.is_up else Phase.STARTING
-        self._reporter.tell(phase, seat=inherited_role.role.name, term=inherited_role.role.tenure.term)
+        self._reporter.report_phase(
+            phase, seat=inherited_role.role.name, term=inherited_role.role.tenure.term
+        )
         self._reporter.describe(is_pinned=inherited_role.is_pinned)
         role = inherited_role.held(inherited_role.role, node.job, node.client)
         self._role.inherit(role, inherited_role.work_term, is_pinned=inherited_role.is_pinned)

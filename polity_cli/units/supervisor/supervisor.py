@@ -109,7 +109,7 @@ class Supervisor:
             )
         self._enter(state)
         if state.stopped_s and self._role.renewals is None:
-            self._reporter.tell(Phase.STOPPED)
+            self._reporter.report_phase(Phase.STOPPED)
         if inherited is not None or state.stopped_s:
             has_first_seat = self._role.renewals is not None and self._role.held.job.seat == 1
             # Use the voters' spelling of the name.
@@ -226,7 +226,7 @@ class Supervisor:
         ended = self._state.stopping.ended
         match kind:
             case BackgroundTask.STAND:
-                self._reporter.tell(Phase.STANDBY)
+                self._reporter.report_phase(Phase.STANDBY)
                 return role.acquiring()
             case BackgroundTask.CHECK_ADOPTION:
                 assert self._adoption is not None

@@ -39,7 +39,7 @@ class Stalls:
             if is_here and stall.from_s <= self._environment.net.now_s:
                 self._stalls.remove(stall)
                 where = "after" if is_after else "before"
-                self._environment.tell(self._name, f"stalls for {stall.seconds:g} s {where} `{method}`")
+                self._environment.log_event(self._name, f"stalls for {stall.seconds:g} s {where} `{method}`")
                 if deadline is not None:
                     deadline.at_s += stall.seconds
                 current().sleep(stall.seconds)
@@ -132,7 +132,7 @@ class Call:
 
     def stop_waiting(self) -> None:
         if self.watchdog is None and not self.is_over:
-            self._environment.tell(self.name, "took too long to start its command, and is stopped")
+            self._environment.log_event(self.name, "took too long to start its command, and is stopped")
             self.stop()
 
     def kill(self) -> None:

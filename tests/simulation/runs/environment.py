@@ -180,13 +180,13 @@ class Environment:
 
     def say(self, text: str) -> None:
         self.said.setdefault(current().name, []).append(text)
-        self.tell(current().name, text)
+        self.log_event(current().name, text)
 
     def _emit(self, text: str) -> bool:
         self.say(text)
         return True
 
-    def tell(self, who: str, text: str) -> None:
+    def log_event(self, who: str, text: str) -> None:
         self.lines.append(f"{self.net.now_s:8.3f}  {who}: {text}")
 
     def address(self, node: str) -> str:

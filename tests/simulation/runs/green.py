@@ -168,7 +168,7 @@ class Trusting(Simulation):
             self._start(node, role=JOB, slot=slot_of(_LINE, now))
 
     def _begin(self, node, fault):
-        self.environment.tell(node, fault.value)
+        self.environment.log_event(node, fault.value)
         match fault:
             case Fault.FULL:
                 self._reporting.full.add(node)
@@ -242,7 +242,7 @@ class Trusting(Simulation):
 
     def _mend(self):
         """Remove the causes, and do what the hints say."""
-        self.environment.tell("all", "faults end")
+        self.environment.log_event("all", "faults end")
         for faults in (self._reporting.full, self._reporting.misconfigured, self._broken, self._unwanted):
             faults.clear()
         self.environment.fast_s.clear()

@@ -225,7 +225,7 @@ class ServiceSimulation(Simulation):
         if machine.fence != "watchdog" or not (machine.seems_to_have_work or machine.has_failed):
             self.accuse(f"G2: {machine.node} is reset without need")
         self.resets.append(machine.node)
-        self.environment.tell(machine.node, "its watchdog resets it")
+        self.environment.log_event(machine.node, "its watchdog resets it")
         self._apply_incident(Incident(0.0, machine.node, Kind.CRASH, ("5",)))
 
     def _holders(self):

@@ -88,7 +88,7 @@ class _RunLink:
     def __init__(self, boards, node):
         self._boards, self._node, self._report_store = boards, node, boards.get(node)
         self._replies, self._ends = [], ExitStack()
-        self._tell = self._report_store and self._ends.enter_context(self._report_store.connection())
+        self._send_report = self._report_store and self._ends.enter_context(self._report_store.connection())
         self._listener = None
         current().threads.append(self)
 
@@ -97,7 +97,7 @@ class _RunLink:
         return self._report_store is not None and self._boards.get(self._node) is self._report_store
 
     def ask(self, data, nodes):
-        self._tell(decode(data.removeprefix(QUESTION)), self._on_reply)
+        self._send_report(decode(data.removeprefix(QUESTION)), self._on_reply)
 
     def _on_reply(self, reply):
         self._replies.append(reply)

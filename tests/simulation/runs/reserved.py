@@ -123,7 +123,7 @@ class Reserved(ServiceSimulation):
         could_write = has_disk and self.target.writing_paths(lock.holder)
         done = self.target.run(node, *words)
         if "--out" in words:
-            self.environment.tell(node, f"{' '.join(words)} exits with {done.returncode}")
+            self.environment.log_event(node, f"{' '.join(words)} exits with {done.returncode}")
         if action == "--register-ignore" and node == lock.holder:
             self._registered_in[node] = lock.term
         if could_write and node != lock.holder and not self.target.writing_paths(lock.holder):
@@ -169,7 +169,7 @@ class Reserved(ServiceSimulation):
                 self._apply_incident(incident)
             self._wake(pause.node)
 
-        self.environment.tell(pause.node, f"is paused with its clock, {self.paused_at[-1]}")
+        self.environment.log_event(pause.node, f"is paused with its clock, {self.paused_at[-1]}")
         self._unmanaged = ""
         self._machines[pause.node].checker.on_freeze()
         self._net.pause(pause.node)
@@ -182,7 +182,7 @@ class Reserved(ServiceSimulation):
             return
         since_s, timers = self._paused.pop(node)
         lasted_s = self._net.now_s - since_s
-        self.environment.tell(node, "wakes up")
+        self.environment.log_event(node, "wakes up")
         self.environment.machines.booted_s[node] += lasted_s
         for at_s, act, argument in timers:
             self._net.call_at(max(self._net.now_s, at_s + lasted_s), act, argument, node=node)

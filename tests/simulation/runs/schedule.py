@@ -135,7 +135,9 @@ class Simulation:
 
     def _note(self, event: Event) -> None:
         self.events.append(event)
-        self.environment.tell(event.run, f"{event.kind} of the command, term {event.term} on {event.node}")
+        self.environment.log_event(
+            event.run, f"{event.kind} of the command, term {event.term} on {event.node}"
+        )
         if event.kind == "end":
             plan = self._call_named(event.run).plan
             self._disturb(plan.reached_at_end, plan.isolated_after)
@@ -145,7 +147,7 @@ class Simulation:
         in turn."""
         if few and not self._calm.is_set():
             self._set_faults(Only(Way.ASK, _Reaches(few)))
-            self.environment.tell("the network", f"accepts reach only {', '.join(few)}")
+            self.environment.log_event("the network", f"accepts reach only {', '.join(few)}")
             now_s = self.environment.net.now_s
             self.environment.net.call_at(now_s + DISTURBED_S, lambda _: self._set_faults())
             for turn, node in enumerate(isolated_after, 1):
@@ -206,7 +208,7 @@ class Simulation:
     def _apply_incident(self, incident: Incident) -> None:
         environment, net, node = self.environment, self.environment.net, incident.node
         calls = self._on(node)
-        environment.tell(node, f"{incident.kind.value} {', '.join(incident.to)}")
+        environment.log_event(node, f"{incident.kind.value} {', '.join(incident.to)}")
         match incident.kind:
             case Kind.REPORT_FAILED:
                 environment.reported_failed.add(node)
@@ -383,7 +385,7 @@ class Simulation:
             survivor = self._add(RunPlan(0.0, others[0], wait=True, takes_over=True), "the survivor")
         else:
             limit_s += _BACK_OFF_S + sum(stall.seconds for stall in survivor.plan.stalls)
-        self.environment.tell(survivor.name, "is the only run now")
+        self.environment.log_event(survivor.name, "is the only run now")
         net.run(net.now_s + limit_s, done=lambda: survivor.runner is not None)
         return survivor.runner is not None or checker.may_stay_held(ROLE)
 

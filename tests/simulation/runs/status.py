@@ -263,7 +263,7 @@ class Watched(Simulation):
         return self._whole_since_s <= command.began_s or None
 
     def _begin(self, fault: Fault) -> None:
-        self.environment.tell("fault", fault.value)
+        self.environment.log_event("fault", fault.value)
         self._faults.add(fault)
         if fault in _OF_CLUSTER:
             self._whole_since_s = inf
@@ -302,7 +302,7 @@ class Watched(Simulation):
 
     def _mend(self, _: object) -> None:
         """Do what the hints of `polity status` say."""
-        self.environment.tell("fault", "all faults end")
+        self.environment.log_event("fault", "all faults end")
         self._now("all", Kind.CLEAR)
         for node in NODES:
             self._now(node, Kind.RESTART)
@@ -329,12 +329,12 @@ class Watched(Simulation):
 
     def _compare(self, who: str, view: status.StatusView, asked_s: float) -> None:
         if view.work is None:
-            self.environment.tell(who, f"unknown: {view.error}")
+            self.environment.log_event(who, f"unknown: {view.error}")
             if asked_s > self._whole_since_s + _LONG_S:
                 raise Violation(f"W3: {who} is unknown: {view.error}")
             return
         errors = {it.role: it for it in view.work.problems if it.level is Level.ERROR}
-        self.environment.tell(who, "; ".join(it.text for it in errors.values()) or "green")
+        self.environment.log_event(who, "; ".join(it.text for it in errors.values()) or "green")
         self._note_truth()
         for role, (is_done, since_s) in self._truth.items():
             error = errors.get(role)

@@ -34,7 +34,7 @@ class DiskJob:
         if set(self.pids).intersection(pids):
             self.pids = []
             self._registration.close()
-            self._world.environment.tell(self._machine.node, f"the job {how}")
+            self._world.environment.log_event(self._machine.node, f"the job {how}")
 
     def _watch_permit(self, pids, stop_s):
         if self._machine.has_permit:

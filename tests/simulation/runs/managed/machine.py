@@ -226,18 +226,18 @@ class Machine:
     # The work
 
     def _on_change(self, unit):
-        self._world.environment.tell(self.node, f"{unit.name} is {unit.sub_state}")
+        self._world.environment.log_event(self.node, f"{unit.name} is {unit.sub_state}")
         if unit.name not in self.stored_units:
             return
         is_here = any(map(self._is_present, self.members))
         if self.has_work and not is_here:
             self.has_work = False
             self._gone_s = self._net.now_s
-            self._world.environment.tell(self.node, "the work is gone")
+            self._world.environment.log_event(self.node, "the work is gone")
         elif is_present(unit) and not self.has_work and unit not in self.checker.strays:
             self.has_work = True
             self._is_stopping = False
-            self._world.environment.tell(self.node, "the work starts")
+            self._world.environment.log_event(self.node, "the work starts")
             self._world.on_start(self)
 
     def _is_present(self, unit):

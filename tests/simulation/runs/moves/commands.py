@@ -43,5 +43,5 @@ class CommandLine:
         exit_code = cli.main([*self.words, *location], prog_name="polity", standalone_mode=False)
         self.process.check_alive()
         self.exit_code = exit_code
-        environment.tell(self.process.name, f"exits with status {exit_code}")
+        environment.log_event(self.process.name, f"exits with status {exit_code}")
         self._on_exit(self)
