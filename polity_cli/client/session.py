@@ -187,7 +187,7 @@ class Session:
         """Ask the other voters in place of this node's ledger, which is out of date."""
         self.ledger = None
 
-    def lender(self) -> RunFiles:
+    def agent_files(self) -> RunFiles:
         """Return access to run files through the agent, for users who cannot write the state directory."""
         return RunFiles(self.connections.agent)
 

@@ -32,7 +32,7 @@ class RunFileService:
             file = FileIO(os.open(file_of_role(*self._state_location, role, "run"), flags, 0o600), "r+")
             with suppress(OSError):
                 if not os.fstat(file.fileno()).st_size:
-                    # Touch the file, or it might be removed as unused before the borrower locks it.
+                    # Touch the file, or it might be removed as unused before the client locks it.
                     os.utime(file.fileno())
             return file
         except OSError as error:
@@ -49,6 +49,6 @@ class RunFileService:
         except PolityError as error:
             self._log_failure("cannot record that another user's command has exited", error)
 
-    def _log_failure(self, what: str, error: Exception) -> None:
+    def _log_failure(self, message: str, error: Exception) -> None:
         self._failures += 1
-        logger.warning("%s: %s", what, error, extra=occurrence(self._failures))
+        logger.warning("%s: %s", message, error, extra=occurrence(self._failures))

@@ -73,7 +73,7 @@ class LocalLock:
                 job.role,
                 agent=address,
                 is_block=job.is_block,
-                lender=session.lender(),
+                agent_files=session.agent_files(),
                 passes_frozen=passes_frozen,
             )
         return self.current
@@ -88,7 +88,7 @@ class LocalLock:
             session.node,
             job.role,
             agent=own_address(session),
-            lender=session.lender(),
+            agent_files=session.agent_files(),
         )
         deadline = Deadline(self._waiter.limited(QUERY_TIMEOUT_S))
         return term > 0 and is_lease_expired_or_replaced(session, job.role, term, deadline)

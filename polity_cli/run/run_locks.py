@@ -186,22 +186,22 @@ def lock_run(
     *,
     agent: str,
     is_block: bool = False,
-    lender: AgentFiles | None = None,
+    agent_files: AgentFiles | None = None,
     passes_frozen: bool = False,
 ) -> RunLock | None:
     """Return the lock for running `role` on this node, or None if another process has it.
 
-    `agent` is the Serf agent's address in the cluster, which distinguishes nodes of the same name. `lender`
+    `agent` is the Serf agent's address in the cluster, which distinguishes nodes of the same name. `agent_files`
     is the node's `polity agent`. With `passes_frozen`, this succeeds even if a frozen block holds one of the
     role's two locks. Raises BadConfiguration.
     """
     takes_spare = passes_frozen and _is_bound(_runner_socket(namespace, node, role, agent))
     name = role + _SPARE_LOCK_SUFFIX if takes_spare else role
     path = file_of_role(state_dir, namespace, node, name, "run")
-    if lender is None or _shares_agent_state_dir(state_dir, namespace, node):
+    if agent_files is None or _shares_agent_state_dir(state_dir, namespace, node):
         lock = _lock(path, create=True)
     else:
-        lock = _lock_borrowed_file(path, name, lender)
+        lock = _lock_borrowed_file(path, name, agent_files)
     if lock is None:
         return None
     lock.is_block = is_block
@@ -216,7 +216,7 @@ def lock_run(
 
 
 def term_of_block(
-    state_dir: str, namespace: str, node: str, role: str, *, agent: str, lender: AgentFiles | None
+    state_dir: str, namespace: str, node: str, role: str, *, agent: str, agent_files: AgentFiles | None
 ) -> int:
     """Return the term of the Python block that has one of the role's two locks while the other is free, or 0.
 
@@ -232,7 +232,7 @@ def term_of_block(
     path = file_of_role(state_dir, namespace, node, names[0], "run")
     is_own = _shares_agent_state_dir(state_dir, namespace, node)
     with suppress(OSError):
-        fd = None if lender is None or is_own else lender.borrow(names[0])
+        fd = None if agent_files is None or is_own else agent_files.borrow(names[0])
         if fd is None:
             fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         with closing(RunLock(path, fd)) as file:
@@ -418,15 +418,15 @@ def is_left_behind(path: str) -> bool:
         return True
 
 
-def _lock_borrowed_file(path: str, role: str, lender: AgentFiles) -> RunLock | None:
+def _lock_borrowed_file(path: str, role: str, agent_files: AgentFiles) -> RunLock | None:
     """Lock the agent's run file, or else the file at `path`."""
-    fd = lender.borrow(role)
+    fd = agent_files.borrow(role)
     is_borrowed = fd is not None
     if fd is None:
         try:
             return _lock(path, create=True)
         except BadConfiguration:
-            if not lender.has_agent:
+            if not agent_files.has_agent:
                 raise
             # A restart of the agent must not end a waiting run. The sockets still exclude other runs.
             fd = _open_anonymous_file()
@@ -435,7 +435,7 @@ def _lock_borrowed_file(path: str, role: str, lender: AgentFiles) -> RunLock | N
         return None
     if is_borrowed and not os.fstat(fd).st_nlink:  # the agent has just removed it
         os.close(fd)
-        return _lock_borrowed_file(path, role, lender)
+        return _lock_borrowed_file(path, role, agent_files)
     lock = RunLock("the run file in the state directory of `polity agent`", fd)
     lock.is_lent = True
     return lock

@@ -131,8 +131,10 @@ def test_a_run_file_from_the_agent_is_reopened_if_it_was_removed_before_locking(
             path.unlink()
         return lent[-1]
 
-    lender = SimpleNamespace(borrow=borrow, has_agent=True)
-    lock = run_locks.lock_run(str(tmp_path), "polity", "n1", "job", agent=str(tmp_path), lender=lender)
+    agent_files = SimpleNamespace(borrow=borrow, has_agent=True)
+    lock = run_locks.lock_run(
+        str(tmp_path), "polity", "n1", "job", agent=str(tmp_path), agent_files=agent_files
+    )
     lock.write("job", 3)
     lock.close()
     assert b"job" in path.read_bytes()
@@ -146,7 +148,7 @@ def test_a_run_file_from_the_agent_bypasses_one_frozen_hold_and_excludes_all_oth
         with agent.open_run_file(role) as file:
             return os.dup(file.fileno())
 
-    options = {"agent": str(tmp_path), "lender": SimpleNamespace(borrow=borrow, has_agent=True)}
+    options = {"agent": str(tmp_path), "agent_files": SimpleNamespace(borrow=borrow, has_agent=True)}
     frozen = run_locks.lock_run(*place, is_block=True, **options)
     frozen.write("job", 3)
     assert run_locks.term_of_block(*place, **options) == 3

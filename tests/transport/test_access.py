@@ -93,7 +93,7 @@ def test_an_impostor_learns_nothing_and_locks_nobody_out(
 def test_a_lock_obtained_from_the_agent_outlives_the_agent(serf, address, tmp_path):
     place = str(tmp_path / "n1"), "polity", "n1"
     with agents(serf, tmp_path, "n1", lender=RunFileService(*place)):
-        lock = lock_run("/dev/null/none", *place[1:], "job", agent=place[0], lender=RunFiles(address))
+        lock = lock_run("/dev/null/none", *place[1:], "job", agent=place[0], agent_files=RunFiles(address))
     assert not os.get_inheritable(lock.fd)
     lock.write("job", 7)
     assert list(orphans(*place)) == []
@@ -105,7 +105,7 @@ def test_a_lock_obtained_from_the_agent_outlives_the_agent(serf, address, tmp_pa
 def test_a_run_without_a_state_directory_survives_a_restart_but_needs_an_agent(serf, address, tmp_path):
     def lock():
         return lock_run(
-            "/dev/null/none", "polity", "n1", "job", agent=str(tmp_path), lender=RunFiles(address)
+            "/dev/null/none", "polity", "n1", "job", agent=str(tmp_path), agent_files=RunFiles(address)
         )
 
     with pytest.raises(BadConfiguration):
