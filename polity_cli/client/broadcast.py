@@ -62,17 +62,20 @@ class Waiting(NamedTuple):
     nodes: tuple[str, ...]
 
 
-def two_polities(mine: bytes, polities: Mapping[str, bytes], warning: str = "") -> TwoPolities:
+def multiple_clusters_error(
+    mine: bytes, cluster_id_by_node: Mapping[str, bytes], warning: str = ""
+) -> TwoPolities:
     """Return the error for several polity clusters that share one Serf cluster.
 
-    `mine` is the ID of the cluster that the request was for. `polities` maps each responding node to its ID.
+    `mine` is the ID of the cluster that the request was for. `cluster_id_by_node` covers the nodes that
+    replied.
     """
 
     def describe(polity: bytes) -> str:
-        nodes = sorted(node for node, cluster_id in polities.items() if cluster_id == polity)
+        nodes = sorted(node for node, cluster_id in cluster_id_by_node.items() if cluster_id == polity)
         return f"{', '.join(nodes) or 'no node that answered'} in {polity.hex()}"
 
-    others = sorted(set(polities.values()) - {mine, m.NO_POLITY})
+    others = sorted(set(cluster_id_by_node.values()) - {mine, m.NO_POLITY})
     return TwoPolities(
         f"{'two' if len(others) == 1 else len(others) + 1} separate polity clusters are connected through "
         f"Serf: {describe(mine)}, which received this request; {'; '.join(map(describe, others))}",
@@ -104,8 +107,8 @@ class Broadcaster:
     `rollbacks` detects ledgers that were rolled back, using the serial numbers `remembered` from earlier
     operations.
 
-    `electorate` is the newest voter list that the last operation saw. `polities` maps each node that replied
-    to the current operation to its cluster ID. A reply from another cluster raises TwoPolities, unless
+    `electorate` is the newest voter list that the last operation saw. `cluster_id_by_node` covers the nodes
+    that replied to the current operation. A reply from another cluster raises TwoPolities, unless
     `ignores_other_polities` is set. `voter_ids` has the voter ID in each of those replies. `recipients` are
     the nodes of every voter list that the current operation has used or proposed.
     """
@@ -122,7 +125,7 @@ class Broadcaster:
     ) -> None:
         self.network = network
         self.rollbacks = RollbackDetector(remembered or {})
-        self.polities: dict[str, bytes] = {}
+        self.cluster_id_by_node: dict[str, bytes] = {}
         self.voter_ids: dict[str, bytes] = {}
         self.recipients: set[str] = set()
         self.electorate: Electorate | None = None
@@ -143,7 +146,7 @@ class Broadcaster:
         """Start an operation. Answers to earlier operations no longer count."""
         self.network.forget()
         self.rollbacks.forget()
-        self.polities = {}
+        self.cluster_id_by_node = {}
         self.voter_ids = {}
         self.recipients = set()
         self._attempts = set()
@@ -210,7 +213,7 @@ class Broadcaster:
             return Step(state)
         self.watch(Replied(*received, state.counts(*received)))
         if isinstance(received.reply, m.Refusal) and received.reply.reason == m.OTHER_POLITY:
-            self.check_polities(polity, warning(_may_take_effect(machine, state)))
+            self.check_cluster_ids(polity, warning(_may_take_effect(machine, state)))
         return machine.on_reply(state, *received, self.clock(), self.rng, electorate_codec)
 
     def _extended_deadline_s(self, deadline: Deadline) -> float:
@@ -267,7 +270,7 @@ class Broadcaster:
         if self.backlog is not None:
             self.backlog.listened(received)
         if received is not None and received.reply.attempt in self._attempts:
-            self.polities[received.node] = received.reply.polity
+            self.cluster_id_by_node[received.node] = received.reply.polity
             self.voter_ids[received.node] = received.reply.voter
         if received is None or self.rollbacks.check(received.node, received.reply):
             return received
@@ -289,18 +292,18 @@ class Broadcaster:
         """Return the delays of an operation, given how fast voters answer now."""
         return self.base_pace.for_answers_after(self.network.answer_s)
 
-    def check_polities(self, mine: bytes, warning: str = "") -> None:
+    def check_cluster_ids(self, mine: bytes, warning: str = "") -> None:
         """Raise TwoPolities if a voter from another cluster has replied to this operation."""
         with suppress(SerfError):
             while self.listen(self.clock()) is not None:
                 pass  # answers that have arrived already
-        if self.ignores_other_polities or not set(self.polities.values()) - {mine, m.NO_POLITY}:
+        if self.ignores_other_polities or not set(self.cluster_id_by_node.values()) - {mine, m.NO_POLITY}:
             return
         until_s = self.clock() + _COLLECT_REPLIES_S
         with suppress(SerfError):
             while self.clock() < until_s and not self.stop.is_set():
                 self.listen(until_s)
-        raise two_polities(mine, self.polities, warning)
+        raise multiple_clusters_error(mine, self.cluster_id_by_node, warning)
 
 
 def _may_take_effect(machine: Machine[S], state: S) -> bool:

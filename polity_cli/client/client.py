@@ -312,7 +312,7 @@ class Client:
         return (me.polity, me.epoch) == (learned.polity, learned.epoch)
 
     def _cache_session_state(self, session: Session, *, is_holder: bool) -> None:
-        if session.records.current is not None and session.voters.polities:
+        if session.records.current is not None and session.voters.cluster_id_by_node:
             self._electorate = session.records.current
             self._electorate_seen_at_s = self.dialer.clock()
         self._learn_serials(session.voters.rollbacks.new_serials(), session.node, is_holder=is_holder)

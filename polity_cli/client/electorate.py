@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 
 from polity_cli.client import queries
-from polity_cli.client.broadcast import two_polities
+from polity_cli.client.broadcast import multiple_clusters_error
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, AskEnd, Page, RunEnd
@@ -70,7 +70,7 @@ def newest_electorate(
     electorate = session.electorate(deadline=deadline)
     pages = roll_call(session, deadline, listed_voters={e.node for e in electorate.voters}, awaited=awaited)
     if any(page.polity not in (NO_POLITY, electorate.polity) for page in pages.values()):
-        raise two_polities(electorate.polity, {node: page.polity for node, page in pages.items()})
+        raise multiple_clusters_error(electorate.polity, {node: page.polity for node, page in pages.items()})
     session.records.adopt(electorate)
     newest_page = max(
         (page for page in pages.values() if page.digest), key=lambda page: page.epoch, default=None

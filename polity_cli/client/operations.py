@@ -58,7 +58,7 @@ def run_operation(
         with suppress(SerfError):
             voters.network.announce(announcement)
             voters.watch(Sent(announcement, False))
-    voters.check_polities(electorate.polity, _describe_outcome(order.role, op.outcome))
+    voters.check_cluster_ids(electorate.polity, _describe_outcome(order.role, op.outcome))
     return op.outcome
 
 

@@ -119,7 +119,7 @@ def list_roles(
         names, cut = tally.listed(answers)
         known.update(names)
         if cut is None or not cut.startswith(start):
-            voters.check_polities(electorate.polity)
+            voters.check_cluster_ids(electorate.polity)
             return tuple(sorted((name for name in known if name.startswith(start)), key=str.encode))
         after = cut
 
@@ -158,7 +158,7 @@ def list_holders(
         tenures |= page.tenures
         unsettled += page.unsettled
         if page.cut is None or (until and page.cut.encode() >= until.encode()):
-            voters.check_polities(electorate.polity)
+            voters.check_cluster_ids(electorate.polity)
             return tenures, unsettled
         after = page.cut
         is_first_page = False
@@ -245,7 +245,7 @@ def list_tenures(
         pages += [tuple(seen for seen in answer.seen if seen.term >= before) for answer in answers]
         entries = history.merged(pages, current, earliest=earliest)
         if not before or len(entries) > limit:
-            voters.check_polities(electorate.polity)
+            voters.check_cluster_ids(electorate.polity)
             return entries[:limit]
 
 

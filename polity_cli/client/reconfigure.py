@@ -83,7 +83,7 @@ def change_electorate(
     ).outcome
     assert outcome is not None
     voters.electorate = outcome.electorate
-    voters.check_polities(electorate.polity, _describe_outcome(outcome))
+    voters.check_cluster_ids(electorate.polity, _describe_outcome(outcome))
     return outcome
 
 

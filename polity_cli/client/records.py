@@ -7,7 +7,7 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from polity_cli.client import queries
-from polity_cli.client.broadcast import Broadcaster, two_polities
+from polity_cli.client.broadcast import Broadcaster, multiple_clusters_error
 from polity_cli.client.local import entered_record
 from polity_cli.client.setup_hints import JOIN_HINT, missing_voters_hint
 from polity_cli.consensus import epochs
@@ -80,7 +80,7 @@ class ElectorateRecords:
                 self._voters, deadline=deadline, unfounded=self._not_bootstrapped
             )
             if fetched is not None:
-                self._check_for_other_polities(fetched)
+                self._check_for_other_clusters(fetched)
                 self.current = fetched
                 self._is_fetched = True
         return self.current
@@ -164,7 +164,7 @@ class ElectorateRecords:
             self._is_fetched = False
             self.adopt(newest)
 
-    def _check_for_other_polities(self, fetched: Electorate) -> None:
+    def _check_for_other_clusters(self, fetched: Electorate) -> None:
         """Raise TwoPolities if several clusters respond and the local voter belongs to none yet.
 
         Otherwise the voter would join whichever cluster replies first.
@@ -177,6 +177,6 @@ class ElectorateRecords:
         pages = queries.roll_call(
             self._voters, deadline=Deadline(_ROLL_CALL_S, self._voters.clock), enough=tagged.issubset
         )
-        polities = {name: page.polity for name, page in pages.items()}
-        if set(polities.values()) - {NO_POLITY, fetched.polity}:
-            raise two_polities(fetched.polity, polities)
+        cluster_id_by_node = {name: page.polity for name, page in pages.items()}
+        if set(cluster_id_by_node.values()) - {NO_POLITY, fetched.polity}:
+            raise multiple_clusters_error(fetched.polity, cluster_id_by_node)

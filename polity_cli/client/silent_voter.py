@@ -69,4 +69,4 @@ def _lacks_votes_in_handler(error: PolityError) -> bool:
 
 def _is_own_voter_silent(session: Session) -> bool:
     is_voter = any(node.name == session.node and node.votes for node in session.last_members)
-    return is_voter and session.node not in session.voters.polities and not session.has_agent
+    return is_voter and session.node not in session.voters.cluster_id_by_node and not session.has_agent

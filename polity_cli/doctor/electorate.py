@@ -5,7 +5,7 @@ The *electorate* is the voter list, its `epoch` is its version, and its `polity`
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from polity_cli.client.broadcast import two_polities
+from polity_cli.client.broadcast import multiple_clusters_error
 from polity_cli.client.electorate import ask_for_electorate, roll_call
 from polity_cli.client.queries import NOBODY_ANSWERED
 from polity_cli.client.reports import read_reports
@@ -113,7 +113,7 @@ def check_electorate(
     yield from _check_copies(electorate, node, answers)
     cluster_ids = {name: page.polity for name, page in answers.items()}
     if set(cluster_ids.values()) - {NO_POLITY, electorate.polity}:
-        conflict = two_polities(electorate.polity, cluster_ids)
+        conflict = multiple_clusters_error(electorate.polity, cluster_ids)
         yield Finding("polities", FAIL, str(conflict), conflict.hint)
     elif node in answers and (votes or any(e.node == node for e in electorate.voters)):
         yield _check_voter_list_version(electorate, node, answers)

@@ -107,7 +107,7 @@ class _FakeBroadcaster:
         self.rollbacks = SimpleNamespace(found={})
         self.clock = time
         self.pace = RetryTiming
-        self.start = self.check_polities = _ignore
+        self.start = self.check_cluster_ids = _ignore
         self._blocks = blocks
 
     def alive(self, voters: Collection[Enrolled]) -> frozenset[bytes]:

@@ -9,7 +9,14 @@ from math import inf
 import pytest
 
 from polity_cli.client import broadcast, queries
-from polity_cli.client.broadcast import Broadcaster, Replied, Sent, SystemRandomness, Waiting, two_polities
+from polity_cli.client.broadcast import (
+    Broadcaster,
+    Replied,
+    Sent,
+    SystemRandomness,
+    Waiting,
+    multiple_clusters_error,
+)
 from polity_cli.client.founding import run_founding
 from polity_cli.client.operations import run_operation
 from polity_cli.consensus import messages as m
@@ -83,7 +90,9 @@ def test_an_error_lists_both_polity_clusters_in_one_serf_cluster() -> None:
 
 
 def test_an_error_lists_three_clusters_with_their_nodes() -> None:
-    error = two_polities(b"polity-1", {"n1": b"polity-1", "m1": b"polity-2", "k1": b"polity-3", "new": b""})
+    error = multiple_clusters_error(
+        b"polity-1", {"n1": b"polity-1", "m1": b"polity-2", "k1": b"polity-3", "new": b""}
+    )
     told = [f"{node} in {polity.hex()}" for node, polity in (("n1", b"polity-1"), ("m1", b"polity-2"))]
     assert str(error).startswith("3 separate polity clusters")
     assert all(words in str(error) for words in (*told, f"k1 in {b'polity-3'.hex()}"))
@@ -100,7 +109,11 @@ def test_foreign_clusters_can_be_ignored() -> None:
         is Verdict.ANSWER
     )
     assert queries.list_roles(it, record, deadline=Deadline(TIMEOUT_S, cluster.clock)) == ()
-    assert {node for node, polity in it.polities.items() if polity == b"polity-2"} == {"m1", "m2", "m3"}
+    assert {node for node, polity in it.cluster_id_by_node.items() if polity == b"polity-2"} == {
+        "m1",
+        "m2",
+        "m3",
+    }
 
 
 def test_an_election_interrupted_by_a_foreign_cluster_may_take_effect() -> None:
