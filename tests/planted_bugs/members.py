@@ -55,7 +55,7 @@ def a_pin_leaves_the_timer_of_systemd_running(patch):
     shipped = deadlines.under_pin
 
     def under_pin(lock, now_s):
-        return shipped(lock, now_s)._replace(systemd_s=lock.deadline_s)
+        return shipped(lock, now_s)._replace(systemd_deadline_s=lock.deadline_s)
 
     patch.setattr(deadlines, "under_pin", under_pin)
 

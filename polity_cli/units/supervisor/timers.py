@@ -21,12 +21,12 @@ class TimerSetter:
         self._lock_manager = lock_manager
         self._armed = node.armed_fence()
         self._wanted: Timers | None = None
-        self._systemd_s: float | None = None
+        self._systemd_deadline_s: float | None = None
         self._failed_arms = 0
 
     def facts(self) -> TimerFacts:
         wanted = self._wanted
-        is_systemd_set = wanted is not None and wanted.systemd_s == self._systemd_s
+        is_systemd_set = wanted is not None and wanted.systemd_deadline_s == self._systemd_deadline_s
         are_set = is_systemd_set and self._node.group.addresses.is_kept
         return TimerFacts(wanted, wanted if are_set else None, is_armed=self._armed is not None)
 
@@ -37,8 +37,8 @@ class TimerSetter:
         """
         earlier = self._wanted or Timers()
         self._wanted = wanted
-        if wanted.systemd_s != self._systemd_s:
-            self._set_systemd_watchdog(wanted.systemd_s)
+        if wanted.systemd_deadline_s != self._systemd_deadline_s:
+            self._set_systemd_watchdog(wanted.systemd_deadline_s)
         # During a stop the previous timers still apply. While pinned, an address returns with its link.
         tolerated = () if wanted.is_working and wanted.has_deadline else (Unfit, OSError)
         if wanted.fence_s is not None and wanted.fence_s != earlier.fence_s:
@@ -53,7 +53,7 @@ class TimerSetter:
         left_s = at_s + _WATCHDOG_LATE_SHARE * self._node.job.bounds.lease_s - boottime_s()
         with suppress(OSError):  # the next step tries again
             self._node.notify(f"WATCHDOG_USEC={0 if at_s == inf else max(1, int(left_s * 1e6))}")
-            self._systemd_s = at_s
+            self._systemd_deadline_s = at_s
 
     def _set_fence(self, deadline_s: float, *, may_arm: bool) -> None:
         if deadline_s == inf:

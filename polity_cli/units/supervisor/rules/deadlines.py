@@ -23,12 +23,12 @@ def under_pin(lock: LeaseFacts, now_s: float) -> Timers:
 
 def during_stop(lock: LeaseFacts | None, kill_at_s: float, now_s: float) -> Timers:
     """Return timers that follow the lock for as long as it is confirmed, and otherwise run out."""
-    systemd_s = kill_at_s if kill_at_s > now_s else inf
+    systemd_deadline_s = kill_at_s if kill_at_s > now_s else inf
     if lock is None or lock.lost:
-        return Timers(systemd_s)
+        return Timers(systemd_deadline_s)
     if not lock.has_deadline:
-        return under_pin(lock, now_s)._replace(systemd_s=systemd_s, is_working=False)
-    return Timers(systemd_s, lock.deadline_s, lock.covered_until_s)
+        return under_pin(lock, now_s)._replace(systemd_deadline_s=systemd_deadline_s, is_working=False)
+    return Timers(systemd_deadline_s, lock.deadline_s, lock.covered_until_s)
 
 
 def next_renewal_s(lock: LeaseFacts, now_s: float) -> float:

@@ -98,7 +98,7 @@ class Timers(NamedTuple):
     Times use `boottime_s`. None leaves a timer unchanged.
     """
 
-    systemd_s: float = inf
+    systemd_deadline_s: float = inf
     fence_s: float | None = None
     """The deadline of the work lock. inf disarms the fence."""
     addresses_s: float | None = None

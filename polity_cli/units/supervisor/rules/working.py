@@ -90,7 +90,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
     timers = deadlines.at_work(role, lock)
     lacks_lease = facts.lock.lapses and not lock.tenure.is_leased
     decision = _build_decision(state, facts, step, timers, is_settled=not lacks_lease).waking_by(
-        timers.systemd_s
+        timers.systemd_deadline_s
     )
     decision = decision._replace(rolls_back=rollback_cause)
     if facts.shutdown is ShutdownNotice.NODE:
