@@ -122,7 +122,7 @@ def do(host: Host, script: str) -> str:
     return host.do(script, timeout_s=_WAIT_LIMIT_S)
 
 
-class Trial:
+class ServerScenario:
     """Each step begins where the one before it has ended."""
 
     def __init__(self, site: Site, server: Server) -> None:
@@ -197,7 +197,7 @@ class Trial:
 
 def passes(site: Site, server: Server) -> bool:
     print(f"{server.name:12}", end="", flush=True)
-    trial = Trial(site, server)
+    trial = ServerScenario(site, server)
     for step in (trial.adopt, trial.restart, trial.move, trial.crash, trial.remove):
         began = time.monotonic()
         try:

@@ -1,4 +1,4 @@
-"""Lists the trials. Each module of events has a table `EVENTS`, from a subclass of `Trial` to its events."""
+"""Lists the trials. Each module of events has a table `EVENTS`, from a subclass of `MachineScenario` to its events."""
 
 from __future__ import annotations
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from tests.machines.trial import Trial
+from tests.machines.trial import MachineScenario
 
 _WARNING = "pausing this virtual machine"
 _ERROR = "may be damaged"
 
 
-class Unreserved(Trial):
+class Unreserved(MachineScenario):
     role, unit, work = "files", "srv.mount", "disk"
 
     def set_up(self) -> None:

@@ -10,7 +10,7 @@ from tests.hosts import recipe_pages
 from tests.machines import events, image
 from tests.machines.checkers import check_file_system
 from tests.machines.site import Machine
-from tests.machines.trial import Trial
+from tests.machines.trial import MachineScenario
 
 _DROP_INS = "/etc/systemd/system/nfs-server.service.d"
 _INTERFACE = 3
@@ -39,7 +39,7 @@ START_WRITER = (
 )
 
 
-class NFS(Trial):
+class NFS(MachineScenario):
     page, role, unit, work = "nfs", "files", "nfs-server", "disk"
 
     @property

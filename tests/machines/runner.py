@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.machines import catalogue, package
 from tests.machines.checkers import Lookout
 from tests.machines.site import Site
-from tests.machines.trial import Trial
+from tests.machines.trial import MachineScenario
 
 
 class Runner:
@@ -15,7 +15,7 @@ class Runner:
         self.site = site
         self.lookout = lookout
         self.lease_s = lease_s
-        self.trial: Trial | None = None
+        self.trial: MachineScenario | None = None
         self._built = built
 
     def found(self) -> None:

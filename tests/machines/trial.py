@@ -21,7 +21,7 @@ tar -cC web . | $engine import --change 'CMD ["/busybox", "sh", "/serve"]' - loc
 """
 
 
-class Trial:
+class MachineScenario:
     """`holder` and `standby` are the machines as they were before the event."""
 
     page: str
@@ -57,7 +57,7 @@ class Trial:
     def adapted(self, line: str) -> str:
         return line
 
-    def evaluate(self, event: Callable[[Trial], None]) -> str:
+    def evaluate(self, event: Callable[[MachineScenario], None]) -> str:
         """Causes the event, repairs the machines, and returns what was seen."""
         self.site.note(f"event: {event.__name__}")
         self.may_be_reset, self._seen = False, []
@@ -182,7 +182,7 @@ class Trial:
         return "never on both machines"
 
 
-class PostgreSQL(Trial):
+class PostgreSQL(MachineScenario):
     page, role, unit, work = "postgresql", "db", "postgresql@15-main", "disk"
     starts_at_boot = True
     """As Debian's package has it, and the image has not."""
@@ -252,7 +252,7 @@ class LVM(PostgreSQL):
         )
 
 
-class Container(Trial):
+class Container(MachineScenario):
     page, role, unit, work = "container", "web", "web", "container"
     engine: str
 

@@ -10,7 +10,7 @@ from tests.hosts.machine import Site, obstacle
 from tests.hosts.outages.observer import Lookout
 from tests.hosts.outages.stage import Stage
 from tests.hosts.outages.steps import Step
-from tests.hosts.outages.trial import Finding, Trial
+from tests.hosts.outages.trial import Finding, OutageScenario
 from tests.hosts.outages.view import NODES
 
 
@@ -29,7 +29,7 @@ def main() -> int:
     start_s = time.monotonic()
     site = Site(len(NODES), has_shared_disk=True)
     with site, closing(Stage(site)) as stage, Lookout(site) as lookout:
-        trial = Trial(stage, lookout, args.record)
+        trial = OutageScenario(stage, lookout, args.record)
         try:
             if args.replay:
                 trial.replay(map(Step.from_json, args.replay))

@@ -9,7 +9,7 @@ from tests.hosts.outages.draws import service_add
 from tests.hosts.outages.observer import Lookout
 from tests.hosts.outages.stage import Stage
 from tests.hosts.outages.steps import Action, Step, polity
-from tests.hosts.outages.trial import Finding, Trial
+from tests.hosts.outages.trial import Finding, OutageScenario
 from tests.hosts.outages.view import Line
 
 pytestmark = [pytest.mark.slow, pytest.mark.release]
@@ -27,7 +27,7 @@ def stage(new_site):
 def trial(stage):
     """`web` runs on db1."""
     with Lookout(stage.site) as lookout:
-        made = Trial(stage, lookout)
+        made = OutageScenario(stage, lookout)
         line = Line(("web.service",)).having("--lease", 10)
         made.take(Step((service_add(made.view, "db1", "web", line),)))
         stage.site["db1"].do("systemctl start web")  # an earlier test may have stopped it

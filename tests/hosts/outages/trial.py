@@ -43,7 +43,7 @@ class Patience:
         return self._left_s <= 0
 
 
-class Trial:
+class OutageScenario:
     """Prints each step, and writes it to `record`. Its methods raise Finding."""
 
     wait_limit_s = 100
