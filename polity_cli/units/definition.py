@@ -74,10 +74,10 @@ class Definition(NamedTuple):
     def members(self) -> tuple[str, ...]:
         return *self.addresses, *self.units
 
-    def has_any_of(self, *members: str) -> bool:
-        """Return whether any of these units or addresses is a member. Prefix lengths are ignored."""
-        own = {member.partition("/")[0] for member in self.members}
-        return any(member.partition("/")[0] in own for member in members)
+    def has_any_of(self, *resources: str) -> bool:
+        """Return whether any of these units or addresses is a resource. Prefix lengths are ignored."""
+        own = {resource.partition("/")[0] for resource in self.members}
+        return any(resource.partition("/")[0] in own for resource in resources)
 
     @property
     def text(self) -> str:

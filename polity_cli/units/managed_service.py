@@ -147,7 +147,7 @@ class SupervisorCommand(NamedTuple):
         return [*args, "--", *self.units] if self.units else args
 
     def shared_options(self) -> dict[str, list[str]]:
-        """Return the members, and the values of the other options that all nodes must agree on."""
+        """Return the resources, and the values of the other options that all nodes must agree on."""
         options = {"members": [*sorted(self.values("ip")), *self.units]}
         for option in self.options:
             name, _, value = option.partition("=")
@@ -173,8 +173,8 @@ class SupervisorCommand(NamedTuple):
 class ManagedService(NamedTuple):
     """The names and paths of a managed service. `unit` follows the @ in the name of its supervisor.
 
-    That name never changes, so it may no longer match a member. Users refer to a service by its role or by
-    its current members.
+    That name never changes, so it may no longer match a resource. Users refer to a service by its role or by
+    its current resources.
     """
 
     unit: str
@@ -311,9 +311,9 @@ def service_of_role(role: str) -> ManagedService | None:
     return None
 
 
-def services_with(*members: str) -> list[ManagedService]:
+def services_with(*resources: str) -> list[ManagedService]:
     """Return the managed services on this machine that contain any of these units or addresses."""
-    return [service for service in ManagedService.all() if service.definition().has_any_of(*members)]
+    return [service for service in ManagedService.all() if service.definition().has_any_of(*resources)]
 
 
 def _services_with_file(prefix: str) -> list[ManagedService]:

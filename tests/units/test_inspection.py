@@ -17,7 +17,7 @@ SERVICE = ManagedService.of("web")
 @pytest.mark.parametrize(("shown", "is_lifted"), [("", False), ("30s", True), ("infinity", True)])
 def test_the_maximum_restart_delay_is_lifted_if_systemd_supports_one(shown, is_lifted):
     state = defaultdict(str, RestartMaxDelayUSec=shown)
-    text = unit_texts.member(SERVICE, Definition("web", ("web.service",)), "web.service", state)
+    text = unit_texts.resource_drop_in(SERVICE, Definition("web", ("web.service",)), "web.service", state)
     assert ("RestartMaxDelaySec=infinity\nRestartSteps=0\n" in text) == is_lifted
 
 

@@ -21,7 +21,7 @@ WEB = "web.service"
 
 
 def drop_in(*units):
-    return unit_texts.member(SERVICE, Definition("web", units), WEB, defaultdict(str))
+    return unit_texts.resource_drop_in(SERVICE, Definition("web", units), WEB, defaultdict(str))
 
 
 def test_a_service_needs_only_the_mounts_before_it():

@@ -23,7 +23,9 @@ def reports(*works):
 
 def added(own, *others, known=()):
     try:
-        warnings = list(role_conflicts.check_members(own, managed_services_by_role(reports(*others)), known))
+        warnings = list(
+            role_conflicts.check_resources(own, managed_services_by_role(reports(*others)), known)
+        )
     except BadInput:
         return "refused"
     return "warned" if warnings else "accepted"
@@ -75,7 +77,7 @@ def test_only_two_roles_without_a_fence_may_share_a_file_system():
 def test_a_network_share_gets_no_hint_about_uuids(own, other):
     with pytest.raises(BadInput) as refusal:
         list(
-            role_conflicts.check_members(
+            role_conflicts.check_resources(
                 service("pg", own), managed_services_by_role(reports(service("db", other))), ()
             )
         )

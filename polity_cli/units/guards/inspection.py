@@ -3,9 +3,9 @@
 It finds anything that would let a unit start without the role, or would prevent this node from taking over.
 `neighbours.py` covers related units that are not part of the service.
 
-A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
 only while this node may run the service's resources. A *guard* is the part of a drop-in that makes the
-permit a start condition. A *companion* is a unit that needs the permit along with a member, such as its
+permit a start condition. A *companion* is a unit that needs the permit along with a resource, such as its
 socket or file system check. A *follower* is a unit that moves with a listed unit, such as its socket or a
 unit with BindsTo=.
 """
@@ -137,7 +137,7 @@ def _problems_of_storage(definition: Definition) -> Iterator[ServiceProblem]:
 
 
 def unguarded(service: ManagedService, states: Mapping[str, State]) -> list[str]:
-    """Return the members and companions that systemd would start without the permit. Raises Unfit."""
+    """Return the resources and companions that systemd would start without the permit. Raises Unfit."""
     companions = [name for unit, state in states.items() for name in kind_of(unit, state).companions(state)]
     units = {**states, **look(companions)}
     return [unit for unit, state in units.items() if _is_loaded(state) and not _is_guarded(service, state)]

@@ -52,7 +52,7 @@ class ServiceInspector:
             start_thread("polity disks", self._watch_disks, on_findings, ending)
 
     def check_eligible(self) -> None:
-        """Raise Unfit if the latest inspection has found that the members cannot start. Never waits."""
+        """Raise Unfit if the latest inspection has found that the resources cannot start. Never waits."""
         for problem in self._findings.problems:
             if problem.effect == Effect.UNFIT:
                 raise Unfit(problem.text, hint=problem.hint)

@@ -4,9 +4,9 @@ Each drop-in is installed twice. systemd can read the copy in /etc from the very
 /usr/local may not be mounted yet. `systemctl revert` deletes that copy, and the one in /usr/local then takes
 effect.
 
-A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
 only while this node may run the service's resources. A *guard* is the part of a drop-in that makes the
-permit a start condition. A *companion* is a unit that needs the permit along with a member, such as its
+permit a start condition. A *companion* is a unit that needs the permit along with a resource, such as its
 socket or file system check. A service's *stem* is the name after the @ in its supervisor's unit, without
 .service.
 """
@@ -63,9 +63,9 @@ def wanted_files(
     drop_ins: dict[str, str] = {}
     for unit, state in states.items():
         kind = kind_of(unit, state)
-        drop_ins[f"{unit}.d/{DROP_IN}"] = unit_texts.member(service, definition, unit, state)
+        drop_ins[f"{unit}.d/{DROP_IN}"] = unit_texts.resource_drop_in(service, definition, unit, state)
         for companion in kind.companions(state):
-            # A listed unit keeps its own drop-in, and a companion of two members starts with the first.
+            # A listed unit keeps its own drop-in, and a companion of two resources starts with the first.
             drop_ins.setdefault(f"{companion}.d/{DROP_IN}", unit_texts.guard(service, definition, unit))
         drop_ins |= kind.other_drop_ins(service, state)
 

@@ -1,6 +1,6 @@
 """Finds the dependencies and dependents of a managed service that would not move with it.
 
-A service's *members* are its resources: its units and virtual IPs.
+A service's *resources* are its units and virtual IPs.
 """
 
 import re
@@ -40,11 +40,11 @@ class Advice(NamedTuple):
 
 
 class _RelatedUnit(NamedTuple):
-    """A unit that is related to `member`, directly or through other units."""
+    """A unit that is related to `resource`, directly or through other units."""
 
     name: str
     state: State
-    member: str
+    resource: str
 
 
 def advice_on_unmanaged_neighbours(
@@ -67,20 +67,20 @@ def advice_on_unmanaged_neighbours(
 def _advice_on_dependencies(
     definition: Definition, moving: Mapping[str, State], options: Sequence[str]
 ) -> Iterator[Advice]:
-    for name, state, member in _reachable_units(moving, _NEEDS):
+    for name, state, resource in _reachable_units(moving, _NEEDS):
         if is_mount(name):
             units = _units_with(name, definition, is_needed=True)
             remedy = (
                 f"run {_add_command(units, _with_fence(definition, options))}" if units else _REORDER_HINT
             )
             yield Advice(
-                f"{member} needs {name}, which stays mounted when the role moves. If the nodes share that "
+                f"{resource} needs {name}, which stays mounted when the role moves. If the nodes share that "
                 "disk, this can destroy it",
                 f"for a shared disk, {remedy}",
             )
         elif _leaves_state(name, state) and (units := _units_with(name, definition, is_needed=True)):
             yield Advice(
-                f"{member} needs {name}, which stays active when the role moves",
+                f"{resource} needs {name}, which stays active when the role moves",
                 f"if it should be active on only one node, run {_add_command(units, options)}",
             )
 
@@ -102,34 +102,35 @@ def _advice_on_dependents(
     for state in moving.values():
         started.update(_related(state, _NEEDS))
     only_bound = [_RelatedUnit(name, moving[name], definition.text) for name in moving if name not in started]
-    for name, state, member in (*_reachable_units(moving, _NEEDED_BY), *only_bound):
+    for name, state, resource in (*_reachable_units(moving, _NEEDED_BY), *only_bound):
         if DOCKER in definition.units and is_mount(name) and not state["FragmentPath"]:
             continue  # Docker mounts the files of each container by itself
         if is_task(state) and name not in moving:
             yield Advice(
-                f"{name} needs {member}, but also runs on a standby", _hint_for_job(name, member, definition)
+                f"{name} needs {resource}, but also runs on a standby",
+                _hint_for_job(name, resource, definition),
             )
         elif not is_task(state) and name.endswith((".service", ".mount")):
             units = _units_with(name, definition, is_needed=False)
             remedy = f"run {_add_command(units, options)}" if units else _REORDER_HINT
             yield Advice(
-                f"{name} needs {member} and stops with it, but will not start on the new node after a "
+                f"{name} needs {resource} and stops with it, but will not start on the new node after a "
                 "failover",
                 f"to move it too, {remedy}",
             )
 
 
-def _hint_for_job(job: str, member: str, definition: Definition) -> str:
-    ordering = Ordering(inspection.look([*definition.units, member, job]))
-    if ordering.can_follow(job, member, definition):
-        return f"add BindsTo={member} and After={member} to it"
-    return f"it starts before {member}, so run its command in ExecStartPre= of that unit instead"
+def _hint_for_job(job: str, resource: str, definition: Definition) -> str:
+    ordering = Ordering(inspection.look([*definition.units, resource, job]))
+    if ordering.can_follow(job, resource, definition):
+        return f"add BindsTo={resource} and After={resource} to it"
+    return f"it starts before {resource}, so run its command in ExecStartPre= of that unit instead"
 
 
 def _units_with(name: str, definition: Definition, *, is_needed: bool) -> Sequence[str]:
     """Return the units with `name` inserted in an order that `add` accepts, or () if there is none.
 
-    A unit that a member needs is placed as early as possible, and any other as late as possible.
+    A unit that a resource needs is placed as early as possible, and any other as late as possible.
     """
     units = definition.units
     ordering = Ordering(inspection.look([*units, name]))
@@ -141,7 +142,7 @@ def _units_with(name: str, definition: Definition, *, is_needed: bool) -> Sequen
 
 
 def _advice_on_layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Advice]:
-    """Yield advice on each storage layer below the mounts that no member's stop command seems to close."""
+    """Yield advice on each storage layer below the mounts that no resource's stop command seems to close."""
     stop_commands = " ".join(
         states[unit][key] for unit in definition.before_mounts for key in ("ExecStop", "ExecStopPost")
     )
@@ -149,11 +150,11 @@ def _advice_on_layers(definition: Definition, states: Mapping[str, State]) -> It
         for layer in disks.pools_below(unit) + disks.layers_below(Mount.of(unit).device):
             if not re.search(layer.kind.programs, stop_commands):
                 sample = layer.kind.sample
-                member = f"{sample}@{layer.name}" if sample else "a unit that starts and stops it"
+                resource = f"{sample}@{layer.name}" if sample else "a unit that starts and stops it"
                 yield Advice(
                     f"{unit} is on the {layer.kind.title} {layer.name}, which stays active when the role "
                     "moves",
-                    f'if the nodes share it, list {member} before the mount. See "LVM and LUKS" in '
+                    f'if the nodes share it, list {resource} before the mount. See "LVM and LUKS" in '
                     f"{manual_page('reference/storage.md')}",
                 )
 
@@ -174,18 +175,18 @@ def _related(state: State, relations: Sequence[str]) -> list[str]:
     return [name for relation in relations for name in systemd.names_in(state[relation])]
 
 
-def _reachable_units(members: Mapping[str, State], relations: Sequence[str]) -> Iterator[_RelatedUnit]:
+def _reachable_units(resources: Mapping[str, State], relations: Sequence[str]) -> Iterator[_RelatedUnit]:
     """Yield each service and mount that is transitively reachable through these relations."""
-    seen = set(members)
-    pending = list(members.items())
+    seen = set(resources)
+    pending = list(resources.items())
     while pending:
-        member, state = pending.pop(0)
+        resource, state = pending.pop(0)
         new = sorted({name for name in _related(state, relations) if _should_traverse(name)} - seen)
         seen.update(new)
         for name, other in zip(new, systemd.show(new, _PROPERTIES), strict=True):
             if other["LoadState"] == LoadState.LOADED and not is_system_mount_point(other["Where"]):
-                pending.append((member, other))
-                yield _RelatedUnit(name, other, member)
+                pending.append((resource, other))
+                yield _RelatedUnit(name, other, resource)
 
 
 def _should_traverse(unit: str) -> bool:

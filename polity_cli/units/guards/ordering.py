@@ -5,7 +5,7 @@ the network. A managed service adds a single chain: the supervisor's dependencie
 the units in the listed order. This creates a cycle only if systemd already orders two elements of the chain
 the other way round.
 
-A service's *members* are its resources: its units and virtual IPs. A *follower* is a unit that moves with
+A service's *resources* are its units and virtual IPs. A *follower* is a unit that moves with
 a listed unit, such as its socket or a unit with BindsTo=.
 """
 
@@ -45,12 +45,12 @@ class Ordering:
         """Return an error if the units cannot start in the order of this definition."""
         return next(self._refusals(definition), None)
 
-    def can_follow(self, other: str, member: str, definition: Definition) -> bool:
-        """Return whether `other` can get After= on a member, or on its follower, without a cycle."""
+    def can_follow(self, other: str, resource: str, definition: Definition) -> bool:
+        """Return whether `other` can get After= on a resource, or on its follower, without a cycle."""
         units = definition.units
-        earlier = units[: units.index(member)] if member in units else units
+        earlier = units[: units.index(resource)] if resource in units else units
         return other not in self._started_before(
-            [*self._supervisor_dependencies(units), *earlier, member], units
+            [*self._supervisor_dependencies(units), *earlier, resource], units
         )
 
     def _refusals(self, definition: Definition) -> Iterator[BadInput]:
@@ -98,7 +98,7 @@ class Ordering:
             needs += [name for name in kind_of(unit, state).needed_by_supervisor(state) if name not in units]
         return needs
 
-    def _started_before(self, units: Collection[str], members: Collection[str]) -> set[str]:
+    def _started_before(self, units: Collection[str], resources: Collection[str]) -> set[str]:
         """Return the units that start before these, ignoring orderings that a new definition replaces."""
         result: set[str] = set()
         pending = list(units)
@@ -106,7 +106,7 @@ class Ordering:
             later = pending.pop()
             for earlier in self._after[later] - result:
                 is_replaced = (
-                    later in members and earlier in members and _is_ordered_by_polity(earlier, later)
+                    later in resources and earlier in resources and _is_ordered_by_polity(earlier, later)
                 )
                 if not is_replaced:
                     result.add(earlier)

@@ -2,7 +2,7 @@
 
 `managed_service.py` explains how they work together, and `layout.py` decides where they are installed.
 
-A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
 only while this node may run the service's resources. A *guard* is the part of a drop-in that makes the
 permit a start condition. A *turn* file is a start condition for one unit, which enforces the start order.
 """
@@ -25,7 +25,7 @@ _STOP_SESSIONS = _FIND_SESSIONS + Path(__file__).with_name("stop_sessions.sh").r
 _LAST_RESORT = _FIND_SESSIONS + Path(__file__).with_name("last_resort.sh").read_text(encoding="utf-8")
 
 
-def supervisor(service: ManagedService, command: Sequence[str], members: Iterable[State]) -> str:
+def supervisor(service: ManagedService, command: Sequence[str], resources: Iterable[State]) -> str:
     """Return the text of the supervisor's unit, which runs `command`."""
     supervisor_command = SupervisorCommand.of(command)
     definition = supervisor_command.definition(default_role=service.stem)
@@ -39,7 +39,7 @@ def supervisor(service: ManagedService, command: Sequence[str], members: Iterabl
 Description=polity: runs {service.stem} while this node holds its role
 # At a shutdown the services stop first, and then the role is given back while Serf still runs.
 After=serf.service polity.service
-{_supervisor_order(service, definition, members)}ConditionFileIsExecutable={command[0].replace("%", "%%")}
+{_supervisor_order(service, definition, resources)}ConditionFileIsExecutable={command[0].replace("%", "%%")}
 StartLimitIntervalSec=0
 
 [Service]
@@ -62,12 +62,12 @@ WantedBy=multi-user.target
 """
 
 
-def _supervisor_order(service: ManagedService, definition: Definition, members: Iterable[State]) -> str:
+def _supervisor_order(service: ManagedService, definition: Definition, resources: Iterable[State]) -> str:
     text = ""
     for unit in definition.services:
         text += f"After={unit}\n" if unit in definition.before_mounts else f"Before={unit}\n"
     needed = list(fence_of(service, definition).shared_units())
-    for state in members:
+    for state in resources:
         needed += kind_of(state["Id"], state).needed_by_supervisor(state)
     for unit in dict.fromkeys(needed):
         if unit not in definition.units:
@@ -76,7 +76,7 @@ def _supervisor_order(service: ManagedService, definition: Definition, members: 
 
 
 def guard(service: ManagedService, definition: Definition, unit: str) -> str:
-    """Return a drop-in that lets a unit start only when this member may."""
+    """Return a drop-in that lets a unit start only when this resource may."""
     text = f"[Unit]\n{service.condition}"
     position = definition.units.index(unit)
     # Even the first unit needs a turn file if it is a mount, so that it cannot hide a running service's
@@ -86,7 +86,7 @@ def guard(service: ManagedService, definition: Definition, unit: str) -> str:
     return text
 
 
-def member(service: ManagedService, definition: Definition, unit: str, state: State) -> str:
+def resource_drop_in(service: ManagedService, definition: Definition, unit: str, state: State) -> str:
     """Return the drop-in of a listed unit."""
     text = guard(service, definition, unit) + kind_of(unit, state).drop_in(service, definition, state)
     if unit in definition.services and _needs_session_cleanup(unit, state):

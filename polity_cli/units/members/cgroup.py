@@ -46,8 +46,8 @@ def kill(groups: Iterable[str]) -> set[int]:
 def is_stop_command(pid: int) -> bool:
     """Return whether a process belongs to ExecStop= or ExecStopPost=."""
     # Only those commands get the variable (systemd.exec(5)), and each leads its own session.
-    for member in (pid, processes.session_of(pid)):
-        with suppress(OSError), open(f"/proc/{member}/environ", "rb") as file:
+    for candidate_pid in (pid, processes.session_of(pid)):
+        with suppress(OSError), open(f"/proc/{candidate_pid}/environ", "rb") as file:
             if f"\0{STOP_VARIABLE}=".encode() in b"\0" + file.read():
                 return True
     return False

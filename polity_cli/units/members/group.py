@@ -3,7 +3,7 @@
 This module makes no decisions. Calls to systemd may hang, so one background thread performs all starts and
 snapshots, and each `Removal` has its own threads.
 
-A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
 only while this node may run the service's resources. A *turn* file is a start condition for one unit,
 which enforces the start order. A *stray* is a resource that is active on a node that does not hold the
 role.
@@ -84,11 +84,11 @@ class Group:
         self.on_standby_snapshot: Callable[[], object] = lambda: None
         """Called in the background thread after each search for strays."""
         self._service = service
-        self._members = Members(service, definition)
-        self.addresses = self._members.address_keeper
+        self._resources = Members(service, definition)
+        self.addresses = self._resources.address_keeper
         self.addresses.on_change = wake
-        self._watcher = UnitWatcher(self._members, systemd_signals.listener)
-        self._snapshots = SnapshotReader(self._members, self._watcher)
+        self._watcher = UnitWatcher(self._resources, systemd_signals.listener)
+        self._snapshots = SnapshotReader(self._resources, self._watcher)
         self._restarts = Restarts(f"{service.runtime_folder}/restarts")
         self._wake = wake
         self._period = _ResourceGoalPeriod(ResourceRequest())
@@ -103,7 +103,7 @@ class Group:
 
     @property
     def mounted_s(self) -> float:
-        return self._members.mounted_s
+        return self._resources.mounted_s
 
     def facts(self) -> MemberFacts:
         """Return the latest findings. If the background thread has failed, raise its exception."""
@@ -159,10 +159,10 @@ class Group:
     def tidy_up(self) -> None:
         """Clean up after a stop that has been verified."""
         _unlink(self._service.members_file)
-        self._members.reset_failed()
+        self._resources.reset_failed()
 
     def units_with_turn(self) -> list[str]:
-        units = self._members.definition.units
+        units = self._resources.definition.units
         return [unit for number, unit in enumerate(units) if os.path.exists(self._service.turn(number))]
 
     def recorded_stop_s(self) -> float:
@@ -201,7 +201,7 @@ class Group:
         _unlink(self._service.permit)
         _unlink(self._service.unblock_file)
         period.removal = Removal(
-            self._members,
+            self._resources,
             self._wait_for_starts,
             is_unhealthy=period.request.is_unhealthy,
             default_timeout_s=period.request.default_timeout_s,
@@ -211,17 +211,17 @@ class Group:
         period.removal.gone.add_done_callback(self._wake)
 
     def _prepare_term(self) -> None:
-        members = self._members
+        resources = self._resources
         if not os.path.exists(self._service.permit):  # otherwise this process has inherited a term
-            members.begin_term()
-            members.write_kill_list()
+            resources.begin_term()
+            resources.write_kill_list()
             self._restarts.clear()
-            for unit in members.definition.units:
-                members.set_turn(unit, may_start=False)
+            for unit in resources.definition.units:
+                resources.set_turn(unit, may_start=False)
 
     def _set_permit(self, environment: Mapping[str, str], *, blocks_starts: bool) -> None:
         """Allow all units to start, or only the disk layers if `blocks_starts` is set. Raises OSError."""
-        definition = self._members.definition
+        definition = self._resources.definition
         period = self._period
         if blocks_starts and not definition.disk_layers:  # the permit is the first service's only condition
             _unlink(self._service.permit)
@@ -230,19 +230,19 @@ class Group:
         period.blocks_starts = blocks_starts
         if blocks_starts:
             for unit in definition.servers:
-                self._members.set_turn(unit, may_start=False)
+                self._resources.set_turn(unit, may_start=False)
             period.turns = None
             self.look_again()  # a service may have started since the latest snapshot
 
     def _set_turns(self, period: _ResourceGoalPeriod, turns: frozenset[str]) -> None:
         if period.blocks_starts:
-            turns = turns.difference(self._members.definition.servers)
+            turns = turns.difference(self._resources.definition.servers)
         if turns == period.turns:
             return
         period.turns = None
         with suppress(OSError):  # the next step tries again, and a start without its turn file fails
-            for unit in self._members.definition.units:
-                self._members.set_turn(unit, may_start=unit in turns)
+            for unit in self._resources.definition.units:
+                self._resources.set_turn(unit, may_start=unit in turns)
             period.turns = turns
 
     def _wait_for_starts(self) -> None:
@@ -255,10 +255,10 @@ class Group:
         while True:
             period = self._period
             if period.request.goal is ResourceGoal.RUN:
-                self._snapshots = SnapshotReader(self._members, self._watcher)
+                self._snapshots = SnapshotReader(self._resources, self._watcher)
                 self._poll_until_over(period, partial(self._observe_running, period))
             elif period.request.goal is ResourceGoal.MONITOR:
-                self._members.reset_failed()
+                self._resources.reset_failed()
                 self._poll_until_over(period, partial(self._observe_standby, period))
             else:
                 period.over.wait()
@@ -275,7 +275,7 @@ class Group:
                 finding = read()._replace(refresh=refresh)
             except (Unfit, OSError) as error:  # systemd refuses calls during a daemon-reexec
                 logger.debug(
-                    "%s: cannot read the state of the units: %s", self._members.definition.role, error
+                    "%s: cannot read the state of the units: %s", self._resources.definition.role, error
                 )
             else:
                 period.asked_s = inf
@@ -289,8 +289,8 @@ class Group:
         if period.refusals.pop(start.unit, None):
             period.over.wait(_START_RETRY_DELAY_S)
         try:
-            self._members.prepare_start(start.unit)
-            args = self._members.start_args(start.unit, start.args)
+            self._resources.prepare_start(start.unit)
+            args = self._resources.start_args(start.unit, start.args)
             with self._start_lock:
                 if not period.over.is_set():
                     systemd.systemctl(*args, "--no-block", "--", start.unit)
@@ -304,7 +304,7 @@ class Group:
         if (
             unit
             and snapshot.has_crashed(unit)
-            and self._members.stop_crash_leftovers(unit, snapshot.states[unit])
+            and self._resources.stop_crash_leftovers(unit, snapshot.states[unit])
         ):
             return _ResourceFinding(snapshot=snapshot, cleared=unit)
         return _ResourceFinding(snapshot=snapshot)
@@ -314,7 +314,7 @@ class Group:
         with suppress(Unfit, OSError):
             states = self._watcher.look()
             standby_snapshot = StandbySnapshot(
-                self._find_stray(states, period.over), tried_s(self._members.definition, states)
+                self._find_stray(states, period.over), tried_s(self._resources.definition, states)
             )
         is_new = period.finding.standby_snapshot is None or not period.finding.standby_snapshot.stray
         if standby_snapshot.stray and is_new and not period.over.is_set():
@@ -326,12 +326,12 @@ class Group:
         for name, state in states.items():
             if over.is_set():
                 return ""
-            if presence := self._members.presence(name, state, is_thorough=False):
+            if presence := self._resources.presence(name, state, is_thorough=False):
                 return presence
         return self.addresses.presence()
 
     def _report_stray(self, presence: str) -> None:
-        text = f"{presence}, although this node does not hold {self._members.definition.role}"
+        text = f"{presence}, although this node does not hold {self._resources.definition.role}"
         logger.error("%s. Stopping it", text)
         with suppress(OSError):
             files.replace(self._service.stray_file, text.encode(errors="replace"), 0o644)

@@ -57,7 +57,7 @@ class Removal:
 
     def __init__(
         self,
-        members: Members,
+        resources: Members,
         wait_for_starts: Callable[[], object] = lambda: None,
         *,
         is_unhealthy: bool = False,
@@ -66,9 +66,9 @@ class Removal:
         on_first_states: Callable[[dict[str, State]], object] | None = None,
     ) -> None:
         self.left = f"{UNCHECKED} anything yet"
-        self._members = members
+        self._resources = resources
         self._on_first_states = on_first_states
-        self._role = members.definition.role
+        self._role = resources.definition.role
         self._default_timeout_s = default_timeout_s
         self._failed_units = failed_units
         self._stopping_since_s: dict[str, float] = {}
@@ -84,7 +84,7 @@ class Removal:
         self._waits_for_job = False
         self._closed = Stop()
         self._wakeup = Wakeup()
-        self._steps = StopSteps(members.definition, self._wakeup.wake, is_unhealthy=is_unhealthy)
+        self._steps = StopSteps(resources.definition, self._wakeup.wake, is_unhealthy=is_unhealthy)
         self.gone = run_in_thread("polity stop", partial(self._run, wait_for_starts))
 
     @property
@@ -103,7 +103,7 @@ class Removal:
         return bool(self._steps.killed) or self._has_systemd_killed
 
     def hurry(self) -> None:
-        """Wait no longer for units that depend on a member, and stop all services at once."""
+        """Wait no longer for units that depend on a resource, and stop all services at once."""
         if not self._steps.is_hurried:
             logger.debug(
                 "%s: stopping all units at once, because time is short and %s", self._role, self.left
@@ -116,29 +116,29 @@ class Removal:
         if not self._steps.is_killed:
             self._steps.is_hurried = True
             self._steps.is_killed = True
-            self._members.address_keeper.drop()
-            self._steps.killed.update(self._members.kill())
-            for job in disk_jobs.kill(self._members.service):
+            self._resources.address_keeper.drop()
+            self._steps.killed.update(self._resources.kill())
+            for job in disk_jobs.kill(self._resources.service):
                 logger.warning("the job %s did not stop in time to unmount its disk, and was killed", job)
             self._wakeup.wake()
             if self._steps.killed:
-                logger.warning("%s did not stop in time, and was killed", self._members.definition.text)
+                logger.warning("%s did not stop in time, and was killed", self._resources.definition.text)
 
     def silence(self) -> None:
         """Ensure that no process can acknowledge a write on the mounts to a client. Raises Unfit, OSError.
 
         The virtual IPs are removed too, because the kernel's NFS server has no process to kill.
         """
-        members = self._members
-        if not members.states:
+        resources = self._resources
+        if not resources.states:
             raise Unfit(self.left)
         self.kill()
-        members.address_keeper.remove()
-        if address := members.address_keeper.presence():
+        resources.address_keeper.remove()
+        if address := resources.address_keeper.presence():
             raise Unfit(address)
-        members.kill()
-        for unit in members.definition.mounts:
-            members.mount(unit).kill_users()
+        resources.kill()
+        for unit in resources.definition.mounts:
+            resources.mount(unit).kill_users()
 
     def forgive(self) -> None:
         """Accept an operator's confirmation in place of successful stop commands.
@@ -155,7 +155,7 @@ class Removal:
         wait_for_starts()
         while not self._closed.is_set():
             with suppress(FileNotFoundError):
-                os.unlink(self._members.service.unblock_file)
+                os.unlink(self._resources.service.unblock_file)
                 self._steps.skips_stop_commands = True
             try:
                 left = self._advance_stop(self._read_states())
@@ -173,7 +173,7 @@ class Removal:
         return False
 
     def _read_states(self) -> dict[str, State]:
-        states = self._members.look()
+        states = self._resources.look()
         if self._on_first_states is not None:
             with suppress(Unfit):  # the stop matters more
                 self._on_first_states(states)
@@ -182,11 +182,11 @@ class Removal:
 
     def _advance_stop(self, states: dict[str, State]) -> str:
         """Take the next step for each resource that is due to stop. Return what is still active."""
-        members = self._members
+        resources = self._resources
         self._detect_systemd_kills(states)
         self._kill_overdue(states)
         if self._steps.is_killed:
-            self._steps.killed.update(members.kill())
+            self._steps.killed.update(resources.kill())
         left = self._remove_units(states)
         down = sum(map(is_down, states.values()))
         if down > self._max_stopped_count:
@@ -195,22 +195,22 @@ class Removal:
         self._is_busy = self._waits_for_job or self._is_under_way(states)
         if left:
             return left[0]
-        members.address_keeper.remove()
-        return members.address_keeper.presence()
+        resources.address_keeper.remove()
+        return resources.address_keeper.presence()
 
     def _remove_units(self, states: dict[str, State]) -> list[str]:
         """Stop the stages in reverse order, as far as is possible now. Return what is still active."""
         left: list[str] = []
         jobs = self._remaining_jobs()
         self._waits_for_job = bool(jobs)
-        for stage in reversed(self._members.stages):
+        for stage in reversed(self._resources.stages):
             unit = stage[0]
             if left and not self._may_stop_early(unit):
                 break
             if jobs and is_mount(unit):
                 return [*left, f"the job {jobs[0]} is still running"]
-            if self._steps.is_killed and unit in self._members.definition.before_mounts:
-                self._steps.killed.update(self._members.kill(stage))
+            if self._steps.is_killed and unit in self._resources.definition.before_mounts:
+                self._steps.killed.update(self._resources.kill(stage))
             answers = [self._remove(name, states[name]) for name in self._stoppable_units(stage, states)]
             left += [answer for answer in answers if answer]
             if is_mount(unit) and any(answers):
@@ -220,9 +220,9 @@ class Removal:
     def _remaining_jobs(self) -> list[str]:
         """Return the `--with` jobs that an unmount must wait for. They stop once the permit is gone."""
         if self._steps.is_killed:
-            disk_jobs.kill(self._members.service)  # a command may have forked during the first kill
+            disk_jobs.kill(self._resources.service)  # a command may have forked during the first kill
             return []
-        return sorted(disk_jobs.running(self._members.service))
+        return sorted(disk_jobs.running(self._resources.service))
 
     def _stoppable_units(self, stage: list[str], states: dict[str, State]) -> list[str]:
         """Return the units of a stage that may stop now. A service may need its parts until it is down."""
@@ -234,7 +234,7 @@ class Removal:
 
     def _may_stop_early(self, unit: str) -> bool:
         """Return whether a listed unit may stop even though a later one has not stopped completely."""
-        if unit in self._members.definition.before_mounts:
+        if unit in self._resources.definition.before_mounts:
             return False
         return self._steps.is_killed if is_mount(unit) else self._steps.is_hurried
 
@@ -242,7 +242,7 @@ class Removal:
         """Return whether systemd, or the first attempt of a step, is still busy."""
         if any(attempt.number == 1 and not attempt.task.done() for attempt in self._steps.attempts.values()):
             return True
-        return any(self._members.kind(name, state).is_stopping(state) for name, state in states.items())
+        return any(self._resources.kind(name, state).is_stopping(state) for name, state in states.items())
 
     def _kill_overdue(self, states: dict[str, State]) -> None:
         """Apply the default timeout. It counts for each unit separately, so the others keep their time."""
@@ -257,14 +257,14 @@ class Removal:
                 if name not in self._steps.overdue:
                     logger.warning("%s did not stop within %g s. Killing it", name, timeout_s)
                 self._steps.overdue.add(name)
-                self._steps.killed.update(self._members.kill([name]))
+                self._steps.killed.update(self._resources.kill([name]))
 
     def _remove(self, name: str, state: State) -> str:
         # systemd first stops the units that depend on this one, and those may have no timeout either.
         wait_s = FAILED_STOP_S if self._failed_units else self._default_timeout_s
         if not is_mount(name) and monotonic() >= self._last_stopping_s + wait_s:
             self._steps.unordered.add(name)
-        return self._members.kind(name, state).remove(self._members, state, self._steps)
+        return self._resources.kind(name, state).remove(self._resources, state, self._steps)
 
     def _detect_systemd_kills(self, states: dict[str, State]) -> None:
         for name, state in states.items():

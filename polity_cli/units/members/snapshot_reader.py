@@ -32,9 +32,9 @@ _DEPENDENCY_PROPERTIES = (
 class SnapshotReader:
     """Builds each `UnitSnapshot` from systemd's state and from what earlier snapshots showed."""
 
-    def __init__(self, members: Members, watcher: UnitWatcher) -> None:
-        self._members = members
-        self._definition = members.definition
+    def __init__(self, resources: Members, watcher: UnitWatcher) -> None:
+        self._resources = resources
+        self._definition = resources.definition
         self._watcher = watcher
         self._latest: UnitSnapshot | None = None
         self._last_up_s: dict[str, float] = {}
@@ -58,7 +58,7 @@ class SnapshotReader:
             self._latest = UnitSnapshot(
                 self._definition, states, {}, jobs, needs, self._find_hiding_mount(states)
             )
-        observations = {name: self._members.observe(name, state) for name, state in states.items()}
+        observations = {name: self._resources.observe(name, state) for name, state in states.items()}
         has_leftovers = self._leftovers.stop(states.values())
         self_stopped = frozenset(
             name for name in states if self._watcher.has_stopped_itself(name, states[name])
@@ -97,7 +97,7 @@ class SnapshotReader:
 
     def _poll_job_lock(self) -> float:
         """Return `job_until_s`. A killed job records no finish time, so it counts as finishing now."""
-        until_s = job_lock.held_until_s(self._members.service)
+        until_s = job_lock.held_until_s(self._resources.service)
         if until_s < self._job_until_s == inf:
             self._job_until_s = monotonic()
             self._watcher.wake()  # systemd's signal about the job's last start may not have arrived yet
@@ -105,10 +105,10 @@ class SnapshotReader:
         return self._job_until_s
 
     def _update_kill_list(self) -> None:
-        if self._members.names != self._listed:
+        if self._resources.names != self._listed:
             with suppress(OSError):  # the next snapshot tries again
-                self._members.write_kill_list()
-                self._listed = self._members.names
+                self._resources.write_kill_list()
+                self._listed = self._resources.names
 
     def _queued_jobs(self, states: Mapping[str, State]) -> dict[str, str]:
         """Return the types of the queued jobs. Ordinary starts are skipped, as each query costs a process."""
@@ -156,7 +156,7 @@ class SnapshotReader:
             for mount in self._definition.mounts_before(service):
                 both_run = is_running(states[service]) and is_running(states[mount])
                 came_later = time_of(states[mount], "ActiveEnter") > time_of(states[service], "InactiveExit")
-                if both_run and came_later and self._members.has_hidden_files(service, mount):
+                if both_run and came_later and self._resources.has_hidden_files(service, mount):
                     return service, mount
         return ()
 

@@ -1,6 +1,6 @@
 """Determines whether a unit of a running service has crashed, failed or been stopped. The rules are pure.
 
-A service's *members* are its resources: its units and virtual IPs. A *follower* is a unit that moves with
+A service's *resources* are its units and virtual IPs. A *follower* is a unit that moves with
 a listed unit, such as its socket or a unit with BindsTo=.
 """
 
@@ -25,7 +25,7 @@ class UnitEnding(Enum):
     """The unit was up, so a restart in place may help."""
     FAILED = auto()
     TAKEN_ALONG = auto()
-    """The unit was stopped by the crash of a member that it needs. That member gets its own verdict."""
+    """The unit was stopped by the crash of a resource that it needs. That resource gets its own verdict."""
     STOPPED = auto()
     """An operator has stopped the unit, or a unit that it needs."""
 

@@ -27,8 +27,8 @@ class UnitWatcher:
     systemd.
     """
 
-    def __init__(self, members: Members, listener: Listener) -> None:
-        self._members = members
+    def __init__(self, resources: Members, listener: Listener) -> None:
+        self._resources = resources
         self._listener = listener
         self._read_lock = threading.Lock()
         self._states: dict[str, State] = {}
@@ -56,7 +56,7 @@ class UnitWatcher:
         return self._self_stop_s.get(name, -inf) >= changed_s
 
     def wait(self, stop: Stop) -> None:
-        """Sleep until a member may have changed since the last poll, or until `stop` is set."""
+        """Sleep until a resource may have changed since the last poll, or until `stop` is set."""
         pause_s = _LONGEST_PAUSE_S if self._listener.is_connected else poll_interval_since(self._changed_s)
         Stop(stop, self._woken).wait(pause_s)
 
@@ -69,7 +69,7 @@ class UnitWatcher:
         self._woken = Stop()
         self._valid_until_s = monotonic() + _MAX_CACHE_AGE_S
         try:
-            states = self._members.look()
+            states = self._resources.look()
         except BaseException:
             self._valid_until_s = -inf
             raise
@@ -79,10 +79,10 @@ class UnitWatcher:
 
     def _on_systemd_signal(self, signal: Signal) -> None:
         if not signal.unit:
-            # Any job or reload may have bound a new follower to a member. That can wait for the next poll.
+            # Any job or reload may have bound a new follower to a resource. That can wait for the next poll.
             self._valid_until_s = -inf
             return
-        if signal.unit not in self._members.names:
+        if signal.unit not in self._resources.names:
             return
         # A daemon that updates its status line causes signals without any change of state.
         subject = (signal.unit, signal.kind)

@@ -22,7 +22,7 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.members.addresses import Address, NetworkInterfaces, addresses_of
 
 _MAX_REPORTED_RESOURCES = 64
-"""A status report truncates the list of members to this length."""
+"""A status report truncates the list of resources to this length."""
 
 
 class _OtherHolder(NamedTuple):
@@ -34,7 +34,7 @@ class _OtherHolder(NamedTuple):
     def may_have(self, address: Address) -> bool:
         if self.members is None:
             return True
-        return any(member.startswith(f"{address.ip}/") for member in self.members)
+        return any(resource.startswith(f"{address.ip}/") for resource in self.members)
 
 
 def check_here(definition: Definition) -> None:
@@ -123,9 +123,9 @@ def _other_holder(session: Session, role: str, deadline: Deadline) -> _OtherHold
     if node is None or node == session.node:
         return None
     report = read_reports(session, [node], roles=[role], fresh_s=None, deadline=deadline).get(node)
-    members = report.work[0].members if report is not None and report.work else ()
-    is_complete = 0 < len(members) < _MAX_REPORTED_RESOURCES
-    return _OtherHolder(_node_ips(session).get(node), members if is_complete else None)
+    resources = report.work[0].members if report is not None and report.work else ()
+    is_complete = 0 < len(resources) < _MAX_REPORTED_RESOURCES
+    return _OtherHolder(_node_ips(session).get(node), resources if is_complete else None)
 
 
 def _node_ips(session: Session) -> dict[str, IP]:

@@ -39,7 +39,7 @@ _POLL_S = 0.1
 
 
 def check_definition(definition: Definition, lease_s: int, seats: int) -> None:
-    """Raise BadInput if the members and options do not go together."""
+    """Raise BadInput if the resources and options do not go together."""
     if not definition.text:
         raise BadInput("no unit or IP address was specified", hint="specify a unit, --ip, or both")
     addresses_of(definition.addresses, definition.interfaces)
@@ -133,7 +133,7 @@ def choose_service(
 ) -> tuple[ManagedService, Definition]:
     """Return the service that a definition creates or changes, and the definition with its role set.
 
-    A service keeps its name when its members change. Its role depends only on the new definition, which may
+    A service keeps its name when its resources change. Its role depends only on the new definition, which may
     omit an existing unit only if it is in `dropped`. Raises BadInput.
     """
     for unit in dropped:
@@ -162,14 +162,14 @@ def choose_service(
 
 
 def _replaces_all(before: Definition, after: Definition, dropped: Collection[str]) -> bool:
-    """Return whether a definition that keeps none of the role's members is meant to replace them."""
+    """Return whether a definition that keeps none of the role's resources is meant to replace them."""
     if before.units:
         return all(unit in dropped for unit in before.units)
     return bool(after.addresses)
 
 
 def _check_no_unfinished_drop(service: ManagedService, definition: Definition) -> None:
-    """Raise BadInput if another supervisor still manages a member that its unit file no longer lists."""
+    """Raise BadInput if another supervisor still manages a resource that its unit file no longer lists."""
     others = [other for other in ManagedService.all() if other != service]
     for other, command in running_supervisor_commands(others).items():
         running = command.definition(default_role=other.stem)
@@ -221,7 +221,7 @@ def check_cluster(
 ) -> list[str]:
     """Raise PolityError unless the other nodes allow this definition. Returns warnings.
 
-    This needs a quorum, without which the members would stop, and start nowhere.
+    This needs a quorum, without which the resources would stop, and start nowhere.
     """
     role = definition.role
     tenure = session.tenure_of(role, deadline=Deadline(timeout_s))
@@ -229,7 +229,7 @@ def check_cluster(
     warnings += role_conflicts.check(session, service, definition, Deadline(timeout_s))
     warnings += address_conflicts.check_network(session, definition, timeout_s)
     warnings += disk_fence.admit(session.node, service.definition(), definition)
-    lasting = _changed_lasting_members(service, definition)
+    lasting = _changed_lasting_resources(service, definition)
     if lasting and not tenure.is_paused:
         raise BadInput(
             f"{role} must be paused for this change, because {', '.join(lasting)} could otherwise be left "
@@ -263,7 +263,7 @@ def _check_preferred_node(session: Session, service: ManagedService, definition:
     )
 
 
-def _changed_lasting_members(service: ManagedService, definition: Definition) -> list[str]:
+def _changed_lasting_resources(service: ManagedService, definition: Definition) -> list[str]:
     """Return the added and dropped units that a node would leave active if its definition omitted them."""
     if service not in ManagedService.all():
         return []

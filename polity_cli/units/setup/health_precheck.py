@@ -49,8 +49,10 @@ def run(
     if not failure:
         return []
     hint = "correct the check. It runs as root, in /, and with systemd's PATH instead of your environment"
-    running = {member.partition("/")[0] for member in plan.running}
-    missing = ", ".join(member for member in definition.members if member.partition("/")[0] not in running)
+    running = {resource.partition("/")[0] for resource in plan.running}
+    missing = ", ".join(
+        resource for resource in definition.members if resource.partition("/")[0] not in running
+    )
     if missing and not cannot_run(failure):
         if plan.way is ApplyMethod.ADOPT or job.health.start_period_s:
             return [f"{failure}. If the check still fails once {missing} is up, polity will stop the service"]

@@ -1,6 +1,6 @@
 """Chooses how `polity service add` applies a definition. `install.py` carries out the plan.
 
-A service's *members* are its resources: its units and virtual IPs.
+A service's *resources* are its units and virtual IPs.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -40,7 +40,7 @@ class ServicePlan(NamedTuple):
 
     @property
     def interrupts(self) -> bool:
-        """Whether members that run on this node are stopped."""
+        """Whether resources that run on this node are stopped."""
         if self.way is ApplyMethod.RELOAD and self.holds:
             return bool(self.cause)
         return bool(self.running) and self.way not in (ApplyMethod.KEEP, ApplyMethod.ADOPT)
@@ -72,7 +72,7 @@ def plan_for(
 
 
 def runs_unguarded(service: ManagedService, definition: Definition) -> bool:
-    """Return whether members run without drop-ins, as during an adoption or `remove --keep-running`."""
+    """Return whether resources run without drop-ins, as during an adoption or `remove --keep-running`."""
     if layout.drop_ins_of(service):
         return False
     return bool(_running_resources(definition.addresses, inspection.look(definition.units)))

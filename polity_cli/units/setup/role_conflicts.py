@@ -53,7 +53,7 @@ def check(session: Session, service: ManagedService, definition: Definition, dea
         if (before.fence, before.disk_layers) != (definition.fence, definition.disk_layers):
             mirrors.check_new_replica(session, resource)
     own = _report_of(role, definition)._replace(account_ids=account_ids(definition))
-    warnings = list(check_members(own, services, known))
+    warnings = list(check_resources(own, services, known))
     if difference := describe_different_ids(role, {**services.get(role, {}), session.node: own}):
         warnings.append(f"{difference}. To fix this, {SAME_IDS_HINT}")
     # A node that has left may only be rebooting.
@@ -78,7 +78,7 @@ def check_no_race(
     reports = read_reports(session, fresh_s=None, deadline=deadline)
     reports.pop(session.node, None)
     try:
-        list(check_members(_report_of(role, definition), managed_services_by_role(reports), known))
+        list(check_resources(_report_of(role, definition), managed_services_by_role(reports), known))
     except BadInput as error:
         raise Unfit(
             f"{definition.text} was added to {role}, but a conflicting service was added at the same "
@@ -99,7 +99,7 @@ def _report_of(role: str, definition: Definition) -> WorkReport:
 
 
 def current_resources(service: ManagedService) -> set[str]:
-    """Return the members of the current definition. Other nodes see them in this node's report."""
+    """Return the resources of the current definition. Other nodes see them in this node's report."""
     if not service.command():
         return set()
     return {member.partition("/")[0] for member in service.definition().members}
@@ -142,10 +142,10 @@ def check_no_job(role: str, reports: Mapping[str, NodeReport], *, is_recorded_as
         )
 
 
-def check_members(
+def check_resources(
     own: WorkReport, services: Mapping[str, Mapping[str, WorkReport]], known: Collection[str]
 ) -> Iterator[str]:
-    """Raise BadInput if another role has a member of `own` that is not `known` here. Yields warnings."""
+    """Raise BadInput if another role has a resource of `own` that is not `known` here. Yields warnings."""
     partners = services.get(own.role, {})
     own_resources = RoleResources.of([own, *partners.values()])
     for role, works in services.items():

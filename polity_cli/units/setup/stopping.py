@@ -1,6 +1,6 @@
 """Stops a supervisor, its resources and its fence for `add` and `remove`, and deletes their runtime files.
 
-A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
 only while this node may run the service's resources.
 """
 
@@ -40,22 +40,22 @@ def stop_supervisor(service: ManagedService, cause: str) -> None:
     If a resource does not stop, or the service was pinned in the meantime, the supervisor is started again to
     manage the work lock.
     """
-    members = Members(service, service.definition())
+    resources = Members(service, service.definition())
     before = state_of(service)
     before.check_unblocked()
-    running = [unit for unit in members.definition.units if is_active(unit)]
+    running = [unit for unit in resources.definition.units if is_active(unit)]
     control.note_stop_cause(service, cause)
     if before.holds and before.takes_orders:
         _step_down(service, before)
     stopping = run_in_thread("polity stop", partial(_stop_unit, service))
-    Stop().wait(members.definition.wait_limit_s, until=stopping)
+    Stop().wait(resources.definition.wait_limit_s, until=stopping)
     if not stopping.done():  # systemd stops the services first, and does not apply --stop-timeout
         control.note_stop_cause(service, f"{cause}; {reasons.WORK_KILLED}")
-        members.look()
-        members.kill()
+        resources.look()
+        resources.kill()
     stopping.result()
     reported_remaining = state_of(service).left if before.is_active else ""  # an earlier block may be over
-    if remaining := reported_remaining or stop_resources(members):
+    if remaining := reported_remaining or stop_resources(resources):
         systemd.systemctl("start", "--", service.supervisor)
         raise blocked_error(remaining)
     for fence in fences_of(service).values():  # a supervisor that was killed has left its fence armed
@@ -114,10 +114,10 @@ def _stop_unit(service: ManagedService) -> None:
     )
 
 
-def stop_resources(members: Members) -> str:
+def stop_resources(resources: Members) -> str:
     """Stop the resources while no supervisor is running. Return what is still active, or ""."""
-    deadline = Deadline(members.definition.wait_limit_s)
-    with closing(Removal(members)) as removal:
+    deadline = Deadline(resources.definition.wait_limit_s)
+    with closing(Removal(resources)) as removal:
         while True:
             with suppress(TimeoutError):
                 removal.gone.result(BLOCKED_S)

@@ -52,7 +52,7 @@ class Target(NamedTuple):
 
 
 def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
-    """Return the service with this role or member, and the canonical form of `name`. Raises PolityError."""
+    """Return the service with this role or resource, and the canonical form of `name`. Raises PolityError."""
     services = dict.fromkeys([*ManagedService.all(), *ManagedService.partly_removed()])
     targets = [Target.of(service) for service in services]
     target = _match_target(name, targets)
@@ -90,7 +90,7 @@ def _match_target(name: str, targets: list[Target]) -> Target | None:
 
 
 def check_can_unmanage(target: Target) -> None:
-    """Raise PolityError unless the members run, and can be left running."""
+    """Raise PolityError unless the resources run, and can be left running."""
     supervisor = state_of(target.service)
     if not supervisor.is_active and runs_unguarded(target.service, target.definition):
         return
@@ -174,7 +174,7 @@ def remove_service(service: ManagedService, changes: FileChanges) -> None:
     """Delete the files and only then stop the supervisor, so that no resource stops with it. Raises Unfit."""
     apply(changes)
     systemd.systemctl("daemon-reload")
-    # It may be in LET_GO mode, or the start of a member may have pulled it in.
+    # It may be in LET_GO mode, or the start of a resource may have pulled it in.
     if stopping.is_active(service.supervisor):
         systemd.systemctl("stop", "--", service.supervisor)
         if remaining := state_of(service).left:

@@ -136,7 +136,7 @@ class Supervisor:
         self._tasks.collect()
         eligibility_problem = self._eligibility_problem(shutdown)
         pending = self._replacement.pending()
-        members = node.group.facts()
+        resources = node.group.facts()
         lock = self._lock_manager.facts(self._role.renewals if self._state.mode is Mode.RUNNING else None)
         return Facts(
             role=self._role.facts(),
@@ -144,7 +144,7 @@ class Supervisor:
             job=node.job,
             definition=node.definition,
             must_end=node.ending.is_set(),
-            members=members._replace(stop=self._storage.with_storage_release(members.stop)),
+            members=resources._replace(stop=self._storage.with_storage_release(resources.stop)),
             lock=lock,
             timers=self._timers.facts(),
             has_storage=self._storage.is_taken,

@@ -1,6 +1,6 @@
 """Manages a unit that runs a Docker or Podman container. `members/containers.py` talks to the engine.
 
-A service's *members* are its resources: its units and virtual IPs. A unit's *workload* is the container
+A service's *resources* are its units and virtual IPs. A unit's *workload* is the container
 or Compose stack that it starts.
 """
 
@@ -27,7 +27,7 @@ _KNOWN_COMMANDS = "`run --name NAME`, `start NAME` or `docker compose -p NAME up
 class ContainerKind(ServiceKind):
     """A service that runs a container. If the container cannot be identified, only the service rules apply.
 
-    An engine that is itself a member is not queried during a stop, because its own stop proves that all
+    An engine that is itself a resource is not queried during a stop, because its own stop proves that all
     containers are gone.
     """
 
@@ -39,13 +39,13 @@ class ContainerKind(ServiceKind):
     def _workload(self, state: State) -> Container | Stack | None:
         return Container.of(state)
 
-    def _is_engine_a_member(self, definition: Definition, state: State) -> bool:
+    def _is_engine_a_resource(self, definition: Definition, state: State) -> bool:
         return DOCKER in definition.units and DOCKER in self.needed_by_supervisor(state)
 
     # Admission and inspection
 
     def check_against_group(self, definition: Definition, state: State) -> None:
-        if not self._is_engine_a_member(definition, state):
+        if not self._is_engine_a_resource(definition, state):
             return
         hint = f"list the mounts first, then {DOCKER}, and then {self.name}"
         if definition.units.index(self.name) < definition.units.index(DOCKER):
@@ -55,7 +55,7 @@ class ContainerKind(ServiceKind):
 
     def auto_start_problems(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         container = Container.of(state)
-        if container is None or self._is_engine_a_member(definition, state):
+        if container is None or self._is_engine_a_resource(definition, state):
             return
         if revival := container.revival(state):
             yield ServiceProblem(Effect.UNGUARDED, *revival)
@@ -87,9 +87,9 @@ class ContainerKind(ServiceKind):
 
     # While running
 
-    def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
-        observation = super().observe(members, state)
-        if self._is_engine_down(members, state):
+    def observe(self, resources: ResourceContext, state: State) -> ResourceObservation:
+        observation = super().observe(resources, state)
+        if self._is_engine_down(resources, state):
             return observation
         container_observation = self._observe_workload(state)
         return observation if observation.lost and not container_observation.lost else container_observation
@@ -104,9 +104,11 @@ class ContainerKind(ServiceKind):
             )
         return ResourceObservation()
 
-    def _is_engine_down(self, members: ResourceContext, state: State) -> bool:
+    def _is_engine_down(self, resources: ResourceContext, state: State) -> bool:
         """Return whether a client would wait at the socket for a daemon that only polity can start."""
-        return self._is_engine_a_member(members.definition, state) and not is_running(members.states[DOCKER])
+        return self._is_engine_a_resource(resources.definition, state) and not is_running(
+            resources.states[DOCKER]
+        )
 
     def _stop_external_leftovers(self, state: State) -> None:
         workload = self._workload(state)
@@ -115,25 +117,25 @@ class ContainerKind(ServiceKind):
 
     # Stopping
 
-    def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
-        if remaining := super().presence(members, state, is_thorough=is_thorough):
+    def presence(self, resources: ResourceContext, state: State, *, is_thorough: bool) -> str:
+        if remaining := super().presence(resources, state, is_thorough=is_thorough):
             return remaining
         workload = self._workload(state)
-        if workload is None or self._is_engine_a_member(members.definition, state):
+        if workload is None or self._is_engine_a_resource(resources.definition, state):
             return ""
         return self._throttle.presence(workload.presence, is_thorough=is_thorough)
 
-    def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
+    def _force(self, resources: ResourceContext, state: State, steps: StopSteps) -> None:
         workload = self._workload(state)
-        if self._is_engine_down(members, state):
-            _close_sockets(members.states[DOCKER], steps)
-        elif workload and not self._is_engine_a_member(members.definition, state):
+        if self._is_engine_down(resources, state):
+            _close_sockets(resources.states[DOCKER], steps)
+        elif workload and not self._is_engine_a_resource(resources.definition, state):
             if steps.must_kill(self.name):
                 steps.killed.add(self.name)
                 steps.attempt(self.name, "engine kill", partial(workload.end, kills=True))
             elif is_down(state):
                 steps.attempt(self.name, "engine stop", partial(workload.end, kills=False))
-        super()._force(members, state, steps)
+        super()._force(resources, state, steps)
 
 
 def _close_sockets(engine: State, steps: StopSteps) -> None:

@@ -33,8 +33,8 @@ class EngineKind(ServiceKind):
     def may_outlive_processes(self, state: State) -> bool:
         return True
 
-    def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
-        if remaining := super().presence(members, state, is_thorough=is_thorough):
+    def presence(self, resources: ResourceContext, state: State, *, is_thorough: bool) -> str:
+        if remaining := super().presence(resources, state, is_thorough=is_thorough):
             return remaining
         return self._throttle.presence(self._describe_remaining_containers, is_thorough=is_thorough)
 
@@ -42,9 +42,9 @@ class EngineKind(ServiceKind):
         remaining = engines.docker_processes()
         return f"the containers of {self.name} have left {processes.describe(remaining)}" if remaining else ""
 
-    def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
+    def _force(self, resources: ResourceContext, state: State, steps: StopSteps) -> None:
         """Stop the containers that have outlived the daemon, after a crash or because of live-restore."""
-        super()._force(members, state, steps)
+        super()._force(resources, state, steps)
         if not (is_down(state) or steps.must_kill(self.name)):
             return
         remaining = engines.docker_processes()

@@ -1,8 +1,8 @@
 """Defines the interface of a kind of resource, from the checks in `polity service add` to a verified stop.
 
-A service's *members* are its resources: its units and virtual IPs. The *permit* is a file that exists
+A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
 only while this node may run the service's resources. A *companion* is a unit that needs the permit along
-with a member, such as its socket or file system check.
+with a resource, such as its socket or file system check.
 """
 
 from abc import ABC, abstractmethod
@@ -58,7 +58,7 @@ class MemberKind(ABC):
         """Raise BadInput if `add` must refuse the unit. Later inspections do not repeat this check."""
 
     def check_against_group(self, definition: Definition, state: State) -> None:
-        """Like `check`, but for conditions that depend on the other members. It runs after `problems`."""
+        """Like `check`, but for conditions that depend on the other resources. It runs after `problems`."""
         return
 
     def unit_file_problem(self, state: State) -> ServiceProblem | None:
@@ -125,7 +125,7 @@ class MemberKind(ABC):
 
     @abstractmethod
     def companions(self, state: State) -> list[str]:
-        """Return the units that need the permit of this member too."""
+        """Return the units that need the permit of this resource too."""
 
     def needed_by_supervisor(self, state: State) -> list[str]:
         """Return the units that the supervisor needs in order to verify that this one has stopped."""
@@ -134,25 +134,25 @@ class MemberKind(ABC):
     # While running
 
     @abstractmethod
-    def prepare_start(self, members: ResourceContext) -> None:
+    def prepare_start(self, resources: ResourceContext) -> None:
         """Do what must come before systemd starts the unit."""
 
     @abstractmethod
-    def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
+    def observe(self, resources: ResourceContext, state: State) -> ResourceObservation:
         """Return what systemd's state does not show, and record what the stop must check."""
 
-    def stop_crash_leftovers(self, members: ResourceContext, state: State) -> bool:
+    def stop_crash_leftovers(self, resources: ResourceContext, state: State) -> bool:
         """Stop whatever a crash has left behind. Return whether the unit can start again."""
         return True
 
     # Stopping
 
     @abstractmethod
-    def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
+    def presence(self, resources: ResourceContext, state: State, *, is_thorough: bool) -> str:
         """Return evidence that the resource is still active. Returning "" allows another node to start it."""
 
     @abstractmethod
-    def remove(self, members: ResourceContext, state: State, steps: StopSteps) -> str:
+    def remove(self, resources: ResourceContext, state: State, steps: StopSteps) -> str:
         """Take the next step to stop the resource. Return a description of what is still active."""
 
     def is_stopping(self, state: State) -> bool:

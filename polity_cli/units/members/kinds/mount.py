@@ -95,19 +95,19 @@ class MountKind(MemberKind):
 
     # While running
 
-    def prepare_start(self, members: ResourceContext) -> None:
-        members.mount(self.name)  # reads the unit now, because fstab may change before the stop
+    def prepare_start(self, resources: ResourceContext) -> None:
+        resources.mount(self.name)  # reads the unit now, because fstab may change before the stop
 
-    def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
+    def observe(self, resources: ResourceContext, state: State) -> ResourceObservation:
         if not is_down(state):
             with suppress(Unfit, OSError):
-                members.mount(self.name).record_if_mounted()
+                resources.mount(self.name).record_if_mounted()
         return ResourceObservation()
 
     # Stopping
 
-    def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
-        return members.mount(self.name).presence(is_thorough=is_thorough) or activity(self.name, state)
+    def presence(self, resources: ResourceContext, state: State, *, is_thorough: bool) -> str:
+        return resources.mount(self.name).presence(is_thorough=is_thorough) or activity(self.name, state)
 
     def is_stopping(self, state: State) -> bool:
         """Return whether an unmount is in progress.
@@ -116,32 +116,34 @@ class MountKind(MemberKind):
         """
         return state["ActiveState"] == ActiveState.DEACTIVATING
 
-    def remove(self, members: ResourceContext, state: State, steps: StopSteps) -> str:
-        remaining = members.presence(self.name, state)  # this comes first, because it records what is mounted
-        if remaining and self.name in members.definition.mounts:
-            self._record_mounted_disk(members, steps)
+    def remove(self, resources: ResourceContext, state: State, steps: StopSteps) -> str:
+        remaining = resources.presence(
+            self.name, state
+        )  # this comes first, because it records what is mounted
+        if remaining and self.name in resources.definition.mounts:
+            self._record_mounted_disk(resources, steps)
         steps.ask_systemd(self.name, state)
-        if remaining and self.name in members.definition.mounts:
-            self._evict(members, state, steps)
+        if remaining and self.name in resources.definition.mounts:
+            self._evict(resources, state, steps)
         elif remaining and is_down(state):  # a follower, whose users are not signalled
-            steps.attempt(self.name, "unmount", partial(members.mount(self.name).evict, signal_number=None))
+            steps.attempt(self.name, "unmount", partial(resources.mount(self.name).evict, signal_number=None))
         return remaining
 
-    def _record_mounted_disk(self, members: ResourceContext, steps: StopSteps) -> None:
+    def _record_mounted_disk(self, resources: ResourceContext, steps: StopSteps) -> None:
         """Record that the disk is mounted. Writes can continue after it has left the mount table."""
-        mount = members.mount(self.name)
+        mount = resources.mount(self.name)
         if mount.has_disk and (self.name in steps.mounted or mount.record_if_mounted()):
             steps.mounted.add(self.name)
-            members.mounted_s = boottime_s()
+            resources.mounted_s = boottime_s()
 
-    def _evict(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
+    def _evict(self, resources: ResourceContext, state: State, steps: StopSteps) -> None:
         """Free the mount by force. systemd tries first, because it can stop the mount's users cleanly."""
         stop = steps.attempts.get((self.name, "stop"))
         was_repeated = stop is not None and stop.number > 1
         has_failed = is_down(state) or (was_repeated and state["Result"] != UnitResult.SUCCESS)
         if has_failed or steps.is_hurried:
             number = self._signal_for_users(steps)
-            steps.attempt(self.name, f"evict {number}", partial(members.mount(self.name).evict, number))
+            steps.attempt(self.name, f"evict {number}", partial(resources.mount(self.name).evict, number))
 
     def _signal_for_users(self, steps: StopSteps) -> signal.Signals:
         """Return SIGTERM at first, and SIGKILL once the grace period for the mount's users is over."""
@@ -163,17 +165,17 @@ def is_auto_mounted(point: str, fstab: str) -> bool:
     return False
 
 
-def _other_mounts_of_device(unit: str, members: Mapping[str, State]) -> Iterator[ServiceProblem]:
+def _other_mounts_of_device(unit: str, resources: Mapping[str, State]) -> Iterator[ServiceProblem]:
     """Yield a problem for each other mount that a stop would unmount too, such as a btrfs subvolume."""
     mount = Mount.of(unit)
     points = set(mount.points_of_device())
     managed = {name for service in ManagedService.all() for name in service.definition().mounts}
-    for name in managed - members.keys():
+    for name in managed - resources.keys():
         with suppress(Unfit):  # a missing unit is reported by the service that it belongs to
             other = Mount.of(name)
             if other.shares_device_with(mount):
                 points.add(other.point)
-    for point in sorted(points - {state["Where"] for state in members.values()}):
+    for point in sorted(points - {state["Where"] for state in resources.values()}):
         text = f"{point} is on {mount.device} too, which only one node may use"
         yield ServiceProblem(
             Effect.DOUBTFUL, text, "list all mounts of that device in one `polity service add`"

@@ -133,25 +133,25 @@ RestartPreventExitStatus=
 
     # While running
 
-    def prepare_start(self, members: ResourceContext) -> None:
+    def prepare_start(self, resources: ResourceContext) -> None:
         """Do nothing, because a service needs no preparation."""
 
-    def observe(self, members: ResourceContext, state: State) -> ResourceObservation:
+    def observe(self, resources: ResourceContext, state: State) -> ResourceObservation:
         login_sessions.claim(state)  # a new session changes no state of the unit
-        if self.name in members.definition.units and self._has_lost_its_daemon(state):
+        if self.name in resources.definition.units and self._has_lost_its_daemon(state):
             return ResourceObservation(lost=f"{self.name} has no process left")
         return ResourceObservation()
 
     def _has_lost_its_daemon(self, state: State) -> bool:
         return has_lost_its_daemon(state)
 
-    def stop_crash_leftovers(self, members: ResourceContext, state: State) -> bool:
+    def stop_crash_leftovers(self, resources: ResourceContext, state: State) -> bool:
         if is_running(state):  # the restart runs its stop commands
             return True
-        if is_dying(state) or members.processes_of(self.name):
+        if is_dying(state) or resources.processes_of(self.name):
             waited_s = monotonic() - time_of(state, "ActiveExit")
             if waited_s > _LEFTOVER_GRACE_S:
-                members.kill([self.name])
+                resources.kill([self.name])
             # Like systemd's own restart, this does not wait for ever for a process that survives KILL.
             return waited_s > 2 * _LEFTOVER_GRACE_S and not is_dying(state)
         self._stop_external_leftovers(state)
@@ -162,24 +162,24 @@ RestartPreventExitStatus=
 
     # Stopping
 
-    def presence(self, members: ResourceContext, state: State, *, is_thorough: bool) -> str:
+    def presence(self, resources: ResourceContext, state: State, *, is_thorough: bool) -> str:
         if not is_down(state):
             return activity(self.name, state)
-        remaining = members.processes_of(self.name)
+        remaining = resources.processes_of(self.name)
         return f"{self.name} has left {processes.describe(remaining)}" if remaining else ""
 
-    def remove(self, members: ResourceContext, state: State, steps: StopSteps) -> str:
+    def remove(self, resources: ResourceContext, state: State, steps: StopSteps) -> str:
         steps.ask_systemd(self.name, state)
-        if remaining := members.presence(self.name, state):
-            self._force(members, state, steps)
+        if remaining := resources.presence(self.name, state):
+            self._force(resources, state, steps)
             return remaining
         return self._retry_pending_commands(state, steps) if self.name.endswith(".service") else ""
 
-    def _force(self, members: ResourceContext, state: State, steps: StopSteps) -> None:
+    def _force(self, resources: ResourceContext, state: State, steps: StopSteps) -> None:
         """Send SIGTERM, and later SIGKILL, to the processes that KillMode= has left running."""
         if not is_down(state):
             return
-        remains = members.processes_of(self.name)
+        remains = resources.processes_of(self.name)
         if self.name not in steps.sigterm_sent_s:
             steps.sigterm_sent_s[self.name] = monotonic()
             processes.signal_all(remains, signal.SIGTERM)

@@ -175,10 +175,10 @@ def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
 
 def _after_last_snapshot(state: RuleState, facts: Facts) -> RuleState:
     """Record an operator's stop that came too close to the end of the term for earlier snapshots to show."""
-    members = facts.members
-    if members.goal is not ResourceGoal.STOP or members.snapshot is None or not state.progress.marks:
+    resources = facts.members
+    if resources.goal is not ResourceGoal.STOP or resources.snapshot is None or not state.progress.marks:
         return state
-    stopped_s = max(state.stopped_s, starts.stopped_s(state.progress, members.snapshot))
+    stopped_s = max(state.stopped_s, starts.stopped_s(state.progress, resources.snapshot))
     return state._replace(stopped_s=stopped_s, progress=StartProgress())
 
 

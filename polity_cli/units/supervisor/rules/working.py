@@ -183,16 +183,16 @@ def _build_decision(
 ) -> Decision:
     """Build the decision for a start step. `is_settled` means that the mode matches the lock's tenure."""
     _, lock = facts.leases
-    members = facts.members
+    resources = facts.members
     are_timers_set = facts.timers.in_force == timers
-    has_permit = members.goal is ResourceGoal.RUN or (are_timers_set and facts.has_storage)
+    has_permit = resources.goal is ResourceGoal.RUN or (are_timers_set and facts.has_storage)
     readiness = _readiness(state.readiness, step, facts)
     status = _status(state._replace(progress=step.progress), readiness, facts)
     has_restarted = readiness.changed_s > state.readiness.changed_s
     if status.phase is Phase.UP:
-        readiness = readiness._replace(up_since_s=min(readiness.up_since_s, members.now_s))
+        readiness = readiness._replace(up_since_s=min(readiness.up_since_s, resources.now_s))
     state = state._replace(progress=step.progress, readiness=readiness)
-    if is_settled and are_timers_set and (members.is_current or members.is_silent):
+    if is_settled and are_timers_set and (resources.is_current or resources.is_silent):
         state = state._replace(lock_term=lock.tenure.term)
     since_s = min((mark.since_s for mark in step.progress.marks.values()), default=0.0)
     decision = Decision(

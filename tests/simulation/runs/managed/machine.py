@@ -162,7 +162,7 @@ class Machine:
         texts = {self.service.supervisor: [unit_texts.supervisor(self.service, command, [])]}
         for name in definition.units:
             state = defaultdict(str, self.systemd.units[name].properties())
-            texts[name] = [TEXTS[name], unit_texts.member(self.service, definition, name, state)]
+            texts[name] = [TEXTS[name], unit_texts.resource_drop_in(self.service, definition, name, state)]
         self.systemd.reload(texts)
 
     def reset_habits(self):

@@ -54,4 +54,4 @@ class Cast:
 
     def _drop_in(self, part: str) -> str:
         state = defaultdict(str, Type="notify")
-        return unit_texts.member(self.service, self._definition, self.names[part], state)
+        return unit_texts.resource_drop_in(self.service, self._definition, self.names[part], state)
