@@ -1,6 +1,9 @@
-"""Sends messages to all voters, collects their answers, and drives the state machines of `consensus/`.
+"""Sends messages to all voters, collects their replies, and drives the state machines of `consensus/`.
 
 Every wait ends at the caller's deadline, or when the caller wants to stop.
+
+In this module, `polity` is a cluster ID, an `electorate` is a version of the voter list, and `pace` is the
+timing of an operation's retries.
 """
 
 import os
@@ -28,7 +31,10 @@ from polity_cli.wire import electorate_codec
 Watch = Callable[["Sent | Replied | Waiting"], None]
 
 _TICK_S = 0.2
-"""How often a waiting operation wakes up, to update the gate's heartbeat and check for a stop request."""
+"""How often a waiting operation wakes up, to check for a stop request.
+
+It also updates the heartbeat that shows other local commands that this one has not stalled (`gate.py`).
+"""
 _COLLECT_REPLIES_S = 0.3
 """How long to keep collecting replies after one from another cluster, so the error can list its nodes."""
 
@@ -41,9 +47,9 @@ class Sent(NamedTuple):
 
 
 class Replied(NamedTuple):
-    """A node has answered. `counts` is False if the operation ignores the answer.
+    """A node has replied. `counts` is False if the operation ignores the reply.
 
-    An operation ignores answers to other attempts, from voters that are not in the voter list, and from
+    An operation ignores replies to other attempts, from voters that are not in the voter list, and from
     voters whose ledger was rolled back (`rolled_back`).
     """
 
@@ -171,7 +177,7 @@ class Broadcaster:
         A failure of the Serf agent raises OutcomeUnknown, whose hint ends with `advice`, if the operation may
         still take effect. Otherwise the failure raises SerfError.
         """
-        sent = unsent or step.state
+        sent = unsent or step.state  # the latest state that has no messages left to send
         while True:
             state = step.state
             if state.outcome is None and (

@@ -1,11 +1,13 @@
 """Records whether a role is used for a service, a job or a lock.
 
-The record is encoded in the *name* of a register, as the role's hash and a description. No node ever holds
-that register, so all versions omit it from their lists, and membership changes copy it like any role. The
-register's slot serves as a counter, and the record is active while the counter is odd. No election depends on
-a record.
+Voters store one *register* (the consensus state) per role. A role's use is recorded in an extra register,
+whose *name* consists of the role's hash and a description, such as `polity:use:HASH service 1`. No node ever
+holds that register, so all versions omit it from their lists, and membership changes copy it like any role.
+The register's slot serves as a counter, and the record is active while the counter is odd. No election
+depends on a record.
 
-A tombstone would be hidden too, but would make coordinators of commit 290e780 raise a horizon.
+Marking the register as a forgotten role would hide it too. But an early version of polity deletes the
+registers of forgotten roles when it changes the voters (see `horizon.py`).
 """
 
 import hashlib

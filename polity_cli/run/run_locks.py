@@ -191,9 +191,9 @@ def lock_run(
 ) -> RunLock | None:
     """Return the lock for running `role` on this node, or None if another process has it.
 
-    `agent` is the Serf agent's address in the cluster, which distinguishes nodes of the same name. `agent_files`
-    is the node's `polity agent`. With `passes_frozen`, this succeeds even if a frozen block holds one of the
-    role's two locks. Raises BadConfiguration.
+    `agent` is the Serf agent's address in the cluster, which distinguishes nodes of the same name.
+    `agent_files` is the node's `polity agent`. With `passes_frozen`, this succeeds even if a frozen block
+    holds one of the role's two locks. Raises BadConfiguration.
     """
     takes_spare = passes_frozen and _is_bound(_runner_socket(namespace, node, role, agent))
     name = role + _SPARE_LOCK_SUFFIX if takes_spare else role

@@ -1,7 +1,15 @@
 """Provides the ledger, a voter's durable state, as one SQLite file per node and namespace.
 
 This module knows what is stored. `database.py` makes the data durable and consistent among several processes,
-and `schema.py` opens and creates the file.
+and `schema.py` opens and creates the file. The ledger contains:
+
+- A *register* for each role: this voter's consensus state, with the ballot that it promised and the *tenure*
+  (a term and its holder) that it accepted. The register `ELECTORATE` decides the voter list. For the
+  *horizon*, below which an early version deleted registers, see `consensus/horizon.py`.
+- The encoded versions of the voter list (*records*), split into pages.
+- Leases, and *places*, which are the entries in the queue of processes that wait for a role.
+- *Notes*, which list the leases that `polity agent` renews in memory, without a write for each renewal.
+- The highest serial number seen from each voter, in the table `witness`.
 
 Each transaction that changes anything increases the ledger's serial number by a random step, and every reply
 carries that serial. Other nodes remember the serials of the voters, and send them back with later queries.

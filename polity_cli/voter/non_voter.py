@@ -2,8 +2,6 @@
 
 Queries reach every node, but only the voters' replies count. A non-voter therefore ignores a message unless
 it may be addressed to it. To the sender this looks like a lost message, which is always safe.
-
-A *record* is one version of the voter list, and a voter *enters* it when it starts to use it.
 """
 
 from functools import lru_cache
@@ -27,23 +25,28 @@ def _voters_of(record: bytes) -> frozenset[bytes]:
 
 
 def respond(ledger: Ledger, message: m.Message, serial_entries: bytes) -> bytes | None:
-    """Like `handler.respond`, for a non-voter."""
+    """Like `handler.respond`, for a non-voter. Returns None if the node should not reply.
+
+    `serial_entries` holds the ledger serial numbers that came with the message, which reveal a rollback.
+    """
     match message:
         case m.Offer(chosen=True) | m.Delta(chosen=True):
+            # This voter list is committed. Process it, but reply only if this node is then a voter.
             reply = handler.respond(ledger, message, serial_entries)
             return reply if is_listed(ledger) else None
         case m.Offer() | m.Delta() | m.Fetch() | m.AskQueue() | m.AskExcerpt():
+            # Leave proposed voter lists and requests for data to the voters.
             return None
         case m.Announce() | m.AskEnd():  # Serf delivers an `AskEnd` only to the node that it names
             is_for_me = True
         case _:
-            # A bootstrap or a newer record may list this node. A refusal makes the sender offer that record.
+            # A bootstrap or a newer voter list may include this node. A refusal makes the sender offer it.
             is_for_me = message.polity == m.NO_POLITY or shows_newer_record(ledger, message)
     return handler.respond(ledger, message, serial_entries) if is_for_me else None
 
 
 def shows_newer_record(ledger: Ledger, message: m.Message) -> bool:
-    """Return whether the sender of the message has a record that the ledger could enter."""
+    """Return whether the sender of the message has a newer voter list that this node could switch to."""
     if isinstance(message, m.Offer | m.Delta | m.Fetch | m.QueueQuery | m.AskEnd):
         return False
     me = ledger.me()

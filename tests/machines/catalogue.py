@@ -1,4 +1,7 @@
-"""Lists the trials. Each module of events has a table `EVENTS`, from a subclass of `MachineScenario` to its events."""
+"""Lists the scenarios.
+
+Each module of events has a table `EVENTS`, from a subclass of `MachineScenario` to its events.
+"""
 
 from __future__ import annotations
 

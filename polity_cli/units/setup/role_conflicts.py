@@ -90,7 +90,7 @@ def check_no_race(
 def has_new_disk_or_address(definition: Definition, known: Collection[str]) -> bool:
     """Return whether the definition has a disk or address that is not `known` here."""
     exclusive = (*definition.addresses, *definition.mounts)
-    return any(member.partition("/")[0] not in known for member in exclusive)
+    return any(resource.partition("/")[0] not in known for resource in exclusive)
 
 
 def _report_of(role: str, definition: Definition) -> WorkReport:
@@ -102,7 +102,7 @@ def current_resources(service: ManagedService) -> set[str]:
     """Return the resources of the current definition. Other nodes see them in this node's report."""
     if not service.command():
         return set()
-    return {member.partition("/")[0] for member in service.definition().members}
+    return {resource.partition("/")[0] for resource in service.definition().members}
 
 
 def _check_old_role_idle(session: Session, role: str, nodes: Collection[str], deadline: Deadline) -> None:

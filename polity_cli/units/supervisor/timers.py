@@ -1,4 +1,8 @@
-"""Sets the timers that a decision requests, without assuming how a previous program left them."""
+"""Sets the three timers that stop a service if its supervisor hangs or dies.
+
+They are systemd's watchdog, the fence, and the lifetime of the virtual IPs. The rules in `rules/` choose the
+deadlines. A new supervisor process makes no assumption about the deadlines that its predecessor set.
+"""
 
 from contextlib import suppress
 from math import inf
@@ -16,6 +20,8 @@ _WATCHDOG_LATE_SHARE = 0.05
 
 
 class TimerSetter:
+    """Applies the deadlines that the rules request, and tracks whether they have taken effect."""
+
     def __init__(self, node: NodeParts, lock_manager: WorkLockManager) -> None:
         self._node = node
         self._lock_manager = lock_manager
@@ -25,6 +31,7 @@ class TimerSetter:
         self._failed_arms = 0
 
     def facts(self) -> TimerFacts:
+        """Return the requested timers, whether they are set, and whether the fence is armed."""
         wanted = self._wanted
         is_systemd_set = wanted is not None and wanted.systemd_deadline_s == self._systemd_deadline_s
         are_set = is_systemd_set and self._node.group.addresses.is_kept
@@ -39,7 +46,8 @@ class TimerSetter:
         self._wanted = wanted
         if wanted.systemd_deadline_s != self._systemd_deadline_s:
             self._set_systemd_watchdog(wanted.systemd_deadline_s)
-        # During a stop the previous timers still apply. While pinned, an address returns with its link.
+        # Ignore errors during a stop, because the previous timers still apply. Also ignore them while the
+        # service is pinned: a virtual IP is added again when its network interface comes back up.
         tolerated = () if wanted.is_working and wanted.has_deadline else (Unfit, OSError)
         if wanted.fence_s is not None and wanted.fence_s != earlier.fence_s:
             with suppress(*tolerated):
