@@ -864,7 +864,7 @@ def test_unresponsive_voters_are_listed_if_there_is_no_quorum(number: int) -> No
 
 
 @pytest.mark.parametrize("slot", ["7", "6"])
-def test_a_used_slot_is_reported_after_an_accept_or_a_read(slot: str) -> None:
+def test_a_used_slot_returns_taken_in_both_the_accept_and_read_phases(slot: str) -> None:
     c = Candidate(slot=slot, local=accepted(B1, HAD_7))
     assert c.is_in(OperationPhase.READ), "the own ledger decides nothing"
     c.hear_all(*[known(B1, HAD_7)] * 2)

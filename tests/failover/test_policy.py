@@ -133,7 +133,7 @@ def test_candidate_and_recall_can_be_disabled_separately() -> None:
     assert (action(gone, only_stand), action(vacant, only_stand)) == (None, (Action.ELECT, VACANCY_DELAY_S))
 
 
-def test_an_attempt_by_another_node_is_given_time() -> None:
+def test_takeover_is_delayed_while_another_node_runs_an_election() -> None:
     failed, changed = (Observation(HELD, "failed", register) for register in ("register", "changed"))
     view = view_after(*((float(at_s), failed) for at_s in range(100, 110)), (109.9, changed))
     assert action(view) == (Action.REPLACE, 109.9 + ATTEMPT_S)

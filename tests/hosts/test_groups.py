@@ -407,7 +407,7 @@ def test_a_crash_moves_the_role_only_when_no_restart_is_left(site, add):
     assert "after 1 restart in ten minutes" in db3.do("polity log frail")
 
 
-def test_starting_a_resource_cannot_cancel_its_removal(site):
+def test_starting_a_unit_does_not_cancel_its_stop_during_service_remove(site):
     """The supervisor itself may be starting a member just then."""
     db1 = site["db1"]
     waits = "sh -c 'touch /run/leaving/stops; until test -e /run/leaving/go; do sleep 0.1; done'"

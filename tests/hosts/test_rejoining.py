@@ -9,7 +9,7 @@ pytestmark = pytest.mark.release
 
 
 @pytest.mark.parametrize(("size", "way"), [(3, "in turn"), (3, "by name"), (5, "at once")])
-def test_a_majority_decides_after_random_outages(site_of, size, way):
+def test_elections_succeed_once_a_majority_is_back_after_random_outages(site_of, size, way):
     site = site_of(size)
     rejoining.set_up(site, way)
     story = rejoining.Outages(site, f"1 {size} {way}")

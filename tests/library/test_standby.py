@@ -305,7 +305,7 @@ def test_status_reports_a_role_that_no_standby_runs(polities, role, service):
     assert problems(polities[2], role) == ["down"]
 
 
-def test_the_work_sees_a_close_as_a_loss_and_may_close_its_own_standby(polities, role, caplog):
+def test_closing_a_standby_from_its_own_function_signals_the_loss_of_the_role(polities, role, caplog):
     seen, made, called = [], SimpleQueue(), threading.Event()
 
     def work(held):

@@ -113,7 +113,7 @@ def test_a_role_lost_before_the_start_is_not_released(cluster):
     )
 
 
-def test_a_role_that_was_held_gets_a_new_term(cluster):
+def test_run_starts_a_new_term_if_this_node_already_holds_the_role(cluster):
     after_a_run_on_n2(cluster, 1)
     cluster.session("n1").elect("job")
     run = acquire(cluster)

@@ -65,5 +65,5 @@ def test_the_preferred_node_is_first_and_an_ineligible_node_last_regardless_of_p
     assert order == sorted(set(order))
 
 
-def test_without_a_preferred_node_the_priorities_are_those_of_earlier_versions():
+def test_without_a_preferred_node_only_an_unfit_node_has_its_priority_adjusted():
     assert [priority_of("n1", 7, "", is_unfit=is_unfit) for is_unfit in (False, True)] == [7, 108]

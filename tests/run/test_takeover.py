@@ -180,7 +180,7 @@ def test_a_holder_without_a_lease_gets_time_for_its_first_renewal(cluster, lease
     assert wait_limit_s < acquire(cluster, job).confirmed_s < wait_limit_s + 3.5
 
 
-def test_a_holder_that_uses_its_slot_at_the_last_moment_keeps_the_role(cluster):
+def test_a_takeover_fails_if_the_holder_uses_the_slot_just_before_the_transfer(cluster):
     n2 = n2_holds(cluster)
     cluster.before("transfer", n2.use_slot, "job", n2.who("job").tenure, "8")
     with pytest.raises(SlotTaken):

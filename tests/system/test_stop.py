@@ -45,7 +45,7 @@ def test_a_wait_ends_when_its_future_completes():
     assert future.done()
 
 
-def test_a_waker_is_called_only_within_its_block():
+def test_a_stop_callback_fires_only_inside_its_with_block():
     parent, woken = Stop(), []
     with Stop(parent).waking(lambda: woken.append("early")):
         pass

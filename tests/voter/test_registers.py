@@ -106,7 +106,7 @@ def announce(ledger, number, tenure):
     handler.answer(ledger, codec.encode(m.Announce(POLITY, 1, "leader", ballot(number), tenure)))
 
 
-def test_the_history_has_accepted_and_chosen_tenures_with_their_reasons(
+def test_the_history_lists_pending_and_committed_holder_changes_with_reasons(
     ledger,
 ):
     found(ledger)

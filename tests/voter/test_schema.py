@@ -515,7 +515,7 @@ def test_a_ledger_works_again_after_a_full_disk(tmp_path):
 
 
 @as_root
-def test_the_long_log_of_an_agent_does_not_fill_a_small_disk(tmp_path):
+def test_the_sqlite_wal_does_not_fill_a_small_disk(tmp_path):
     with mounted(tmp_path / "disk", *SMALL) as folder:
         ledger = open_ledger(f"{folder}/x.ledger")
         ledger.let_log_grow()

@@ -270,7 +270,7 @@ def test_an_abandoned_sink_gets_no_more_changes_until_a_restart(path: Path) -> N
     assert terms(outbox, "a") == [("backup", 0, 1)]
 
 
-def test_a_late_delivery_of_a_closed_outbox_does_not_overwrite_the_file(path: Path) -> None:
+def test_a_delivery_finishing_after_close_does_not_overwrite_the_saved_queue(path: Path) -> None:
     late = Outbox(str(path), ("a",))
     add(late, "backup", 1)
     late.close()

@@ -13,7 +13,7 @@ def test_the_run_for_the_latest_time_takes_over(tmp_path):
     assert (second.other(), third.other()) == (AT_5, "")
 
 
-def test_of_two_runs_for_the_same_time_the_first_one_waits(tmp_path):
+def test_only_the_first_of_two_local_runs_waits_for_a_slot(tmp_path):
     first, second = (SlotLock(f"{tmp_path}/turn", AT_3) for _ in range(2))
     assert (first.other(), second.other(), first.other()) == ("", AT_3, "")
 
