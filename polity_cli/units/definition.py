@@ -75,7 +75,7 @@ class Definition(NamedTuple):
         return *self.addresses, *self.units
 
     def has_any_of(self, *resources: str) -> bool:
-        """Return whether any of these units or addresses is a resource. Prefix lengths are ignored."""
+        """Return whether the service has any of these units or addresses. Prefix lengths are ignored."""
         own = {resource.partition("/")[0] for resource in self.members}
         return any(resource.partition("/")[0] in own for resource in resources)
 

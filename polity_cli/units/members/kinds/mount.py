@@ -117,9 +117,8 @@ class MountKind(MemberKind):
         return state["ActiveState"] == ActiveState.DEACTIVATING
 
     def remove(self, resources: ResourceContext, state: State, steps: StopSteps) -> str:
-        remaining = resources.presence(
-            self.name, state
-        )  # this comes first, because it records what is mounted
+        # This comes first, because it records what is mounted.
+        remaining = resources.presence(self.name, state)
         if remaining and self.name in resources.definition.mounts:
             self._record_mounted_disk(resources, steps)
         steps.ask_systemd(self.name, state)
