@@ -120,7 +120,15 @@ def _lowest_devices(name: str) -> Iterator[str]:
         for lower in parts_of(name):
             yield from _lowest_devices(lower)
     else:
-        yield next(filter(is_multipath, _related_devices(name, "holders")), name)
+        yield _multipath_above(name) or name
+
+
+def _multipath_above(name: str) -> str:
+    """Return the multipath device of which this disk is one path, or ""."""
+    for holder in _related_devices(name, "holders"):
+        if is_multipath(holder):
+            return holder
+    return ""
 
 
 def _has_btrfs_siblings(name: str) -> bool:
