@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli import agent
+from polity_cli.agent.startup_checks import check_ledger
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import LedgerError
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -101,7 +101,7 @@ def test_the_agent_notifies_systemd(cluster: ClusterFactory, tmp_path: Path, kin
 def test_an_agent_exits_if_it_cannot_write_its_ledger(tmp_path):
     """For example if root owns the ledger and the agent runs as another user, who can only read it."""
     with closing(Ledger.open(str(tmp_path / "ledger"), "n1")) as ledger:
-        agent._check(ledger)
+        check_ledger(ledger)
         ledger._db._connection.execute("PRAGMA query_only = ON")
         with pytest.raises(LedgerError, match="readonly database"):
-            agent._check(ledger)
+            check_ledger(ledger)

@@ -11,18 +11,26 @@ from contextlib import suppress
 from time import monotonic
 from typing import NamedTuple
 
+from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Verdict
-from polity_cli.errors import NoQuorum, NotFounded, OutcomeUnknown
+from polity_cli.errors import NoQuorum, NotFounded, OutcomeUnknown, PolityError
 from polity_cli.run.held_role import check_released
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.reasons import LEFT_HELD
 from polity_cli.run.run_locks import RunLock, RunRecord, orphans
 from polity_cli.system.clock import Deadline, backoff_s
-from polity_cli.system.log import logger
+from polity_cli.system.log import logger, occurrence
 from polity_cli.system.processes import of_environment
+from polity_cli.system.stop import Stop
 
+_CHECK_INTERVAL_S = 1.0
+_RELEASE_DELAY_S = 15.0
+"""The delay before releasing a killed run's role.
+
+It is long enough for a service manager to restart the run, which then releases the role itself.
+"""
 _FIRST_RETRY_S = 1.0
 _LONGEST_RETRY_S = 10.0
 """The maximum retry delay. It is short so that standbys do not wait long after an outage."""
@@ -65,6 +73,31 @@ class AbandonedRoles:
                 )
             self._attempts[record] = attempts
         return roles
+
+
+def keep_releasing(client: Client, node: str, stop: Stop) -> None:
+    """Release the roles of killed runs until `stop` is set. The agent runs this in a thread."""
+    delay_s = min(client.settings.reconcile.tend_every_s or _RELEASE_DELAY_S, _RELEASE_DELAY_S)
+    abandoned = AbandonedRoles(client.settings, node, delay_s)
+    failures = 0
+    while not stop.wait(_CHECK_INTERVAL_S):
+        try:
+            if roles := abandoned.due():
+                logger.debug(
+                    "%s: releasing, because the process that held it has exited", ", ".join(sorted(roles))
+                )
+                with client.session(stop) as session:
+                    release_abandoned(session, client.settings, roles)
+                failures = 0
+        except NotFounded:
+            continue
+        except (PolityError, OSError) as error:
+            failures += 1
+            logger.warning(
+                "cannot release the role of a process that was killed; trying again later: %s",
+                error,
+                extra=occurrence(failures),
+            )
 
 
 def release_abandoned(session: Session, settings: Settings, roles: Container[str] | None = None) -> None:

@@ -4,7 +4,7 @@ import os
 
 import click
 
-from polity_cli.agent import serve
+from polity_cli.agent.daemon import serve
 from polity_cli.cli.common.options import Command, Location, with_location
 from polity_cli.errors import BadInput
 from polity_cli.system import reload_socket

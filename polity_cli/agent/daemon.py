@@ -1,16 +1,4 @@
-"""Implements `polity agent`, the daemon that runs on each node.
-
-The agent answers the queries that the Serf agent receives, reconnects to missing voters, and keeps the voter
-list in line with Serf membership. It also runs the features configured under [watch], [notify], [roles.NAME]
-and [http].
-
-Like the hook, the agent keeps its voting state in the ledger. It can therefore run alongside a hook, be
-killed at any time, and survive any number of Serf restarts. While it is down, its voter simply does not
-respond.
-
-A reload replaces only the configurable components, so voting, heartbeats and connections are not interrupted.
-If the node name changes, the agent shuts down cleanly and re-executes itself with the same process ID.
-"""
+"""Runs the agent's voter and the threads around it, and handles signals and reloads."""
 
 import os
 import signal
@@ -22,8 +10,9 @@ from collections import ChainMap
 from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
+from polity_cli.agent.components import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, Components
+from polity_cli.agent.startup_checks import check_address, check_ledger
 from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf, destination
 from polity_cli.client.local import node_name, voter_nodes
@@ -31,8 +20,7 @@ from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.messages import NO_POLITY
-from polity_cli.errors import LedgerError, NotFounded, PolityError, SerfError, SerfUnreachable
-from polity_cli.failover.service import FailoverService
+from polity_cli.errors import LedgerError, PolityError, SerfError, SerfUnreachable
 from polity_cli.jobs.inventory import added_jobs
 from polity_cli.jobs.output import output_topics
 from polity_cli.membership.maintainer import MembershipMaintainer
@@ -42,7 +30,7 @@ from polity_cli.membership.tag_keeper import TagKeeper
 from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.reports.inspector import Inspector
 from polity_cli.reports.store import ReportStore
-from polity_cli.run.abandoned_roles import AbandonedRoles, release_abandoned
+from polity_cli.run.abandoned_roles import keep_releasing
 from polity_cli.run.lender import RunFileService
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
@@ -52,8 +40,7 @@ from polity_cli.serf.tags import tags_of
 from polity_cli.serf.types import Event, Member, QueryEvent, UserEvent
 from polity_cli.shutdown.coordinator import ShutdownCoordinator
 from polity_cli.system import reload_socket, systemd, systemd_signals
-from polity_cli.system.interfaces import is_local
-from polity_cli.system.log import log_to_stderr, logger, occurrence, set_level
+from polity_cli.system.log import log_to_stderr, logger, set_level
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import on_stop_signal
 from polity_cli.system.stop import Stop
@@ -66,7 +53,6 @@ from polity_cli.transport.endpoint import events_tag
 from polity_cli.transport.exchange.keyring import KeyWatch
 from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.own_tag import OwnTag
-from polity_cli.transport.questions import Topic
 from polity_cli.transport.serf_queries import VOTER_TAG, leave_no_lock_file
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.departures import Departures, query_name
@@ -74,10 +60,6 @@ from polity_cli.voter.events import Voter
 from polity_cli.voter.heartbeats import HeartbeatVoter
 from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import Ledger, ledger_path
-
-if TYPE_CHECKING:
-    from polity_cli.http.service import HttpService
-    from polity_cli.watch.watcher import AgentWatcher
 
 _TICK_S = 1.0
 """The agent notices a stop signal within this time."""
@@ -93,38 +75,8 @@ default, because such frequent wake-ups would keep an overloaded machine overloa
 _DEFAULT_SWITCH_INTERVAL_S = sys.getswitchinterval()
 _EXCHANGE_BUSY_TIMEOUT_S = 1.0
 """The exchange waits this long at most for a locked ledger, because it answers no reads meanwhile."""
-_JOIN_TIMEOUT_S = 1.0
-"""How long to wait for a thread. It exits within milliseconds, unless it is blocked on a hung Serf agent."""
-_COMPONENT_STOP_TIMEOUT_S = 10.0
-"""How long a component may take to stop its command, and free its files and port for its replacement."""
 _SIGNAL_DELAY_S = 0.01
 """The time allowed for the signal thread to handle a signal that has just arrived."""
-_ABANDONED_ROLE_DELAY_S = 15.0
-"""The delay before releasing a killed run's role.
-
-It is long enough for a service manager to restart the run, which then releases the role itself.
-"""
-
-
-class _ComponentThread:
-    """A thread of the agent that a reload can replace."""
-
-    def __init__(self, name: str, stopping: Stop) -> None:
-        self.stop = Stop(stopping)
-        self._name = name
-        self._stopping = stopping
-        self._thread: threading.Thread | None = None
-
-    def start(self, work: Callable[[], object]) -> None:
-        self._thread = start_thread(self._name, work)
-
-    def end(self, timeout_s: float) -> None:
-        """Set `stop`, wait for the thread, and make a new `stop` for the next one."""
-        self.stop.set()
-        if self._thread is not None:
-            self._thread.join(timeout_s)
-        self._thread = None
-        self.stop = Stop(self._stopping)
 
 
 class Agent:
@@ -159,19 +111,13 @@ class Agent:
         """The cluster ID and epoch of the latest announcement, until they are compared with the ledger."""
         self._is_voter = True
         """Whether this node was a voter when the agent last looked."""
-        self._watcher: AgentWatcher | None = None
-        self._http: HttpService | None = None
-        self._failover_component = _ComponentThread("failover", self._leaving)
-        self._watch_component = _ComponentThread("watcher", self._stopping)
-        self._http_component = _ComponentThread("http", self._stopping)
-        self._notify_component = _ComponentThread("notify", self._stopping)
         self._reloading = threading.RLock()
         self._ledger: Ledger | None = None
         self._voter: Voter | None = None
         self._heartbeat_voter = HeartbeatVoter(self._wake_waiters)
         self._heartbeat_thread: threading.Thread | None = None
         self._report_store = ReportStore()
-        self._notify_topics: dict[str, Topic] = {}
+        self._components = Components(self._report_store, leaving=self._leaving, stopping=self._stopping)
         self._inspector_thread: threading.Thread | None = None
         self._voting_connection: SerfClient | None = None
         self._exchange: Exchange | None = None
@@ -192,17 +138,12 @@ class Agent:
             with suppress(SerfError), connect_to_serf(self._settings, _TICK_S) as serf:
                 self._lock.acquire(serf, self._settings, node_name(serf))
             start_thread("reconcile", self._maintainer.reconcile_electorate)
-            self._restart_failover()
-            self._restart_watcher()
+            self._components.restart_failover(self._settings)
+            self._components.restart_watcher(self._settings)
             self._restart_http()
         self._vote()
         self._lock.release()
-        if http := self._http:
-            http.stop()
-        self._notify_component.end(_JOIN_TIMEOUT_S)
-        self._failover_component.end(_JOIN_TIMEOUT_S)  # gives the thread time to kill its `only_if` commands
-        if watcher := self._watcher:
-            watcher.join()
+        self._components.stop()
         self._client.close()
 
     def _handle_signal(self, number: int) -> None:
@@ -251,50 +192,27 @@ class Agent:
         self._apply_log_level()
         has_other_serf = destination(old) != destination(new)
         if has_other_serf or old.roles != new.roles:
-            self._restart_failover()
+            self._components.restart_failover(self._settings)
         if has_other_serf or old.http != new.http:
             self._restart_http()
         # These two also read other files, which may have changed.
-        self._restart_watcher()
+        self._components.restart_watcher(self._settings)
         if self._node is not None and self._exchange_thread is not None:
-            self._notify_component.end(_COMPONENT_STOP_TIMEOUT_S)
-            self._start_notifying(self._node)
+            self._components.restart_notifier(self._settings, self._node, lambda: self._is_voter)
             self._apply_direct_settings(self._node, self._exchange_thread)
 
     def _apply_log_level(self) -> None:
         set_level(self._settings.log_level)
         self._report_store.announce_log_level(self._settings.log_level)
 
-    def _restart_failover(self) -> None:
-        self._failover_component.end(_COMPONENT_STOP_TIMEOUT_S)
-        self._failover_component.start(FailoverService(self._settings, self._failover_component.stop).run)
-
-    def _restart_watcher(self) -> None:
-        self._watch_component.end(0)
-        if self._watcher is not None:
-            self._watcher.join()
-        self._watcher = None
-        if self._settings.watch is not None:
-            from polity_cli.watch.watcher import AgentWatcher  # noqa: PLC0415 - its webhooks take memory
-
-            watcher = AgentWatcher(self._settings, self._watch_component.stop)
-            watcher.start()
-            self._watcher = watcher
-
     def _restart_http(self) -> None:
-        if self._http is not None:
-            self._http.stop()
-        self._http = None
-        self._http_component.end(_COMPONENT_STOP_TIMEOUT_S)
-        if self._settings.http is not None:
-            from polity_cli.http.service import HttpService  # noqa: PLC0415 - server and status take memory
-
-            http = HttpService(self._settings, self._report_store)
-            self._http = http
-            self._http_component.start(http.run)
-            if self._node is not None and self._voting_connection is not None and self._ledger is not None:
-                http.start_answering(self._node, self._ledger.path)
-                http.is_answering.wait(_COMPONENT_STOP_TIMEOUT_S)
+        http = self._components.restart_http(self._settings)
+        if http is None or self._voting_connection is None:
+            return  # `_start_voting` lets the server answer
+        assert self._node is not None
+        assert self._ledger is not None
+        http.start_answering(self._node, self._ledger.path)
+        http.is_answering.wait(COMPONENT_STOP_TIMEOUT_S)
 
     def _apply_direct_settings(self, node: str, thread: threading.Thread) -> None:
         """Move the direct port, or turn direct connections on or off."""
@@ -303,7 +221,7 @@ class Agent:
             self._exchange.move_port((direct.host, direct.port))
         elif self._exchange is not None:
             self._exchange.stop()
-            thread.join(_COMPONENT_STOP_TIMEOUT_S)
+            thread.join(COMPONENT_STOP_TIMEOUT_S)
         if not thread.is_alive():
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
 
@@ -340,10 +258,10 @@ class Agent:
             _notify_systemd("RELOADING=1" if is_restarting else "STOPPING=1")
             if self._exchange is not None and self._exchange_thread is not None:
                 self._exchange.stop()
-                self._exchange_thread.join(_JOIN_TIMEOUT_S)
+                self._exchange_thread.join(JOIN_TIMEOUT_S)
             for thread in (self._heartbeat_thread, self._inspector_thread):
                 if thread is not None and self._stopping.is_set():
-                    thread.join(_JOIN_TIMEOUT_S)
+                    thread.join(JOIN_TIMEOUT_S)
             if self._ledger is not None:
                 self._ledger.close()
 
@@ -354,7 +272,7 @@ class Agent:
             return
         if event is not None and self._voter is not None:
             self._voter.take(event, client.respond, partial(self._may_vote, client))
-            self._wake_readers(event)
+            self._components.on_event(event, self._settings.namespace)
         if isinstance(event, QueryEvent) and self._exchange is not None and asks_for_events(event.payload):
             self._exchange.want_events()
         if self._voter is not None:
@@ -396,7 +314,9 @@ class Agent:
 
     def _handle_announcement(self, message: bytes) -> None:
         """React to an announcement that has arrived directly. This must not block."""
-        self._wake_readers(UserEvent(self._settings.namespace, 0, message, False))
+        self._components.on_event(
+            UserEvent(self._settings.namespace, 0, message, False), self._settings.namespace
+        )
         if (not self._is_voter or is_epoch_notice(message)) and (
             announcement := decode_announcement(message)
         ):
@@ -408,12 +328,6 @@ class Agent:
             self._tag_keeper.check_soon()
         if self._exchange is not None:
             self._exchange.poll_soon()
-
-    def _wake_readers(self, event: Event) -> None:
-        if watcher := self._watcher:
-            watcher.wake_up.wake_for_event(event, self._settings.namespace)
-        if http := self._http:
-            http.on_event(event)
 
     def _start_voting(self, client: SerfClient) -> None:
         """Open the ledger, if this is the first connection, and announce that the voter is ready."""
@@ -435,10 +349,7 @@ class Agent:
         start_thread("ready", self._report_ready, node, self._ledger.path)
         self._voting_connection = client
         self._note_new_members()  # a Serf agent that has restarted may be alone, and lacks the tag
-        if watcher := self._watcher:
-            watcher.wake_up.wake_for_all()  # events may have been missed
-        if http := self._http:
-            http.start_answering(node, self._ledger.path)
+        self._components.on_connected(node, self._ledger.path)
 
     def _report_ready(self, node: str, path: str) -> None:
         """Report that the agent is ready once it has its tags, without which messages go through Serf."""
@@ -475,7 +386,7 @@ class Agent:
         path = ledger_path(state_dir, namespace, node)
         self._ledger = Ledger.open(path, node)
         self._ledger.memory = self._heartbeat_voter.memory
-        _check(self._ledger)
+        check_ledger(self._ledger)
         Identity(state_dir, namespace, node).follow()
         self._voter = Voter(
             self._ledger,
@@ -492,23 +403,12 @@ class Agent:
     def _start_threads(self, node: str) -> None:
         """Start the threads that talk to other nodes, and so need this node's name."""
         with self._reloading:
-            self._start_notifying(node)
+            self._components.restart_notifier(self._settings, node, lambda: self._is_voter)
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
         start_thread("members", watch_members, self._connect, self._members_changed, self._stopping)
-        start_thread("orphans", self._release_abandoned_roles, node)
+        start_thread("orphans", keep_releasing, self._client, node, self._stopping)
         start_thread("rejoin", self._maintainer.reconnect_absent_voters)
         start_thread("record", self._voter_list_follower.run)
-
-    def _start_notifying(self, node: str) -> None:
-        self._notify_topics.clear()
-        self._report_store.notify_error = lambda: ""
-        if self._settings.notify is not None:
-            from polity_cli.notify.service import NotifyService  # noqa: PLC0415 - an HTTP client takes memory
-
-            service = NotifyService(self._settings, node, lambda: self._is_voter, self._notify_component.stop)
-            self._notify_topics.update(service.topics)
-            self._report_store.notify_error = service.error
-            self._notify_component.start(service.run)
 
     def _set_is_voter(self, votes: bool) -> None:
         if votes != self._is_voter:
@@ -553,7 +453,10 @@ class Agent:
             lender=RunFileService(state_dir, namespace, node),
             answer_heartbeat=self._heartbeat_voter.answer,
             topics=ChainMap(
-                self._notify_topics, self._report_store.topics, output_topics(self._settings), departures
+                self._components.notify_topics,
+                self._report_store.topics,
+                output_topics(self._settings),
+                departures,
             ),
             open_report_channel=self._report_store.connection,
         )
@@ -580,37 +483,11 @@ class Agent:
         elif change.error is not None:
             logger.warning("%s", change.error)
 
-    def _release_abandoned_roles(self, node: str) -> None:
-        """Release the roles of runs that were killed."""
-        delay_s = min(
-            self._settings.reconcile.tend_every_s or _ABANDONED_ROLE_DELAY_S, _ABANDONED_ROLE_DELAY_S
-        )
-        abandoned = AbandonedRoles(self._settings, node, delay_s)
-        failures = 0
-        while not self._stopping.wait(_TICK_S):
-            try:
-                if roles := abandoned.due():
-                    logger.debug(
-                        "%s: releasing, because the process that held it has exited", ", ".join(sorted(roles))
-                    )
-                    with self._client.session(self._stopping) as session:
-                        release_abandoned(session, self._settings, roles)
-                    failures = 0
-            except NotFounded:
-                continue
-            except (PolityError, OSError) as error:
-                failures += 1
-                logger.warning(
-                    "cannot release the role of a process that was killed; trying again later: %s",
-                    error,
-                    extra=occurrence(failures),
-                )
-
     def _connect_as_voter(self) -> SerfClient:
         with ExitStack() as on_error:
             serf = on_error.enter_context(self._connect())
             if self._voter is None:
-                _check_address(serf, self._settings.rpc_addr)
+                check_address(serf, self._settings.rpc_addr)
                 self._lock.acquire(serf, self._settings, node_name(serf))
             on_error.pop_all()
         return serf
@@ -656,32 +533,6 @@ def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False
     if not agent.is_terminated:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
     logger.info("stopped")
-
-
-def _check_address(serf: SerfClient, rpc_addr: str) -> None:
-    """Raise SerfUnreachable if Serf uses an address that this machine lacks.
-
-    With ip_nonlocal_bind, Serf on a cloned machine can start with the address of the original.
-    """
-    node = node_name(serf)
-    for me in serf.members():
-        if me.name == node and not is_local(me.addr) and bound_host(rpc_addr, me.port) == me.addr:
-            raise SerfUnreachable(
-                f"the Serf agent uses the address {me.addr}, which is not configured on this machine; "
-                "run `polity doctor`"
-            )
-
-
-def _check(ledger: Ledger) -> None:
-    """Raise LedgerError if the ledger is damaged or read-only, before the agent reports that it votes."""
-    problems = ledger.check()
-    if problems:
-        raise LedgerError(
-            f"the ledger {ledger.path} is damaged: {problems[0]}",
-            hint="this node cannot vote, because the ledger stores its votes. Move the file away (keep it) "
-            "and restart `polity agent`; the node then becomes a new voter",
-        )
-    ledger.check_writable()
 
 
 def _notify_systemd(state: str) -> None:
