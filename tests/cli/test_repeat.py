@@ -51,3 +51,19 @@ def test_roles_watch_prints_each_change_once(cluster: ClusterFactory) -> None:
         assert row["term"] == 3
         watcher.send_signal(signal.SIGTERM)
         assert watcher.wait(10) == 143
+
+
+@pytest.mark.slow
+def test_watching_ends_when_the_reader_has_gone_or_the_disk_is_full(cluster: ClusterFactory) -> None:
+    node = founded(cluster(3, voters="agent")).nodes[0]
+    for name in ("roles", "voters", "status"):
+        command = ["timeout", "15", sys.executable, "-m", "polity_cli", name, "--watch"]
+        with subprocess.Popen(command, env=node.env, stdout=subprocess.PIPE) as watcher:
+            assert watcher.stdout.readline()
+            watcher.stdout.close()
+            assert watcher.wait() == 0, name
+        with subprocess.Popen(command, env=node.env, stdout=subprocess.PIPE) as watcher:
+            watcher.stdout.close()  # before the first answer
+            assert watcher.wait() == 0, name
+        with open("/dev/full", "w") as full:
+            assert subprocess.run(command, env=node.env, stdout=full, check=False).returncode == 1, name

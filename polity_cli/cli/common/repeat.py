@@ -6,20 +6,22 @@ from time import sleep
 
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
-from polity_cli.cli.common.terminal import print_error, write_answer
+from polity_cli.cli.common.terminal import has_reader, print_error, write_answer
 from polity_cli.errors import NoQuorum, PolityError
 
 _INTERVAL_S = 1.0
 
 
 def print_changes(invocation: Invocation, poll: Callable[[], Answer]) -> int:
-    """Poll once a second and print each new answer, until a signal arrives. Return the exit code.
+    """Poll once a second and print each new answer, until a signal arrives or stdout is closed.
 
-    NoQuorum is printed and polling continues; any other PolityError is raised.
+    Returns the exit code. NoQuorum is printed and polling continues; any other PolityError is raised.
     """
     interruption = invocation.interruption
     previous: object = None
     while interruption.signal == 0:
+        if not has_reader():
+            return 0
         try:
             answer = poll()
             if interruption.signal:
@@ -27,9 +29,9 @@ def print_changes(invocation: Invocation, poll: Callable[[], Answer]) -> int:
             current: object = {key: value for key, value in answer.data.items() if key != "seconds"}
             if current != previous:
                 data = {"command": invocation.command, **answer.data}
-                write_answer(
-                    json.dumps(data) if invocation.options.as_json else f"{answer.text or answer.note}\n"
-                )
+                text = json.dumps(data) if invocation.options.as_json else f"{answer.text or answer.note}\n"
+                if not write_answer(text):
+                    return 1
         except NoQuorum as error:
             current = str(error)
             if current != previous:

@@ -6,6 +6,7 @@ stdout carries only the answer: text, or one JSON object. Everything else goes t
 import contextlib
 import logging
 import os
+import select
 import sys
 from collections.abc import Sequence
 
@@ -19,6 +20,7 @@ _LAST_LINES_S = 5.0
 
 _writer: StderrWriter | None = None
 """Writes to stderr after `never_wait_for_stderr`."""
+_is_stdout_closed = False
 
 
 def write_answer(text: str) -> bool:
@@ -35,6 +37,15 @@ def write_answer(text: str) -> bool:
         print_error(PolityError(f"cannot write the answer to stdout: {error.strerror}"))
         return False
     return True
+
+
+def has_reader() -> bool:
+    """Return False if stdout is a pipe whose reader has exited, as `head` does."""
+    if sys.stdout is None or _is_stdout_closed:
+        return False
+    poll = select.poll()
+    poll.register(1, 0)  # errors are reported without being requested
+    return not poll.poll(0)
 
 
 def print_error(error: PolityError) -> None:
@@ -146,6 +157,9 @@ def flush() -> None:
 
 def _close_stdout() -> None:
     """Point stdout to /dev/null, so that Python does not fail again when it flushes."""
+    global _is_stdout_closed
+
+    _is_stdout_closed = True
     null_fd = os.open(os.devnull, os.O_WRONLY)
     os.dup2(null_fd, sys.stdout.fileno())
     os.close(null_fd)

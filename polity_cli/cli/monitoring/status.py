@@ -10,7 +10,7 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
-from polity_cli.cli.common.terminal import printable, write_answer
+from polity_cli.cli.common.terminal import has_reader, printable, write_answer
 from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, WorkNotDone
@@ -65,6 +65,8 @@ def status(strict: bool, shows_all: bool, watch: bool, as_json: bool, location: 
         reader = Status(invocation.settings, is_once=not watch, client=invocation.client())
         shown = None
         while watch:
+            if not has_reader():
+                return 0
             view = reader.read()
             if (current := _data(view) | {"asked": None, "confirmed": None}) != shown:
                 shown = current
