@@ -305,6 +305,36 @@ def test_a_running_unit_that_is_appended_is_adopted_too(site, db1, name):
 
 
 @pytest.mark.release
+def test_an_appended_unit_stays_managed_if_a_standby_would_start_it_too(site, db1, name):
+    install(site, "worker.service", SLEEPS)
+    for host in site.hosts[:2]:
+        host.do(f"polity service add {name} --timeout 40")
+    db1.do("systemctl start worker")
+    process = pid(db1, "worker")
+    add = f"service add --role {name} {name} worker --timeout 40"
+    assert "worker.service now runs unmanaged" in error_of(db1, f"{add} dies")
+
+    site["db2"].do(f"polity {add}")
+    assert "not undone: db2 would also start worker.service" in error_of(db1, f"{add} dies")
+    check_fails_as_a_managed_service(db1, "worker", process)
+    wait_for(lambda: active(site, "worker") == [site["db2"]], 90, "an ordinary failover")
+
+
+@pytest.mark.release
+def test_a_running_unit_that_is_appended_during_a_pending_change_survives_the_rollback(site, db1, name):
+    install(site, "cache.service", SLEEPS)
+    install(site, f"{name}-pool.service", WAITS)
+    db1.do(f"polity service add {name} --timeout 40; systemctl start cache")
+    processes_before = pid(db1, name), pid(db1, "cache")
+    assert finish(db1.start(add_with_pool(name, 4)))[0] == 0
+    command = db1.start([*add_with_pool(name), "cache"])
+    wait_for(lambda: "cache" in db1.property(f"polity-service@{name}", "StatusText"), 60, "the second change")
+    end_start(db1, name, 1)
+    assert "cache.service now runs unmanaged" in finish(command)[1]
+    assert (pid(db1, name), pid(db1, "cache")) == processes_before
+
+
+@pytest.mark.release
 def test_a_failed_change_is_rolled_back_for_a_service_added_by_a_version_without_rollbacks(site, db1, name):
     link = site.shared / "installed"
     link.symlink_to(exported(BEFORE_ROLLBACKS, site.shared))

@@ -20,7 +20,12 @@ from tests.planted_bugs.registry import bug
 from tests.simulation.runs import stops
 from tests.simulation.runs.managed_services import draw_change
 from tests.simulation.runs.member_schedules import draw_backups, draw_disk_jobs
-from tests.simulation.runs.rollbacks import draw_early_failure, draw_late_failure, draw_warm_up
+from tests.simulation.runs.rollbacks import (
+    draw_appended_adoption,
+    draw_early_failure,
+    draw_late_failure,
+    draw_warm_up,
+)
 
 
 @bug(RandomServices("M1"))
@@ -108,6 +113,11 @@ def an_adoption_stays_pending_without_its_command(patch):
 @bug(RollbackRuns(draw_early_failure(1), "G1"))
 def a_standby_is_added_during_an_undo(patch):
     patch.setattr(failed_adoption, "_wait_for_node", lambda *_: None)
+
+
+@bug(RollbackRuns(draw_appended_adoption(1), "N3"))
+def an_undo_ignores_the_definitions_of_standbys(patch):
+    patch.setattr(failed_adoption, "read_reports", lambda *_, **__: {})
 
 
 @bug(RollbackRuns(draw_warm_up(0), "N2"))

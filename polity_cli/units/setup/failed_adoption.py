@@ -7,7 +7,7 @@ service as provisional.
 An *adoption* puts resources that are already running under polity's control without restarting them.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from time import sleep
 
@@ -76,7 +76,27 @@ def _prepare(service: ManagedService, change: PendingChange) -> None:
     """Take the steps that leave the service managed. Raises PolityError if the undo must not follow."""
     _check_still_pending(service, change)
     if change.previous_command:
-        return
+        sleep(_LATE_STANDBY_WAIT_S)
+        with session_for(change.supervisor_command) as session:
+            check_no_standby_has(session, service.definition().role, change.adopted)
+    else:
+        _prepare_to_unmanage(service, change)
+    _check_still_pending(service, change)
+
+
+def check_no_standby_has(session: Session, role: str, units: Sequence[str]) -> None:
+    """Raise Unfit if another node's definition includes one of these units.
+
+    A node without a report is no obstacle here, because a refusal stops the healthy rest of the group.
+    """
+    role = session.name_of(role, deadline=Deadline(QUERY_TIMEOUT_S))
+    for node, report in read_reports(session, roles=[role], fresh_s=None).items():
+        shared = [unit for work in report.work for unit in work.members if unit in units]
+        if shared and node != session.node:
+            raise Unfit(f"{node} would also start {', '.join(shared)}")
+
+
+def _prepare_to_unmanage(service: ManagedService, change: PendingChange) -> None:
     joined = Deadline(_LATE_STANDBY_WAIT_S)
     rollback.stop_added_units(service, change)
     sleep(joined.left_s())
@@ -87,7 +107,6 @@ def _prepare(service: ManagedService, change: PendingChange) -> None:
     uninstall.check_can_unmanage(target)
     with session_for(target.supervisor_command) as session:
         uninstall.check_last_node(session, target.definition.role, Deadline(QUERY_TIMEOUT_S))
-    _check_still_pending(service, change)
 
 
 def _check_still_pending(service: ManagedService, change: PendingChange) -> None:

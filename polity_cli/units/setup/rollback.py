@@ -43,7 +43,11 @@ def prepare(service: ManagedService, command: SupervisorCommand, plan: ServicePl
             return None
         # The current definition is unproven too, so the last one that worked remains the fallback.
         restarts = earlier.restarts or bool(plan.cause)
-        change = earlier._replace(command=command.command, restarts=restarts, add_pid=os.getpid())
+        appended = [unit for unit in command.units if unit not in earlier.supervisor_command.units]
+        running = [*earlier.running, *(unit for unit in appended if unit in plan.running)]
+        change = earlier._replace(
+            command=command.command, running=running, restarts=restarts, add_pid=os.getpid()
+        )
         return None if change.leads_to(earlier.previous_supervisor_command) else change
     if supervisor.record.mode is not Mode.RUNNING or not supervisor.progress().is_up:
         return None

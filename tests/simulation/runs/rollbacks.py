@@ -4,6 +4,7 @@ An undone adoption leaves its resources running, so G1 and G10 keep watching the
 
 N1  an adoption is final as soon as `service add` has exited
 N2  a change is kept if its unit becomes healthy within the start period, and is rolled back if it never does
+N3  `service add` decides to unmanage an appended unit only if no standby would start that unit
 """
 
 from enum import Enum
@@ -35,6 +36,7 @@ class Step(Enum):
     ADOPT = "`service add` adopts the service with a unit that will fail, and waits these seconds:"
     ADD_STANDBY = "`service add` begins, and will need these seconds after its checks:"
     APPEND = "`service add` appends a unit that warms up for these seconds:"
+    CHECK_UNDO = "`service add` checks whether it may unmanage the appended unit, after these seconds:"
     COUNT_UNITS = "the number of units should be"
 
 
@@ -43,6 +45,7 @@ class Rollbacks(ServiceSimulation):
         super().__init__(*arguments)
         self._has_pins = True  # this enables the reports
         self.is_undone = False
+        self.may_undo = False
         self.is_standby_added = False
 
     def _add_service(self, machine):
@@ -64,6 +67,8 @@ class Rollbacks(ServiceSimulation):
             case Step.APPEND:
                 machine.systemd.units[APPENDED].warm_up_s = number
                 deeds.append_with_rollback(machine)
+            case Step.CHECK_UNDO:
+                self._run_add(self._check_undo, machine, number)
             case Step.COUNT_UNITS if len(machine.stored_units) != number or len(self.starts) > 1:
                 self.accuse(f"N2: the units are {machine.stored_units}, after the starts {self.starts}")
 
@@ -109,6 +114,15 @@ class Rollbacks(ServiceSimulation):
             clear_role(session, ROLE)
         self.is_undone = not machine.is_managed
 
+    def _check_undo(self, machine, wait_s):
+        current().sleep(wait_s)
+        with self.environment.session(machine.node) as session:
+            failed_adoption.check_no_standby_has(session, ROLE, [APPENDED])
+        self.may_undo = True
+        for other in self._machines.values():
+            if other is not machine and APPENDED in other.stored_units:
+                self.accuse(f"N3: {other.node} would start a unit that runs unmanaged on {machine.node}")
+
     def _check_final(self, machine):
         if machine.record.has_pending_change:
             self.accuse("N1: the adoption is still pending")
@@ -148,6 +162,14 @@ def draw_early_failure(seed):
 def draw_late_failure(seed):
     """The unit fails after `add` has exited. The standby is added at any time."""
     return _adoption(seed, (6, 12)[seed % 2], Random(seed).uniform(4, 30))
+
+
+def draw_appended_adoption(seed):
+    """The holder wants to undo an appended unit. With an odd seed, the standby has appended it too."""
+    incidents = [_at(10, Step.APPEND, 0), _at(11, Step.CHECK_UNDO, failed_adoption._LATE_STANDBY_WAIT_S)]
+    if seed % 2:
+        incidents.append(Incident(Random(seed).uniform(7, 12), "n1", deeds.Deed.APPEND))
+    return Script(tuple(incidents), stops_s=(0.1,), seed=seed, units=_RUNNING)
 
 
 def draw_warm_up(seed):

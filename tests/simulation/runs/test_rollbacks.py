@@ -18,5 +18,9 @@ def test_an_adoption_that_fails_after_add_has_exited_stays_managed(seed):
     assert (world.is_undone, world.is_standby_added, world.stops) == (False, True, ["n0"])
 
 
+def test_an_appended_unit_may_be_unmanaged_unless_a_standby_has_it(seed):
+    assert rollbacks.play(rollbacks.draw_appended_adoption(seed)).may_undo == (seed % 2 == 0)
+
+
 def test_an_appended_unit_gets_its_start_period(seed):
     assert rollbacks.play(rollbacks.draw_warm_up(seed)).replacements == 1 + seed % 2
