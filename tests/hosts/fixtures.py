@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -61,5 +61,6 @@ def pytest_runtest_makereport(
     report = yield
     if report.failed:
         for host in (host for site in _SITES for host in site.hosts):
-            report.sections.append((host.name, "\n".join(host.log().splitlines()[-_LOG_LINES:])))
+            with suppress(FileNotFoundError):  # an earlier test of the module has stopped this site
+                report.sections.append((host.name, "\n".join(host.log().splitlines()[-_LOG_LINES:])))
     return report
