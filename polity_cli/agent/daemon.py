@@ -160,6 +160,7 @@ class Agent:
         coordinator = ShutdownCoordinator(self._client, self._report_store, _notify_systemd)
         if systemd.is_running() and os.geteuid() == 0:  # systemd's socket accepts only root
             systemd_signals.listener.subscribe(coordinator.on_systemd_signal)
+            self._report_store.delays_shutdown = True
         try:
             coordinator.run(self._leaving, self._stopping)
         finally:

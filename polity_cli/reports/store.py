@@ -62,6 +62,7 @@ class ReportStore:
         self.wake: Callable[[], object] = lambda: None
         self.is_leaving: Callable[[], bool] = lambda: False
         self.notify_error: Callable[[], str] = lambda: ""
+        self.delays_shutdown = False
         self.reloaded_at = 0.0
         self._lock = threading.Lock()
         self._started_s = monotonic()
@@ -216,6 +217,7 @@ class ReportStore:
             work = [item for item in work if item.role in wanted]
         return self._inspection._replace(
             version=__version__,
+            delays_shutdown=self.delays_shutdown,
             can_reload=True,
             shutdown=self._shutdown,
             reloaded_at=self.reloaded_at,

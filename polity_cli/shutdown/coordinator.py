@@ -126,7 +126,8 @@ class ShutdownCoordinator:
             return census  # a node that is already isolated must not wait for timeouts
         for node, answer in session.ask_agents(others, REPORT, {"roles": []}, Deadline(ANSWER_S)):
             census.silent.discard(node)
-            stage = NodeReport.of(answer).shutdown
+            report = NodeReport.of(answer)
+            stage = report.shutdown
             if stage == ShutdownStage.STOPPING_UNITS:
                 census = census._replace(leaving_later=census.leaving_later | {node})
             if stage:
@@ -135,6 +136,8 @@ class ShutdownCoordinator:
             else:
                 census.staying.add(node)
                 self._leaving.discard(node)
+                if report.delays_shutdown:
+                    census = census._replace(will_wait=census.will_wait | {node})
             if census.is_quorum(census.staying):
                 return census
 

@@ -28,6 +28,8 @@ class VoterCensus(NamedTuple):
     silent: set[str]
     leaving_later: frozenset[str] = frozenset()
     """The leaving voters that are still stopping their units, and will take their own census afterwards."""
+    will_wait: frozenset[str] = frozenset()
+    """The staying voters that would delay their own shutdown. A hook, for example, leaves without notice."""
 
     def is_quorum(self, nodes: Collection[str]) -> bool:
         return self.electorate.is_quorum(
@@ -71,9 +73,9 @@ class QuorumHold:
         It may be back before they finish, and then no service has to stop. A power-off, or a reboot of all
         voters, keeps every vote instead, so that services stop early and another voter may still fail.
         """
-        if not self._is_reboot or not census.staying:
+        if not self._is_reboot or not census.will_wait:
             return False
-        return census.is_quorum(census.staying | census.leaving_later)
+        return census.is_quorum(census.will_wait | census.leaving_later)
 
     def must_stop_services(self, census: VoterCensus, now_s: float) -> bool:
         """Return whether the loss of the quorum is certain enough to stop healthy services."""

@@ -282,6 +282,8 @@ class NodeReport(NamedTuple):
     """Whether `polity leave` has been run on the node. The gossip about its tag may be late."""
     replaceable_voters: tuple[str, ...] = ()
     """The replaceable voters, for nodes that joined after one had died and so never saw its tags."""
+    delays_shutdown: bool = False
+    """Whether the agent would delay a shutdown while its vote is needed. Version 0.4.0 does not report it."""
 
     @property
     def disk_fault(self) -> str:

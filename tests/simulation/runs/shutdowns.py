@@ -40,6 +40,7 @@ class Power(Enum):
     REBOOT = "it reboots; other units delay the stop, and then it is off, for these seconds:"
     CANCEL = "its shutdown is cancelled, and a user starts the stopped units again"
     RESTART_AGENT = "its agent is restarted, and is away for this many seconds:"
+    NEVER_WAIT = "from now on its voter neither announces nor delays a shutdown, like a hook"
     ON = "the power returns"
 
 
@@ -88,6 +89,7 @@ class Shutdowns(ServiceSimulation):
 
     def _start_agent(self, node):
         self._inspectors[node] = self._reporting.start(node)
+        self._reporting.boards[node].delays_shutdown = True
         client = Client(self.environment.settings(node))
         coordinator = ShutdownCoordinator(client, self._reporting.boards[node], lambda state: None)
         terminated = Stop()
@@ -116,6 +118,9 @@ class Shutdowns(ServiceSimulation):
             case Power.RESTART_AGENT:
                 self._away_s[node] = float(incident.to[0])
                 self._terminate_agent(node)
+            case Power.NEVER_WAIT:
+                self._reporting.boards[node].delays_shutdown = False
+                self._coordinators[node]._update_shutdown_state = lambda stage: None
             case Power.ON:
                 for each in self.environment.nodes:
                     self._apply_incident(Incident(0.0, each, Kind.RESTART))

@@ -40,6 +40,12 @@ CANCELLED = script_of(
 )
 OVERLAPPING_REBOOTS = script_of(reboot(10, "n1", delay_s=30), reboot(12, "n2"))
 SIMULTANEOUS_REBOOTS = script_of(reboot(10, "n1", off_s=40), reboot(10, "n2", off_s=40), fences=("watchdog",))
+REBOOT_WITH_A_HOOK = script_of(
+    Incident(9, "n2", Power.NEVER_WAIT),
+    reboot(10, "n0"),
+    reboot(11, "n1", off_s=40),
+    reboot(13, "n2", off_s=40),
+)
 NEVER_FINISHES = script_of(shut_down(10, "n1", delay_s=1000), shut_down(11, "n2"))
 
 
@@ -97,6 +103,11 @@ def test_a_reboot_during_the_slow_shutdown_of_another_voter_stops_nothing():
     world = play(OVERLAPPING_REBOOTS)
     assert not world.stops
     assert world.exits["n2"] < 13
+
+
+def test_a_rebooting_voter_does_not_rely_on_a_voter_that_cannot_delay_its_shutdown():
+    world = play(REBOOT_WITH_A_HOOK)
+    assert world.exits["n2"] < 10 + SAVE_S < world.exits["n1"]
 
 
 def test_the_slower_voter_waits_for_the_service_if_the_rebooted_one_is_not_back():
@@ -208,6 +219,11 @@ BUGS = {
             (Reporter, "_update_shutdown_notice", returning(None)),
             (lifecycle, "check_no_shutdown", returning(None)),
         ],
+    ),
+    "a rebooting voter relies on a hook": (
+        "U1",
+        REBOOT_WITH_A_HOOK,
+        [(rules.VoterCensus, "will_wait", property(lambda census: census.staying))],
     ),
     "every voter waits": ("U3", ONE_REBOOT, [(QuorumHold, "is_vote_needed", returning(True))]),
     "there is no limit": ("U4", NEVER_FINISHES, [(QuorumHold, "is_over_limit", returning(False))]),
