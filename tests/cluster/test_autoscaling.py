@@ -24,7 +24,7 @@ from tests.cluster.autoscaling import (
 )
 from tests.cluster.commands import NO, NO_QUORUM, OK, UNFIT, ask, ask_all, describe, ok
 from tests.cluster.runs import pid_in, running
-from tests.support.releases import LATEST, exported, replace_agent
+from tests.support.releases import BEFORE_SPARES, exported, replace_agent
 
 pytestmark = pytest.mark.slow
 IN_A_CLUSTER = "[0-9a-f]{8}"
@@ -234,7 +234,7 @@ def test_a_node_leaves_next_to_an_older_agent_which_becomes_replaceable_when_upg
     n6.kill_voter()
     with n6.serf() as serf:
         serf.tags(delete=["polity-auto"])
-    replace_agent(n6, exported(LATEST, tmp_path))
+    replace_agent(n6, exported(BEFORE_SPARES, tmp_path))
     wait_for(lambda: "n6 can be reached" in n1.polity("doctor").stdout, TIMEOUT_S, "the older agent")
     ok(ask(n1, "elect", "report"))
     ok(ask(n5, "leave"))

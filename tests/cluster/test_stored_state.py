@@ -16,6 +16,7 @@ from tests.support.releases import (
     BEFORE_PINS,
     BEFORE_RECORDS,
     BEFORE_ROLLBACKS,
+    BEFORE_SPARES,
     BEFORE_WORK_LOCKS,
     LATEST,
     RELEASES,
@@ -29,6 +30,7 @@ WITH_USES = [
     pytest.param(BEFORE_PINS, marks=pytest.mark.release),
     pytest.param(BEFORE_RECORDS, marks=pytest.mark.release),
     pytest.param(BEFORE_ROLLBACKS, marks=pytest.mark.release),
+    pytest.param(BEFORE_SPARES, marks=pytest.mark.release),
     LATEST,
 ]
 

@@ -298,7 +298,7 @@ def test_a_watcher_beside_an_older_agent_still_gets_events(cluster, tmp_path):
     n1, _, n3 = nodes.nodes
     wait_for_endpoints(nodes.nodes)
     old = [endpoints(n1)["n3"]]
-    releases.install(n3, releases.exported(releases.LATEST, tmp_path))
+    releases.install(n3, releases.exported(releases.BEFORE_SPARES, tmp_path))
     wait_for_endpoints(nodes.nodes, old)
     succeed(n1, "elect", "first")
     with n3.popen("watch", "--every", "600") as watcher:

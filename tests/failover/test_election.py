@@ -22,7 +22,7 @@ from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
 from polity_cli.testing import FakeCluster
 from tests.cluster.commands import NO, NO_QUORUM, OK, ask, ok
-from tests.support.releases import LATEST, exported, install
+from tests.support.releases import BEFORE_SPARES, exported, install
 
 
 @pytest.fixture
@@ -210,7 +210,7 @@ def test_a_holder_that_has_just_lost_serf_stays_until_its_agent_is_gone_too(clus
 @pytest.mark.timeout(400)
 def test_a_holder_without_serf_is_replaced_unless_its_agent_is_older(cluster, tmp_path):
     old, stopped, frozen, taker, *_ = cluster(7, voters="agent").nodes
-    install(old, exported(LATEST, tmp_path))
+    install(old, exported(BEFORE_SPARES, tmp_path))
     for node in (stopped, frozen, old):
         ok(ask(node, "elect", node.name, "--wait"))
     wait_for(lambda: "only through Serf" not in taker.polity("doctor").stdout, 60, "direct connections")

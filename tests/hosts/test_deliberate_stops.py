@@ -8,7 +8,7 @@ from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.machine import Site, obstacle
 from tests.hosts.services import SLEEPS, answer
 from tests.support.needs import demand
-from tests.support.releases import LATEST, exported
+from tests.support.releases import BEFORE_SPARES, exported
 
 pytestmark = pytest.mark.slow
 
@@ -163,7 +163,7 @@ def test_a_cold_backup_can_block_starts_from_its_job(site):
     assert answer(host, "who store")["term"] == 1
 
 
-@pytest.mark.parametrize("release", [None, pytest.param(LATEST, marks=pytest.mark.release)])
+@pytest.mark.parametrize("release", [None, pytest.param(BEFORE_SPARES, marks=pytest.mark.release)])
 def test_unpin_shows_how_to_start_a_service_that_stays_down_for_a_job(site, release):
     host = site["db1"]
     name = f"web-{release or 'current'}"

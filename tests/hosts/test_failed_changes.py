@@ -8,7 +8,7 @@ import pytest
 from polity_cli.system import processes
 from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.services import SLEEPS, UNITS, active, answer, install, pid, wait_for_problem
-from tests.support.releases import BEFORE_ROLLBACKS, LATEST, exported
+from tests.support.releases import BEFORE_ROLLBACKS, BEFORE_SPARES, exported
 
 pytestmark = pytest.mark.slow
 DIES = "[Service]\nExecStart=sh -c 'sleep 1; exit 1'\n"
@@ -26,8 +26,8 @@ def site(new_site):
 
 @pytest.fixture(scope="module")
 def release(site):
-    """The source of the latest release."""
-    return exported(LATEST, site.shared)
+    """The source of 0.4.0."""
+    return exported(BEFORE_SPARES, site.shared)
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 from polity_cli.run import reasons
 from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.services import UNITS, install, logged, logs, pid, running, wait_until_standing_by
-from tests.support.releases import LATEST, exported
+from tests.support.releases import BEFORE_SPARES, exported
 
 pytestmark = pytest.mark.slow
 BEFORE_SHUTDOWNS = "6dbe0d46"
@@ -149,7 +149,7 @@ def test_a_node_of_the_previous_release_shuts_down_with_the_others(site, old):
 @pytest.mark.parametrize("target", ["reboot", "poweroff"])
 def test_only_a_rebooting_voter_leaves_while_another_is_still_stopping_its_units(site, target):
     db1, db2, db3 = site.hosts
-    source = f"PYTHONPATH=/run/shared/{exported(LATEST, site.shared).name}"
+    source = f"PYTHONPATH=/run/shared/{exported(BEFORE_SPARES, site.shared).name}"
     db2.install(f"{UNITS}/polity.service.d/source.conf", f"[Service]\nEnvironment={source}\n")
     db2.do("systemctl daemon-reload; systemctl restart polity")
     add_store(site)

@@ -24,9 +24,12 @@ RELEASES = (
     "a17877d2",
     "6dbe0d46",
     "ae33b1be",
+    "10fad8ea",
 )
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
+BEFORE_SPARES = "ae33b1be"
+"""A release whose voters are all permanent, and whose agents send Serf events and take no lock."""
 BEFORE_ROLLBACKS = "6dbe0d46"
 """A release whose supervisors do not roll back a failed change."""
 BEFORE_RECORDS = "a17877d2"

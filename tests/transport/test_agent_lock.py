@@ -16,7 +16,7 @@ from polity_cli.transport.agent_lock import AgentLock
 from polity_cli.transport.endpoint import peers_of
 from tests.cluster.commands import UNFIT, ask, ok
 from tests.support.agents import end, polity_agent
-from tests.support.releases import LATEST, exported, use
+from tests.support.releases import BEFORE_SPARES, exported, use
 
 
 @pytest.fixture
@@ -113,9 +113,9 @@ def test_the_command_in_the_refusal_moves_the_vote_to_the_second_agent(node, tmp
 
 
 @pytest.mark.slow
-def test_an_agent_of_the_last_release_blocks_a_start_only_until_it_exits(node, acquire, tmp_path):
+def test_an_agent_without_the_lock_blocks_a_start_only_until_it_exits(node, acquire, tmp_path):
     current = node.settings
-    use(node, exported(LATEST, tmp_path))
+    use(node, exported(BEFORE_SPARES, tmp_path))
     with polity_agent(node, "--vote") as old:
         node.settings = current
         endpoint_of(node)
