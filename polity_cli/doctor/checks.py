@@ -28,7 +28,7 @@ from polity_cli.doctor.node import (
     check_ledger,
     check_state_dir,
     check_voter,
-    other_voters,
+    former_names,
     own_ledger,
 )
 from polity_cli.doctor.notify import check_notify
@@ -78,7 +78,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
 def _check_without_disk(client: Client) -> Iterator[Finding]:
     """Run the checks that do not need the local disk."""
     with client.session() as session:
-        findings = list(check_electorate(session, False, {}, client.settings.reconcile.max_voters))
+        findings = list(check_electorate(session, False, (), client.settings.reconcile.max_voters))
         yield from findings
         yield from check_holders(session, has_quorum=_has_quorum(findings))
 
@@ -151,7 +151,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         client.read_disk(node)
         with client.session() as session:
             findings = list(
-                check_electorate(session, votes, other_voters(settings, node), settings.reconcile.max_voters)
+                check_electorate(session, votes, former_names(settings, node), settings.reconcile.max_voters)
             )
             findings += check_notify(settings, session)
             findings += check_agent_version(session)

@@ -3,7 +3,7 @@
 The *electorate* is the voter list, its `epoch` is its version, and its `polity` is the cluster ID.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from polity_cli.client.broadcast import multiple_clusters_error
 from polity_cli.client.electorate import ask_for_electorate, roll_call
@@ -41,11 +41,11 @@ _SERF_JOIN_ADVICE = (
 
 
 def check_electorate(
-    session: Session, votes: bool, others: Mapping[str, bytes], max_voters: int
+    session: Session, votes: bool, others: Collection[str], max_voters: int
 ) -> Iterator[Finding]:
     """Check the voter list and, if this node `votes`, its own entry on that list.
 
-    `others` maps node names to voter ids, for the ledgers in the state directory that belong to other nodes.
+    `others` names the other nodes that have a ledger on this machine.
     """
     node = session.node
     try:
@@ -117,7 +117,7 @@ def check_electorate(
         yield Finding("polities", FAIL, str(conflict), conflict.hint)
     elif node in answers and (votes or any(e.node == node for e in electorate.voters)):
         yield _check_voter_list_version(electorate, node, answers)
-    former = [name for name, voter in others.items() if electorate.node_of(voter) == name]
+    former = [entry.node for entry in electorate.voters if entry.node in others]
     former = sorted(name for name in former if name not in answers and status.get(name) != MemberStatus.ALIVE)
     yield from _check_voter_count(electorate, members, max_voters)
     if any(member.name == node and member.is_leaving for member in members):

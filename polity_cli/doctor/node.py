@@ -1,12 +1,9 @@
 """Checks this node's state directory, ledger and hook, and whether its voter answers."""
 
-import glob
 import os
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from pathlib import Path
 from time import monotonic
-from urllib.parse import unquote
 
 from polity_cli.client.local import find_agent
 from polity_cli.config.serf_handler import hook_path, state_dir_obstacle
@@ -22,10 +19,12 @@ from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.handlers import has_hook
 from polity_cli.serf.types import Done, Response
 from polity_cli.system.clock import Deadline
+from polity_cli.system.disks import file_system, is_on_network
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.serf_queries import RELAY_FACTOR
 from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.voter.ledger_files import ledgers_in
 from polity_cli.wire import codec
 
 _BUSY_TIMEOUT_S = 8.0
@@ -37,7 +36,7 @@ _VOLATILE_FILE_SYSTEMS = ("tmpfs", "ramfs")
 
 
 def check_state_dir(settings: Settings) -> Iterator[Finding]:
-    """Check that the state directory is writable, is on a persistent disk, and has free space."""
+    """Check that the state directory is writable, is on a persistent local disk, and has free space."""
     path = existing = settings.state_dir
     while not os.path.isdir(existing):
         existing = os.path.dirname(os.path.abspath(existing))
@@ -50,7 +49,7 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
             "directory for Serf and for your commands",
         )
         return
-    kind = _file_system(existing)
+    kind = file_system(existing)
     space = report_on_space(existing)
     free_mb = space.free_bytes >> 20
     if kind in _VOLATILE_FILE_SYSTEMS:
@@ -68,21 +67,18 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
             f"only {free_mb} MB are free at {path}",
             "free some space. Never delete the ledger, which stores this node's votes",
         )
+    elif is_on_network(existing):
+        yield Finding(
+            "state directory",
+            WARN,
+            f"{path} is on a network or FUSE file system ({kind}). Voting stops while that is unavailable, "
+            "and votes are lost if another machine opens this node's ledger",
+            "on one node at a time, stop `polity agent`, move the files with that node's name to a local "
+            "disk, and set POLITY_STATE_DIR (--state-dir) to the new directory",
+        )
     else:
         missing = "" if os.path.isdir(path) else "does not exist yet; "
         yield Finding("state directory", OK, f"{path} ({missing}{kind}, {free_mb} MB free)")
-
-
-def _file_system(path: str) -> str:
-    """Return the file system type of a directory from /proc/mounts, or "unknown" if that is unreadable."""
-    longest, kind = "", "unknown"
-    real = Path(path).resolve()
-    with suppress(OSError), open("/proc/mounts", encoding="utf-8", errors="replace") as mounts:
-        for line in mounts:
-            _, mount_point, fs_type, *_ = line.split()
-            if real.is_relative_to(mount_point) and len(mount_point) >= len(longest):
-                longest, kind = mount_point, fs_type
-    return kind
 
 
 def check_hook() -> Finding:
@@ -292,21 +288,12 @@ def own_ledger(settings: Settings, node: str) -> Ledger | None:
         return None
 
 
-def other_voters(settings: Settings, node: str) -> dict[str, bytes]:
-    """Return the voter IDs in local ledgers that belong to other nodes, by node name.
-
-    A renamed node leaves such a ledger behind.
-    """
-    result = {}
-    start, end = ledger_path(settings.state_dir, settings.namespace, "\n").split("%0a")
-    for path in glob.glob(f"{glob.escape(start)}*{end}"):
-        name = unquote(path[len(start) : -len(end)], errors="surrogateescape")
-        with suppress(LedgerError):
-            ledger = None if name == node else Ledger.open_existing(path, name)
-            if ledger is not None:
-                with closing(ledger):
-                    result[name] = ledger.me().voter
-    return result
+def former_names(settings: Settings, node: str) -> set[str]:
+    """Return the other nodes whose ledgers are on this machine. A renamed node leaves one behind."""
+    with suppress(LedgerError):
+        if not is_on_network(settings.state_dir):
+            return ledgers_in(settings.state_dir, settings.namespace).keys() - {node}
+    return set()
 
 
 def _own_voter_id(settings: Settings, node: str) -> bytes | None:

@@ -38,8 +38,9 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import ELECTORATE, check_role
 from polity_cli.errors import BadInput, LedgerError, PolityError, Unfit
 from polity_cli.system import files
-from polity_cli.voter.backup import copy_ledger, ledgers_in
+from polity_cli.voter.backup import copy_ledger
 from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.voter.ledger_files import check_not_remote, ledgers_in, stored_node_name
 from polity_cli.wire import electorate_codec
 
 _TIMESTAMP_FORMAT = "%Y%m%dT%H%M%SZ"
@@ -100,6 +101,7 @@ def find_ledger(state_dir: str, namespace: str, node: str | None) -> tuple[str, 
     Raises BadInput and Unfit.
     """
     if node is not None:
+        check_not_remote(state_dir, namespace, node)
         return node, ledger_path(state_dir, namespace, node)
     ledgers = ledgers_in(state_dir, namespace)
     if not ledgers:
@@ -109,7 +111,9 @@ def find_ledger(state_dir: str, namespace: str, node: str | None) -> tuple[str, 
             f"several nodes have ledgers in {state_dir}: {', '.join(sorted(ledgers))}",
             hint="choose one with --node",
         )
-    return next(iter(ledgers.items()))
+    node, path = ledgers.popitem()
+    check_not_remote(state_dir, namespace, node)
+    return stored_node_name(path), path
 
 
 def show(path: str, node: str) -> LedgerContent:

@@ -12,6 +12,7 @@ from polity_cli.doctor.address import configured_address
 from polity_cli.doctor.identity import has_lost_address, identity_of, suspected_clone_error
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.setup.machine import LocalMachine, Original
+from polity_cli.system.disks import is_on_network
 from polity_cli.system.files import make_private_folder
 from polity_cli.voter import identity
 
@@ -84,8 +85,9 @@ def inherited_files(machine: LocalMachine) -> list[str]:
     if machine.original is None:
         return []
     state_dir, names = machine.settings.state_dir, []
-    with suppress(FileNotFoundError):
-        names = sorted(os.listdir(state_dir))
+    if not is_on_network(state_dir):  # there, the files are not copies, and their nodes may be running
+        with suppress(FileNotFoundError):
+            names = sorted(os.listdir(state_dir))
     # `file_of` puts an @ into the names of a node's files. The state files of `polity guard` are kept.
     paths = [os.path.join(state_dir, n) for n in names if "@" in n and not n.endswith(f".{identity.KIND}")]
     return paths + list(filter(os.path.exists, map(machine.config.text, ("snapshot_path", "tags_file"))))

@@ -17,31 +17,7 @@ from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import LedgerError
 from polity_cli.system import files
 from polity_cli.voter.ledger import Ledger
-from polity_cli.voter.schema import FAULTS, as_ledger_error, ledger_error
-
-_SUFFIX = ".ledger"
-
-
-def ledgers_in(state_dir: str, namespace: str) -> dict[str, str]:
-    """Return the paths of a namespace's ledgers by node. Raises LedgerError for an unreadable ledger."""
-    try:
-        names = sorted(os.listdir(state_dir))
-    except FileNotFoundError:
-        return {}
-    except OSError as error:
-        raise ledger_error(error, state_dir) from error
-    ledgers = {}
-    for name in names:
-        if name.startswith(f"{namespace}@") and name.endswith(_SUFFIX):
-            path = os.path.join(state_dir, name)
-            # Read the node name from the ledger, because a long name is truncated in the file name.
-            try:
-                with closing(sqlite3.connect(path)) as db:
-                    (node,) = db.execute("SELECT node FROM self").fetchone()
-            except (*FAULTS, TypeError) as error:
-                raise ledger_error(error, path) from error
-            ledgers[str(node)] = path
-    return ledgers
+from polity_cli.voter.schema import as_ledger_error
 
 
 def copy_ledger(path: str, copy: str) -> None:

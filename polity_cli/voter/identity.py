@@ -88,6 +88,13 @@ class Identity:
             return f"is called {_host()}"
         return "has different network interfaces" if _has_other_interfaces(old) else ""
 
+    def is_this_machine(self) -> bool | None:
+        """Return whether the node last ran on this machine, or None if that is unknown."""
+        if self.is_named_like_host:
+            return True
+        recorded, host = (self._read() or Marks()).host, _host()
+        return _is_same_host_name(recorded, host) if recorded and host else None
+
     @property
     def is_named_like_host(self) -> bool:
         return _is_same_host_name(os.uname().nodename, self.node)

@@ -53,7 +53,7 @@ def test_a_single_voter_is_advised_to_add_more_voters(simulated):
 def test_a_renamed_node_may_take_the_place_of_its_old_name_if_there_is_a_quorum(simulated, dead, can_replace):
     cluster = simulated(5, 6)
     cluster.kill(*dead)
-    advice = findings(cluster, "n6", {"n5": voter_id(5)})["enrolment"].advice
+    advice = findings(cluster, "n6", ["n5"])["enrolment"].advice
     assert "restore its old name" in advice
     assert ("polity voters replace n5 n6" in advice) == can_replace
 
@@ -61,7 +61,7 @@ def test_a_renamed_node_may_take_the_place_of_its_old_name_if_there_is_a_quorum(
 def test_a_renamed_node_that_is_already_a_voter_is_told_to_remove_its_old_name(simulated):
     cluster = simulated(4)
     cluster.kill("n3")
-    found = findings(cluster, "n4", {"n3": voter_id(3), "n2": voter_id(2)})
+    found = findings(cluster, "n4", ["n3", "n2"])
     assert found["former name"].advice == "if so, run `polity voters remove n3`"
 
 

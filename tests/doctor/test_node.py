@@ -108,11 +108,7 @@ def test_a_hung_agent_is_not_reported_as_missing(settings, tmp_path):
 
 
 def test_ledgers_of_other_node_names_are_found(settings):
-    voters = {}
     for name in ("n1", "db 3", "größe"):
-        ledger = Ledger.open(ledger_path(settings.state_dir, "polity", name), name)
-        voters[name] = ledger.me().voter
-        ledger.close()
+        Ledger.open(ledger_path(settings.state_dir, "polity", name), name).close()
     Ledger.open(ledger_path(settings.state_dir, "other", "n9"), "n9").close()
-    del voters["n1"]
-    assert node.other_voters(settings, "n1") == voters
+    assert node.former_names(settings, "n1") == {"db 3", "größe"}

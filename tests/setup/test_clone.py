@@ -147,3 +147,10 @@ def test_a_table_with_the_former_address_is_pointed_out(join, hardware, tmp_path
     join(new_node=bool(change))
     (note,) = join.notes
     assert "still has 127.0.0.3: change it to 127.0.0.4" in note
+
+
+def test_a_clone_leaves_the_files_in_a_shared_state_directory_alone(join, hardware, tmp_path, monkeypatch):
+    monkeypatch.setattr(clone, "is_on_network", lambda path: True)
+    hardware(**COPY)
+    assert join(new_node=True) == "db4"
+    assert [file for file in INHERITED if not (tmp_path / file).exists()] == ["lib/snapshot"]

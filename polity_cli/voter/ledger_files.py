@@ -1,0 +1,67 @@
+"""Finds the ledgers in a state directory, which several nodes may share.
+
+SQLite's locks and shared memory do not reach across machines. A process that merely opens and closes another
+machine's ledger takes itself for the last user, and deletes the log with that voter's latest votes. A search
+must therefore go by file names.
+"""
+
+import os
+import sqlite3
+from contextlib import closing
+from urllib.parse import unquote
+
+from polity_cli.config.paths import escaped, file_of
+from polity_cli.errors import Unfit
+from polity_cli.system.disks import is_on_network
+from polity_cli.transport.direct import is_served
+from polity_cli.voter.identity import Identity
+from polity_cli.voter.schema import FAULTS, ledger_error, ledger_path
+
+_SUFFIX = ".ledger"
+
+
+def ledgers_in(state_dir: str, namespace: str) -> dict[str, str]:
+    """Return the paths of a namespace's ledgers by node, without opening them. Raises LedgerError.
+
+    A very long node name is abbreviated, as it is in the file name.
+    """
+    try:
+        names = sorted(os.listdir(state_dir))
+    except FileNotFoundError:
+        return {}
+    except OSError as error:
+        raise ledger_error(error, state_dir) from error
+    prefix = f"{escaped(namespace)}@"
+    return {
+        unquote(name.removeprefix(prefix).removesuffix(_SUFFIX)): os.path.join(state_dir, name)
+        for name in names
+        if name.startswith(prefix) and name.endswith(_SUFFIX)
+    }
+
+
+def check_not_remote(state_dir: str, namespace: str, node: str) -> None:
+    """Raise Unfit if another machine may have this node's ledger open.
+
+    Call this before opening a ledger whose node name does not come from the local Serf agent.
+    """
+    if not is_on_network(state_dir) or is_served(file_of(state_dir, namespace, node, "socket")):
+        return
+    is_own = Identity(state_dir, namespace, node).is_this_machine()
+    if is_own or (is_own is None and len(ledgers_in(state_dir, namespace)) <= 1):
+        return
+    raise Unfit(
+        f"cannot open the ledger of {node}: it is on a network file system, and another machine may be "
+        "using it",
+        hint=f"run this command on {node}. If that machine is permanently lost, move the files "
+        f"{ledger_path(state_dir, namespace, node)}* to a local disk, and pass that directory as --state-dir",
+    )
+
+
+def stored_node_name(path: str) -> str:
+    """Open a ledger that `check_not_remote` allows, and return its full node name. Raises LedgerError."""
+    try:
+        with closing(sqlite3.connect(path)) as db:
+            (node,) = db.execute("SELECT node FROM self").fetchone()
+    except (*FAULTS, TypeError) as error:
+        raise ledger_error(error, path) from error
+    return str(node)
