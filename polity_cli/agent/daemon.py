@@ -28,6 +28,7 @@ from polity_cli.membership.member_watch import watch_members
 from polity_cli.membership.record_follower import RecordFollower
 from polity_cli.membership.tag_keeper import TagKeeper
 from polity_cli.membership.voter_tags import VoterTags
+from polity_cli.reports.affiliation import AffiliationReporter
 from polity_cli.reports.inspector import Inspector
 from polity_cli.reports.store import ReportStore
 from polity_cli.run.abandoned_roles import keep_releasing
@@ -83,10 +84,16 @@ class Agent:
     """Runs the daemon. The thread that calls `run` only votes, so that voting never waits for other work.
 
     `load_settings` reads the configuration again. With `sets_voter_tag`, the agent marks its node as a voter.
+    `expect` is the number of such nodes with which the agents bootstrap a new cluster, or 0.
     """
 
     def __init__(
-        self, settings: Settings, load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False
+        self,
+        settings: Settings,
+        load_settings: Callable[[], Settings],
+        *,
+        sets_voter_tag: bool = False,
+        expect: int = 0,
     ) -> None:
         self._settings = settings
         self._load_settings = load_settings
@@ -104,6 +111,8 @@ class Agent:
         self._voter_list_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
         self._tag: OwnTag | None = None
         self._sets_voter_tag = sets_voter_tag
+        self._expect = expect
+        self._affiliation: AffiliationReporter | None = None
         self._tag_keeper: TagKeeper | None = None
         self._voter_list = NO_POLITY, 0
         """The cluster ID and the epoch in the ledger, when the agent last looked."""
@@ -371,9 +380,12 @@ class Agent:
 
     def _start_tag_keeper(self, serf: SerfClient, node: str) -> None:
         """Set the tags. Check the ledger first: a tagged node that cannot vote blocks bootstrapping."""
-        voter_tags = VoterTags(self._settings, node, may_vote=self._sets_voter_tag)
+        voter_tags = VoterTags(self._settings, node, may_vote=self._sets_voter_tag, expect=self._expect)
         voter_tags.changes(tags_of(serf, node))  # fails the start if the voter tag cannot be set
         self._report_store.is_leaving = lambda: voter_tags.is_leaving
+        self._affiliation = AffiliationReporter(
+            self._client, node, self._report_store, lambda: voter_tags.is_replaceable
+        )
         self._tag_keeper = TagKeeper(
             partial(self._connect_as, node), voter_tags, self._settings.namespace, node
         )
@@ -428,6 +440,7 @@ class Agent:
         namespace = self._settings.namespace
         state_dir = self._settings.state_dir
         assert self._tag_keeper is not None
+        assert self._affiliation is not None
         if not direct.enabled:
             self._tag_keeper.publish(None)
             return
@@ -456,6 +469,7 @@ class Agent:
             topics=ChainMap(
                 self._components.notify_topics,
                 self._report_store.topics,
+                self._affiliation.topics,
                 output_topics(self._settings),
                 departures,
             ),
@@ -516,14 +530,14 @@ class Agent:
         return connect_to_serf(self._settings)
 
 
-def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False) -> None:
+def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False, expect: int = 0) -> None:
     """Set this process up as a service, and run an agent in it."""
     settings = load_settings()
     log_to_stderr("polity agent")
     end_on_shortage()
     leave_no_lock_file()
     own_agent_unavailable.set()
-    agent = Agent(settings, load_settings, sets_voter_tag=sets_voter_tag)
+    agent = Agent(settings, load_settings, sets_voter_tag=sets_voter_tag, expect=expect)
     agent.run()
     if not agent.is_terminated:
         # From here on, a stop signal kills the process, and SIGHUP stays pending for the restarted agent.

@@ -9,7 +9,7 @@ from polity_cli.errors import BadConfiguration
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 from polity_cli.transport.port import LEAVING
-from polity_cli.transport.serf_queries import VOTER_TAG
+from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.transport.spares import auto_tag, cluster_label
 from polity_cli.voter.ledger import ledger_path
 
@@ -18,19 +18,26 @@ class VoterTags:
     """Tracks the voter tag, and the tag that marks a node as replaceable (`transport/spares.py`).
 
     `may_vote` is the agent's option --vote. `polity leave` sets the second tag to LEAVING. The agent then
-    keeps that value until it exits, even if Serf restarts.
+    keeps that value until it exits, even if Serf restarts. `expect` is the option --expect, which a third tag
+    shows until the node belongs to a cluster.
     """
 
-    def __init__(self, settings: Settings, node: str, *, may_vote: bool) -> None:
+    def __init__(self, settings: Settings, node: str, *, may_vote: bool, expect: int = 0) -> None:
         self.is_leaving = False
         self._settings = settings
         self._node = node
         self._may_vote = may_vote
+        self._expect = expect
         self._auto_tag = auto_tag(settings.namespace)
         self._has_cleared_leaving = False
         """False while LEAVING may be left over from the previous agent."""
         self._is_permanent: bool | None = None
         self._has_withdrawn = False
+
+    @property
+    def is_replaceable(self) -> bool:
+        """Whether the node has --vote and is not a permanent voter, as of the last call of `changes`."""
+        return self._may_vote and not self._is_permanent
 
     def changes(self, tags: Mapping[str, str]) -> dict[str, str]:
         """Return the changes that the node's current tags need. An empty value deletes a tag.
@@ -38,6 +45,7 @@ class VoterTags:
         Raises BadConfiguration if the tags cannot be set.
         """
         wanted = self._wanted_tags(tags) if self._may_vote else self._leftover_deletions(tags)
+        wanted |= self._wanted_expect_tag(tags)
         changes = {name: value for name, value in wanted.items() if tags.get(name, "") != value}
         additions = {name: value for name, value in changes.items() if value}
         if excess := excess_bytes({**tags, **additions}):
@@ -71,6 +79,16 @@ class VoterTags:
         # `polity leave` deletes the voter tag last, when new nodes no longer need it to find the cluster.
         self._has_withdrawn |= not value and self._auto_tag in tags
         return {namespace: "" if self._has_withdrawn else VOTER_TAG, self._auto_tag: LEAVING}
+
+    def _wanted_expect_tag(self, tags: Mapping[str, str]) -> dict[str, str]:
+        name = expect_tag(self._settings.namespace)
+        if self._expect and self._electorate() is None:
+            return {name: str(self._expect)}
+        if name not in tags or not (self._expect or self._auto_tag in tags):
+            return {}
+        config = read_serf_config(self._settings.rpc_addr)
+        is_from_init = name in config.tags() and not config.text("tags_file")
+        return {} if is_from_init else {name: ""}
 
     def _leftover_deletions(self, tags: Mapping[str, str]) -> dict[str, str]:
         """Delete the tags of an earlier agent with --vote. A spare must not become a permanent voter."""

@@ -194,6 +194,11 @@ class ReportStore:
         """Return the report without services and jobs. `is_stale` means that an inspection is in progress."""
         return NodeReport.of(self._report({"fresh_s": fresh_s, "roles": []}))
 
+    def connected_services(self) -> list[WorkReport]:
+        """Return the latest report of each service process that is connected."""
+        with self._lock:
+            return [entry.work for entry in self._entries.values()]
+
     def _report(self, request: Body) -> Body:
         """Answer a request for the node's report.
 

@@ -55,19 +55,29 @@ def ask(
     message: bytes,
     deadline: Deadline,
 ) -> Iterator[tuple[str, Body]]:
+    """Send a question, and yield each reply that is a map."""
+    for node, data in send(agent, find_peers, nodes, message, deadline):
+        if (answer := decode(data)) is not None:
+            yield node, answer
+
+
+def send(
+    agent: AgentAddress,
+    find_peers: Callable[[], Mapping[str, Peer]],
+    nodes: Collection[str],
+    message: bytes,
+    deadline: Deadline,
+) -> Iterator[tuple[str, bytes]]:
     """Yield each node's reply, connecting directly to any nodes that the local agent cannot reach."""
     unreached = set(nodes)
     for node, data in _ask_through_agent(agent, nodes, message, deadline):
         unreached.discard(node)
-        if (answer := decode(data)) is not None:
-            yield node, answer
+        yield node, data
     peers = {node: peer for node, peer in find_peers().items() if node in unreached} if unreached else {}
     if peers and deadline.left_s():
         from polity_cli.transport.exchange.visit import visit  # noqa: PLC0415 - asyncio imports slowly
 
-        for node, data in visit(peers, message, deadline.left_s()).items():
-            if (answer := decode(data)) is not None:
-                yield node, answer
+        yield from visit(peers, message, deadline.left_s()).items()
 
 
 def _ask_through_agent(

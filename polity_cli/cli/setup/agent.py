@@ -6,8 +6,10 @@ import click
 
 from polity_cli.agent.daemon import serve
 from polity_cli.cli.common.options import Command, Location, with_location
+from polity_cli.client.starting_agents import MIN_VOTERS
 from polity_cli.errors import BadInput
 from polity_cli.system import reload_socket
+from polity_cli.wire.electorate_codec import MAX_VOTERS
 
 
 @click.command(
@@ -17,6 +19,13 @@ from polity_cli.system import reload_socket
     example="polity agent --vote &",
 )
 @click.option("--vote", is_flag=True, help="Let this node vote, without changing Serf's configuration.")
+@click.option(
+    "--expect",
+    type=int,
+    metavar="N",
+    help="With --vote: bootstrap a new cluster as soon as N such agents are up, and never with fewer. N must "
+    "be at least 3, and more than half of the nodes that start together.",
+)
 @click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
 @click.option(
     "--reload",
@@ -24,7 +33,7 @@ from polity_cli.system import reload_socket
     help="Reload the running agent and wait for the result. For ExecReload= in its systemd unit.",
 )
 @with_location
-def agent(vote: bool, check: bool, reload: bool, location: Location) -> int:
+def agent(vote: bool, expect: int | None, check: bool, reload: bool, location: Location) -> int:
     """Run polity's daemon in the foreground, until SIGTERM or SIGINT stops it with exit code 0.
 
     To add leader election to a running Serf cluster, start `polity agent --vote` on at least three nodes. It
@@ -35,19 +44,41 @@ def agent(vote: bool, check: bool, reload: bool, location: Location) -> int:
 
     Up to five such nodes vote. The others are spares, which replace voters that fail or leave.
 
+    Without --expect, the first election bootstraps the cluster, which needs every one of these nodes. Use
+    --expect if that election may come after a failure. It has no effect on an existing cluster.
+
     The agent also adds and removes voters as the cluster changes, reports changes as configured in the
     [watch] table, and takes over the roles that have a [roles.NAME] table. It notifies systemd when it is
     ready (Type=notify). SIGHUP reloads its configuration; if that has an error, the agent logs the error and
     keeps the old configuration.
     """
+    if expect is not None:
+        _check_expect(expect, vote)
     if check:
         location.settings()
     elif reload:
         location.settings()
         reload_socket.request(_main_pid())
     else:
-        serve(location.settings, sets_voter_tag=vote)
+        serve(location.settings, sets_voter_tag=vote, expect=expect or 0)
     return 0
+
+
+def _check_expect(expect: int, vote: bool) -> None:
+    if not vote:
+        raise BadInput(
+            "--expect needs --vote", hint="add --vote, or omit --expect on a node that never votes"
+        )
+    if expect < MIN_VOTERS:
+        raise BadInput(
+            f"--expect must be at least {MIN_VOTERS}, because a smaller cluster survives no failure",
+            hint="for a smaller cluster, omit --expect and see `polity found --help`",
+        )
+    if expect > MAX_VOTERS:
+        raise BadInput(
+            f"--expect must be at most {MAX_VOTERS}, the largest number of nodes in a bootstrap",
+            hint="start the other nodes later, or without --vote",
+        )
 
 
 def _main_pid() -> int:

@@ -1,0 +1,70 @@
+"""Finds out whether a quorum of this node's cluster answers right now.
+
+Serf's member list cannot tell. It shows a node with a new address as gone, and a node that has lost its
+ledger or joined another cluster as alive.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+
+from polity_cli.client import queries
+from polity_cli.client.affiliations import PROBE_S
+from polity_cli.client.agent_records import SendToAgents, first_pages, whole_record
+from polity_cli.client.client import Client
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.messages import NO_POLITY, Page
+from polity_cli.errors import SerfError
+from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.clock import Deadline
+from polity_cli.transport import questions
+
+
+def hears_quorum(client: Client, node: str, electorate: Electorate) -> bool:
+    """Return whether a quorum of `electorate`, or of a later voter list, answers the local node `node`."""
+    send = partial(questions.send, client.dialer.agent(client.settings, node), dict)
+    electorate, pages = _ask_directly(send, electorate, Deadline(PROBE_S))
+    if not is_quorum(electorate, pages):
+        with suppress(SerfError):
+            pages |= _ask_through_serf(client, electorate, pages)
+    return is_quorum(electorate, pages)
+
+
+def is_quorum(electorate: Electorate, pages: Mapping[str, Page]) -> bool:
+    """Return whether these answers to a roll call come from a quorum of the listed voters."""
+    return electorate.is_quorum(_voters_in(electorate, pages))
+
+
+def _voters_in(electorate: Electorate, pages: Mapping[str, Page]) -> set[bytes]:
+    return {
+        page.voter
+        for node, page in pages.items()
+        if page.polity in (electorate.polity, NO_POLITY) and electorate.node_of(page.voter) == node
+    }
+
+
+def _ask_directly(
+    send: SendToAgents, electorate: Electorate, deadline: Deadline
+) -> tuple[Electorate, dict[str, Page]]:
+    """Return the newest voter list that turns up, and the answers of its voters."""
+    pages = {}
+    for node, page in first_pages(send, {entry.node for entry in electorate.voters}, deadline):
+        if page.polity == electorate.polity and page.epoch > electorate.epoch:
+            newer = whole_record(send, node, page, deadline)
+            if newer is not None and newer.epoch > electorate.epoch:
+                return _ask_directly(send, newer, deadline)
+        pages[node] = page
+        if is_quorum(electorate, pages):
+            break
+    return electorate, pages
+
+
+def _ask_through_serf(client: Client, electorate: Electorate, pages: Mapping[str, Page]) -> dict[str, Page]:
+    """Ask hooks and voters with a closed port, but only if they could complete a quorum."""
+    with client.session(limit_s=PROBE_S) as session:
+        alive = {node.name for node in session.members() if node.status == MemberStatus.ALIVE}
+        silent = [entry for entry in electorate.voters if entry.node in alive and entry.node not in pages]
+        if not electorate.is_quorum(_voters_in(electorate, pages) | {entry.voter for entry in silent}):
+            return {}
+        awaited = {entry.node for entry in silent}
+        return queries.roll_call(session.voters, deadline=Deadline(PROBE_S), enough=awaited.issubset)

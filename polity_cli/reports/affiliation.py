@@ -1,0 +1,84 @@
+"""Answers the question of which cluster this node belongs to (`wire/affiliation.py`)."""
+
+from collections.abc import Callable
+from contextlib import closing, suppress
+
+from polity_cli.client.client import Client
+from polity_cli.client.local import entered_record, open_ledger
+from polity_cli.consensus import work_locks
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.errors import PolityError
+from polity_cli.membership.quorum_probe import hears_quorum
+from polity_cli.reports.store import ReportStore
+from polity_cli.run.running_work import RunningWork
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.questions import Body, Topic
+from polity_cli.voter.ledger import Ledger
+from polity_cli.wire.affiliation import AFFILIATION, Affiliation
+from polity_cli.wire.report import MOST_WORK, Phase
+
+_REUSE_S = 0.5
+"""How long the result of a probe is reused. All nodes ask at once when cron starts a job."""
+_ACTIVE_PHASES = Phase.STARTING, Phase.UP, Phase.STOPPING, Phase.BLOCKED
+
+
+class AffiliationReporter:
+    """Collects this node's `Affiliation` on request. It sends nothing at other times."""
+
+    def __init__(
+        self, client: Client, node: str, report_store: ReportStore, is_replaceable: Callable[[], bool]
+    ) -> None:
+        self._client = client
+        self._node = node
+        self._report_store = report_store
+        self._is_replaceable = is_replaceable
+        self._last_probe: tuple[Electorate | None, bool, Deadline] = None, False, Deadline(0)
+        self._running_work = RunningWork(client.settings, node)
+        with suppress(OSError):
+            self._running_work.exists()  # finds what a reboot has left, before the agent locks those files
+
+    @property
+    def topics(self) -> dict[str, Topic]:
+        return {AFFILIATION: Topic(self._answer, reads_disk=True)}
+
+    def current(self) -> Affiliation:
+        """Return the node's state, which can take seconds. Thread-safe. Raises PolityError and OSError."""
+        settings = self._client.settings
+        with closing(open_ledger(settings.state_dir, settings.namespace, self._node)) as ledger:
+            electorate = entered_record(ledger)
+            has_stored_pin = _has_pin(ledger, self._node)
+        # The probe comes first, so that work which started under the last quorum is seen below.
+        has_quorum = electorate is not None and self._has_quorum(electorate)
+        services = self._report_store.connected_services()
+        return Affiliation(
+            polity=electorate.polity if electorate else NO_POLITY,
+            epoch=electorate.epoch if electorate else 0,
+            is_replaceable=self._is_replaceable(),
+            has_quorum=has_quorum,
+            has_work=any(work.phase in _ACTIVE_PHASES for work in services) or self._running_work.exists(),
+            has_pin=has_stored_pin or any(work.is_pinned for work in services),
+        )
+
+    def _answer(self, request: Body) -> Body:
+        try:
+            return self.current().data()
+        except PolityError:  # the voter logs a faulty ledger
+            return {}
+
+    def _has_quorum(self, electorate: Electorate) -> bool:
+        probed, has_quorum, validity = self._last_probe
+        if probed != electorate or not validity.left_s():
+            has_quorum = hears_quorum(self._client, self._node, electorate)
+            self._last_probe = electorate, has_quorum, Deadline(_REUSE_S)
+        return has_quorum
+
+
+def _has_pin(ledger: Ledger, node: str) -> bool:
+    """Return whether the ledger shows a pin on `node`, including one that may not have been chosen."""
+    return any(
+        tenure.is_pinned and tenure.holder == node and tenure.term >= register.confirmed.term
+        for name, register in ledger.registers(after=work_locks.PREFIX, limit=MOST_WORK)
+        if work_locks.is_lock(name)
+        for tenure in (register.tenure, register.confirmed)
+    )
