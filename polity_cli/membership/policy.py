@@ -11,7 +11,10 @@ The replaceable nodes of `polity agent --vote` often never come back, so their r
 
 - They are added up to `max_voters`. The others are spares, and replace voters that are gone or leaving.
 - Without a spare, the list shrinks, but not below three voters or to a list that needs every voter.
-- A responding voter is removed only by `polity leave`, or once after an automatic bootstrap.
+- Two voters are worse than one, because both are needed. So a single voter waits for two spares, and where
+  the quorum rule allows it, the last resort of `polity leave` is to return to a single voter.
+- A responding voter is removed only by `polity leave`, once after an automatic bootstrap, or in a swap that
+  lets the quorum survive the loss of its zone (`placement.py`).
 
 A drained node is neither added nor removed, unless it is leaving. It may be about to reboot, and other drains
 rely on the current quorum size.
@@ -24,12 +27,18 @@ from typing import NamedTuple
 from polity_cli.config.settings import FEWEST_VOTERS, ReconcileSettings
 from polity_cli.consensus.electorate import Enrolled, VoterSet
 from polity_cli.consensus.voter_change import VoterChange, change_for
+from polity_cli.membership.placement import NodePosition, VoterPlacement
 from polity_cli.serf.member_status import MemberStatus
 
 REPLACE_AFTER_S = 10.0
 """How long a replaceable voter may be absent before a spare replaces it.
 
 It is long enough for Serf to restart, and short enough to finish before a deployment stops the next node.
+"""
+STEADY_AFTER_S = 60.0
+"""How long a spare must have been back before it replaces a healthy voter.
+
+Otherwise a zone with an unreliable network would win and lose its votes over and over.
 """
 
 
@@ -47,13 +56,20 @@ class VoterFacts(NamedTuple):
     responding: Mapping[str, bytes]
     """The voter ID of each node that responds and can write to its disk."""
     candidates: Sequence[str]
-    """The live nodes that have the voter tag, in the order in which spares are chosen."""
+    """The live nodes that have the voter tag."""
     absent: Mapping[str, Absence]
     replaceable: frozenset[str] = frozenset()
     leaving: frozenset[str] = frozenset()
     drained: frozenset[str] = frozenset()
     may_trim: bool = False
     """Whether the list comes from an automatic bootstrap, and no older agent would undo a removal."""
+    may_shrink_to_one: bool = False
+    """Whether `polity leave` has stopped waiting for a spare."""
+    positions: Mapping[str, NodePosition] = {}
+    returned: Mapping[str, float] = {}
+    """The nodes that were absent recently, and for how many seconds each has been back."""
+    unreported: frozenset[str] = frozenset()
+    """The candidates whose agents sent no report. They may still respond through Serf, but are tried last."""
 
 
 def next_change(facts: VoterFacts, settings: ReconcileSettings) -> VoterChange | None:
@@ -61,38 +77,19 @@ def next_change(facts: VoterFacts, settings: ReconcileSettings) -> VoterChange |
 
     If a quorum of the current voters responds, so does a quorum of the new ones.
     """
-    listed = nodes_of(facts.voters)
-    leaving = sorted(facts.leaving & listed)
     available = _available_candidates(facts)
-    spares = [
-        Enrolled(voter, node) for node, voter in available.items() if node in facts.replaceable - listed
-    ]
-    if not settings.tend_every_s:  # `polity leave` works even if automatic changes are disabled
-        voters, _ = _swap(facts.voters, leaving, spares)
-        return _difference(facts.voters, _remove_leaving(voters, leaving, [], facts))
-
-    gone = _voters_gone_for(0.0, facts, settings)
-    due = _voters_gone_for(REPLACE_AFTER_S, facts, settings)
-    overdue = _voters_gone_for(settings.leave_grace_s, facts, settings)
-    expired = _expired_permanent(facts, settings)
-
-    others = {node: voter for node, voter in available.items() if Enrolled(voter, node) not in spares}
-    voters = _with_voters(
-        facts.voters, change_for(facts.voters, answering=others, gone=frozenset(expired)).add
-    )
-    # A spare that is added anyway replaces a missing voter at once, so that the quorum does not grow.
-    missing = [*gone, *_unresponsive_voters(facts, settings)] if voters.n < settings.max_voters else due
-    voters, spares = _swap(voters, [*missing, *leaving, *expired], spares)
-    voters = _with_voters(voters, spares[: max(0, settings.max_voters - voters.n)])
-
-    voters = _remove_permanent(voters, expired, facts.voters.may_fail)
-    voters = _remove_leaving(voters, leaving, gone, facts)
-    voters = _remove_dead(voters, overdue)
-    # Removing one voter of an even number loses no quorum: any three of four include two of the other three.
-    # Removing more does, and a site that is shutting down in stages might then not start again.
-    voters = _remove_dead(voters, [node for node in due if node in nodes_of(voters)][:1])
-    if facts.may_trim:
-        voters = _trim(voters, facts, settings.max_voters)
+    unlisted = facts.replaceable - nodes_of(facts.voters)
+    spares = {node: voter for node, voter in available.items() if node in unlisted}
+    leaving = sorted(facts.leaving & nodes_of(facts.voters))
+    if settings.tend_every_s:
+        voters = _follow_members(facts, settings, available, spares, leaving)
+        if voters == facts.voters and not leaving:
+            voters = _spread_over_zones(facts, spares)
+    else:  # `polity leave` works even if automatic changes are disabled
+        voters = _use_spares(facts.voters, leaving, spares, facts, grow_to=0)
+        voters = _remove_leaving(voters, leaving, [], facts)
+    if facts.may_shrink_to_one and nodes_of(voters).intersection(leaving) and not can_shrink(voters):
+        voters = _shrink_to_one(voters, facts)
     return _difference(facts.voters, voters)
 
 
@@ -109,6 +106,44 @@ def can_shrink(voters: VoterSet) -> bool:
     """Return whether the list is long enough for a replaceable voter to be removed without a successor."""
     remaining = voters.n - 1
     return remaining >= FEWEST_VOTERS and voters.rule(remaining) < remaining
+
+
+def size_with_spares(size: int, spares: int, max_voters: int) -> int:
+    """Return the size to which a list of `size` voters grows if there are this many spares."""
+    grown = min(size + spares, max_voters)
+    return max(size, grown) if grown >= FEWEST_VOTERS else size
+
+
+def _follow_members(
+    facts: VoterFacts,
+    settings: ReconcileSettings,
+    available: Mapping[str, bytes],
+    spares: Mapping[str, bytes],
+    leaving: list[str],
+) -> VoterSet:
+    """Return the list with the nodes that have joined, and without those that are gone or leaving."""
+    gone = _voters_gone_for(0.0, facts, settings)
+    due = _voters_gone_for(REPLACE_AFTER_S, facts, settings)
+    overdue = _voters_gone_for(settings.leave_grace_s, facts, settings)
+    expired = _expired_permanent(facts, settings)
+
+    others = {node: voter for node, voter in available.items() if node not in spares}
+    voters = _with_voters(
+        facts.voters, change_for(facts.voters, answering=others, gone=frozenset(expired)).add
+    )
+    # A spare that is added anyway replaces a missing voter at once, so that the quorum does not grow.
+    missing = [*gone, *_unresponsive_voters(facts, settings)] if voters.n < settings.max_voters else due
+    voters = _use_spares(voters, [*missing, *leaving, *expired], spares, facts, grow_to=settings.max_voters)
+
+    voters = _remove_permanent(voters, expired, facts.voters.may_fail)
+    voters = _remove_leaving(voters, leaving, gone, facts)
+    voters = _remove_dead(voters, overdue)
+    # Removing one voter of an even number loses no quorum: any three of four include two of the other three.
+    # Removing more does, and a site that is shutting down in stages might then not start again.
+    voters = _remove_dead(voters, [node for node in due if node in nodes_of(voters)][:1])
+    if facts.may_trim:
+        voters = _trim(voters, facts, settings.max_voters)
+    return voters
 
 
 def _available_candidates(facts: VoterFacts) -> dict[str, bytes]:
@@ -164,10 +199,46 @@ def _grace_s(absence: Absence, settings: ReconcileSettings) -> float:
     return inf if settings.strike_failed_after_s is None else settings.strike_failed_after_s
 
 
-def _swap(voters: VoterSet, nodes: Iterable[str], spares: list[Enrolled]) -> tuple[VoterSet, list[Enrolled]]:
-    """Replace as many of the nodes as there are spares. Returns the new list and the unused spares."""
+def _use_spares(
+    voters: VoterSet, nodes: Iterable[str], spares: Mapping[str, bytes], facts: VoterFacts, *, grow_to: int
+) -> VoterSet:
+    """Replace as many of the nodes as there are spares, and add the other spares up to `grow_to` voters."""
     replaced = list(dict.fromkeys(nodes))[: len(spares)]
-    return _with_voters(_without_nodes(voters, replaced), spares[: len(replaced)]), spares[len(replaced) :]
+    size = size_with_spares(voters.n, len(spares) - len(replaced), grow_to)
+    placement = VoterPlacement(facts.positions, size - voters.rule(size))
+    voters = _without_nodes(voters, replaced)
+    while voters.n < size:
+        unused = spares.keys() - nodes_of(voters)
+        node = placement.best_spare(unused - facts.unreported or unused, nodes_of(voters))
+        voters = _with_voters(voters, [Enrolled(spares[node], node)])
+    return voters
+
+
+def _spread_over_zones(facts: VoterFacts, spares: Mapping[str, bytes]) -> VoterSet:
+    """Move votes out of a zone whose loss would end the quorum, but only while every voter is healthy."""
+    voters = facts.voters
+    listed = nodes_of(voters)
+    if failures_tolerated(voters, facts.responding) < voters.may_fail or listed & facts.absent.keys():
+        return voters
+    movable = (listed & facts.replaceable) - facts.drained
+    steady = [node for node in spares if facts.returned.get(node, inf) >= STEADY_AFTER_S]
+    spread = VoterPlacement(facts.positions, voters.may_fail).spread(listed, movable, steady)
+    added = [Enrolled(spares[node], node) for node in spread - listed]
+    return _with_voters(_without_nodes(voters, listed - spread), added)
+
+
+def _shrink_to_one(voters: VoterSet, facts: VoterFacts) -> VoterSet:
+    """Keep a single responding voter, if the quorum rule allows that and all the others may be removed."""
+    staying = nodes_of(voters) - facts.leaving
+    protected = staying - facts.replaceable
+    able = [
+        entry
+        for entry in voters.voters
+        if entry.node in (protected or staying) and facts.responding.get(entry.node) == entry.voter
+    ]
+    if voters.rule.min_votes > 1 or len(protected) > 1 or not able:
+        return voters
+    return voters._replace(voters=(min(able, key=lambda entry: (entry.node in facts.drained, entry.node)),))
 
 
 def _remove_permanent(voters: VoterSet, nodes: Iterable[str], may_fail: int) -> VoterSet:
@@ -202,12 +273,14 @@ def _remove_dead(voters: VoterSet, dead: Iterable[str]) -> VoterSet:
 
 
 def _trim(voters: VoterSet, facts: VoterFacts, max_voters: int) -> VoterSet:
-    removable = sorted((nodes_of(voters) & facts.replaceable) - facts.drained, reverse=True)
-    for node in sorted(removable, key=lambda node: node in facts.responding):
-        if voters.n > max_voters and can_shrink(voters):
-            smaller = _without_nodes(voters, [node])
-            if node not in facts.responding or failures_tolerated(smaller, facts.responding) > 0:
-                voters = smaller
+    placement = VoterPlacement(facts.positions, max_voters - voters.rule(max_voters))
+    removable = (nodes_of(voters) & facts.replaceable) - facts.drained
+    while removable and voters.n > max_voters and can_shrink(voters):
+        node = placement.most_crowded(removable - facts.responding.keys() or removable, nodes_of(voters))
+        removable.remove(node)
+        smaller = _without_nodes(voters, [node])
+        if node not in facts.responding or failures_tolerated(smaller, facts.responding) > 0:
+            voters = smaller
     return voters
 
 

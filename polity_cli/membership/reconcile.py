@@ -56,17 +56,19 @@ def reconcile(
     wait: Callable[[float], bool],
     now_s: Callable[[], float] = time,
     deadline: Deadline | None = None,
+    may_shrink_to_one: bool = False,
 ) -> bool:
     """Check the voter list once, and change it if that is due. Returns True if it was changed.
 
-    `wait(seconds)` sleeps, and returns True if the caller wants to stop. Raises PolityError.
+    `wait(seconds)` sleeps, and returns True if the caller wants to stop. `polity leave` sets
+    `may_shrink_to_one` when it has run out of time, and then does not wait for its turn. Raises PolityError.
     """
 
     def next_deadline() -> Deadline:
         return deadline or Deadline(_TIMEOUT_S)
 
     def observe_now(electorate: Electorate) -> VoterFacts:
-        return observe(session, electorate, state_dir, now_s())
+        return observe(session, electorate, state_dir, now_s())._replace(may_shrink_to_one=may_shrink_to_one)
 
     electorate = session.electorate(deadline=next_deadline())
     is_changed = False
@@ -75,7 +77,7 @@ def reconcile(
         _log_absences(facts)
         if not is_due(electorate, facts, limits):
             return is_changed
-        if not _wait_for_turn(session, electorate, facts, wait):
+        if not may_shrink_to_one and not _wait_for_turn(session, electorate, facts, wait):
             return is_changed
         # A plan is valid for one list only, so start again whenever another node has changed it.
         if (newest := reread_electorate(session)).epoch != electorate.epoch:

@@ -3,7 +3,7 @@
 import pytest
 
 from polity_cli.membership import policy, readiness
-from polity_cli.membership.policy import next_change
+from polity_cli.membership.policy import _use_spares, next_change
 from tests.simulation import voter_list as simulation
 
 SEEDS = range(40)
@@ -22,6 +22,10 @@ def with_settings(**changed):
     return lambda facts, settings: next_change(facts, settings._replace(**changed))
 
 
+def only_adds(voters, nodes, *arguments, **options):
+    return _use_spares(voters, [], *arguments, **options)
+
+
 BUGS = {
     "0.4.0 in a refresh": (policy, "next_change", simulation.released_policy, "refresh", "N2"),
     "0.4.0 in a scale-in": (policy, "next_change", simulation.released_policy, "scaling", "N2"),
@@ -31,7 +35,7 @@ BUGS = {
     "ignores leaves": (policy, "next_change", with_facts(leaving=frozenset()), "simultaneous_leaves", "N2"),
     "always trims": (policy, "next_change", with_facts(may_trim=True), "mixed_versions", "N3"),
     "never trims": (policy, "next_change", with_facts(may_trim=False), "refresh", "N2"),
-    "never swaps": (policy, "_swap", lambda voters, nodes, spares: (voters, spares), "refresh", "N2"),
+    "never swaps": (policy, "_use_spares", only_adds, "refresh", "N2"),
     "keeps the dead": (policy, "_remove_dead", lambda voters, dead: voters, "scaling", "N2"),
     "shrinks to two": (policy, "can_shrink", lambda voters: voters.n > 2, "simultaneous_leaves", "N4"),
     "forgets tags": (simulation.World, "share_memory", lambda *arguments: None, "forgotten_voter", "N2"),
