@@ -15,6 +15,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
+from polity_cli.doctor.zones import check_zones
 from polity_cli.errors import PolityError
 from polity_cli.membership.fault_tolerance import fault_tolerance_hint
 from polity_cli.serf.member_status import MemberStatus
@@ -99,6 +100,7 @@ def check_electorate(
         yield Finding("writes", FAIL if name == node else WARN, f"{name} cannot write: {fault}", advice)
     writers = {name: page for name, page in answers.items() if name not in faults}
     yield _check_quorum(electorate, writers, status | dict.fromkeys(faults, "cannot write"))
+    yield from check_zones(electorate.goal, members, writers)
     forgotten = sorted({e.node for e in electorate.voters} - status.keys() - answers.keys())
     if is_alone and len(electorate.voters) > 1:
         yield Finding("alone", FAIL, f"the Serf agent of {node} sees no other node alive", _SERF_JOIN_ADVICE)

@@ -20,8 +20,23 @@ def summary(voter_list: VoterList) -> dict[str, object]:
         "rule": str(voter_list.electorate.current.rule),
         "voters": [row._asdict() for row in voter_list.voters],
         "spares": list(voter_list.spares),
+        "zones": _zones(voter_list),
         "hint": advice_on_voters(voter_list),
     }
+
+
+def _zones(voter_list: VoterList) -> list[dict[str, object]]:
+    zones = voter_list.zones
+    voters = sorted({entry.node for entry in voter_list.electorate.voters} & zones.keys())
+    spares = [node for node in voter_list.spares if node in zones]
+    return [
+        {
+            "zone": zone,
+            "voters": [node for node in voters if zones[node] == zone],
+            "spares": [node for node in spares if zones[node] == zone],
+        }
+        for zone in sorted({zones[node] for node in voters + spares})
+    ]
 
 
 def advice_on_voters(voter_list: VoterList) -> str:

@@ -5,8 +5,11 @@ zone is in none. Addresses break ties, because subnets usually follow zones. Tha
 causes a change.
 """
 
-from collections.abc import Collection, Mapping
+import socket
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
+
+from polity_cli.transport.port import Node
 
 _ADDRESS_BITS = 128
 
@@ -16,6 +19,19 @@ class NodePosition(NamedTuple):
 
     zone: str = ""
     address: int = 0
+
+
+def positions_of(members: Iterable[Node]) -> dict[str, NodePosition]:
+    """Return the position of each of Serf's members."""
+    return {node.name: NodePosition(node.zone, _address_number(node.address)) for node in members}
+
+
+def _address_number(address: str) -> int:
+    host = address.rpartition(":")[0].strip("[]")
+    try:
+        return int.from_bytes(socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host))
+    except OSError:
+        return 0
 
 
 class _Crowding(NamedTuple):

@@ -22,6 +22,8 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.voter_change import VoterChange, change_for
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.membership.change import blocked, change_in_doubt, error_of_change
+from polity_cli.membership.placement import VoterPlacement, positions_of
+from polity_cli.membership.policy import nodes_of, size_with_spares
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import NodeReport
@@ -57,7 +59,7 @@ class VoterList(NamedTuple):
     """The voter list and the state of each voter.
 
     `present` has the nodes that answered, with their voter ids. `spares` are the live replaceable nodes that
-    are not on the list. They are normally not asked.
+    are not on the list. They are normally not asked. `zones` has the zone of each node that has one.
     """
 
     electorate: Electorate
@@ -67,6 +69,7 @@ class VoterList(NamedTuple):
     voters: tuple[VoterStatus, ...]
     present: tuple[tuple[str, bytes], ...] = ()
     spares: tuple[str, ...] = ()
+    zones: Mapping[str, str] = {}
 
     @property
     def quorum_margin(self) -> int:
@@ -171,8 +174,9 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
     ]
     present = tuple(sorted((node, page.voter) for node, page in pages.items()))
     may_fail = min(voter_set.may_fail for voter_set in electorate.voter_sets)
+    zones = {node.name: node.zone for node in members if node.zone}
     return VoterList(
-        electorate, old.q, len(electorate.voters), may_fail, tuple(voters), present, tuple(spares)
+        electorate, old.q, len(electorate.voters), may_fail, tuple(voters), present, tuple(spares), zones
     )
 
 
@@ -272,7 +276,7 @@ def change_to_sync(
 ) -> VoterChange:
     """Return the change that adds the tagged members that answer, and removes the nodes `gone`.
 
-    Spares replace the removed nodes, and are otherwise added only up to `max_voters`.
+    Spares replace the removed nodes, and are otherwise added only as far as the agents would add them.
     """
     members = session.members()
     tagged = {node.name for node in members if node.is_live_voter and not node.is_leaving}
@@ -283,13 +287,19 @@ def change_to_sync(
         for node, voter in voter_status.present
         if node in tagged and current_list.node_of(voter) in (None, node)
     }
-    staying = {entry.node for entry in current_list.goal.voters}.difference(gone)
-    for spare in voter_status.spares:
-        if len(staying | answering.keys()) >= max(max_voters, current_list.goal.n):
-            break
+    staying = nodes_of(current_list.goal).difference(gone) | answering.keys()
+    size = max(max_voters, current_list.goal.n)
+    placement = VoterPlacement(positions_of(members), size - current_list.goal.rule(size))
+    unasked = set(voter_status.spares)
+    added: dict[str, bytes] = {}
+    while unasked and len(staying) + len(added) < size:
+        spare = placement.best_spare(unasked, staying | added.keys())
+        unasked.remove(spare)
         with suppress(Unfit):
             asked = voter_list(session, deadline=deadline, awaited=[spare])
-            answering[spare] = change_to_add(session, [spare], asked).add[0].voter
+            added[spare] = change_to_add(session, [spare], asked).add[0].voter
+    if current_list.goal.n > 1 or size_with_spares(len(staying), len(added), size) > 1:
+        answering |= added
     return change_for(current_list.goal, answering=answering, gone=frozenset(gone))
 
 

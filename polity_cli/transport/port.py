@@ -31,7 +31,7 @@ class Node(NamedTuple):
     `status` is a `MemberStatus` value. `votes` is True if the node has the voter tag.
     `address` is the node's gossip address, or empty if unknown. `expects` is the number of voters that
     `polity init` on that node expects for bootstrapping, or 0. `auto` is the value of the tag that marks a
-    replaceable node (`spares.py`), and is empty for any other node.
+    replaceable node (`spares.py`), and is empty for any other node. `zone` is from `polity agent --zone`.
     """
 
     name: str
@@ -40,6 +40,7 @@ class Node(NamedTuple):
     address: str = ""
     expects: int = 0
     auto: str = ""
+    zone: str = ""
 
     @property
     def may_be_spare(self) -> bool:

@@ -18,7 +18,7 @@ from polity_cli.serf.types import Done, Member, QueryRecord, Response, StreamClo
 from polity_cli.system import locks
 from polity_cli.transport.announcements import HAS_AGENT, Announcement
 from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
-from polity_cli.transport.spares import auto_tag
+from polity_cli.transport.spares import auto_tag, zone_tag
 from polity_cli.wire import codec
 
 VOTER_TAG = "voter"
@@ -218,6 +218,7 @@ def node_of(member: Member, namespace: str) -> Node:
         f"{member.addr}:{member.port}",
         _parse_count(member.tags.get(expect_tag(namespace), "")),
         member.tags.get(auto_tag(namespace), ""),
+        member.tags.get(zone_tag(namespace), ""),
     )
 
 

@@ -22,6 +22,11 @@ def auto_tag(namespace: str) -> str:
     return f"{namespace}-auto"
 
 
+def zone_tag(namespace: str) -> str:
+    """Return the name of the tag with a node's zone. Unlike a report, it is known while the node is down."""
+    return f"{namespace}-zone"
+
+
 def cluster_label(electorate: Electorate | None) -> str:
     """Return the tag's value for a node with this voter list. It is short, because Serf limits tags."""
     return NO_CLUSTER if electorate is None else electorate.polity.hex()[:8]

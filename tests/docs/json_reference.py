@@ -125,6 +125,7 @@ _ELECTORATE = (
     Key("may_fail", "count", "how many of the answering voters may still fail"),
     Key("voters", "[voter]", "the voters, and any other nodes that are set up to vote and answer"),
     Key("spares", "[text]", "the live nodes that can replace a voter"),
+    _more("zones", "[zone]", "the zones that have a voter or a spare"),
     _more("may_fail_at_most", "count", "how many voters may fail while all others answer"),
     _more("has_quorum", "yes/no", "whether enough voters answer to make a decision"),
     _more(
@@ -349,6 +350,11 @@ PARTS: dict[str, tuple[Key, ...]] = {
             "whether it can write to its disk, which it needs to vote; null without a report",
         ),
         _more("disk_fault", "text", "why it cannot write"),
+    ),
+    "zone": (
+        Key("zone", "text", "the name from `polity agent --zone`"),
+        Key("voters", "[text]", "its nodes on the voter list"),
+        Key("spares", "[text]", "its live nodes that can replace a voter"),
     ),
     "size": (
         Key("population", "count"),

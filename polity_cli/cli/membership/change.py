@@ -15,6 +15,7 @@ from polity_cli.cli.common.options import Command, Options, Percent, with_option
 from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.membership import voters
+from polity_cli.membership.policy import nodes_of, size_with_spares
 from polity_cli.membership.reconcile import nodes_that_left
 from polity_cli.membership.voters import VoterList, VoterSetPlan
 
@@ -172,9 +173,11 @@ def _apply_change(
             f"Remove the voter tag from Serf on {', '.join(still_tagged)}, or polity will undo this removal "
             "automatically."
         )
-    elif electorate.current.n < invocation.settings.reconcile.max_voters:
-        spares = sorted(node.name for node in session.members() if node.may_be_spare and node.name in removed)
-        if spares:
+    else:
+        size = electorate.current.n
+        unlisted = {node.name for node in session.members() if node.may_be_spare} - nodes_of(electorate.goal)
+        spares = sorted(unlisted & removed)
+        if spares and size_with_spares(size, len(unlisted), invocation.settings.reconcile.max_voters) > size:
             note = (
                 f"Run `polity leave` on {', '.join(spares)}, or polity will undo this removal automatically."
             )

@@ -47,10 +47,10 @@ def voters(context: click.Context, watch: bool, ready: bool, options: Options) -
     """Show the voters, which of them answer, the quorum, and how many more voters may fail.
 
     Voters are the nodes that decide elections, and the quorum is the number of votes that a decision needs.
-    Each line shows a node, its status in Serf, and whether it answers. Nodes that are set up to vote but are
-    not on the voter list, such as spares, are also shown. While the list is changing, the table
-    shows which voters are joining and leaving, and each decision needs a quorum of both the old and the new
-    voters.
+    Each line shows a node, its zone if it has one, its status in Serf, and whether it answers. Nodes that are
+    set up to vote but are not on the voter list, such as spares, are also shown. While the list is changing,
+    the table shows which voters are joining and leaving, and each decision needs a quorum of both the old and
+    the new voters.
 
     The command exits with status 0 even if there is no quorum (see `has_quorum` with --json), and with status
     5 if no voter answers. In a rolling deployment, run `polity voters --ready --wait` before you stop each
@@ -156,10 +156,10 @@ def voter_table(status: VoterList) -> str:
             f"\nCHANGING to {describe_voter_set(electorate.goal)}; until then, decisions need both the old "
             "and the new voters"
         )
-    width = max(len(printable(row.node)) for row in status.voters)
+    width = max(len(_with_zone(row.node, status)) for row in status.voters)
     state_width = max(len(_state(row)) for row in status.voters)
     rows = [
-        f"  {printable(row.node):{width}}  {row.status:8}  {_state(row):{state_width}}  "
+        f"  {_with_zone(row.node, status):{width}}  {row.status:8}  {_state(row):{state_width}}  "
         f"{row.voter}{'' if row.enrolled else '  not on the voter list: its votes do not count'}"
         f"{'  joins' if row.joins else ''}{'  leaves' if row.leaves else ''}"
         for row in status.voters
@@ -177,8 +177,13 @@ def voter_table(status: VoterList) -> str:
     else:
         state = f"NO QUORUM: {answering}, {status.quorum} are needed"
     if status.spares:
-        rows.append(f"{counted(len(status.spares), 'spare')}: {', '.join(map(printable, status.spares))}")
+        spares = ", ".join(_with_zone(node, status) for node in status.spares)
+        rows.append(f"{counted(len(status.spares), 'spare')}: {spares}")
     return "\n".join([head, *rows, state])
+
+
+def _with_zone(node: str, status: VoterList) -> str:
+    return printable(f"{node} ({status.zones[node]})" if node in status.zones else node)
 
 
 def _state(row: VoterStatus) -> str:
