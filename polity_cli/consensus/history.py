@@ -4,7 +4,7 @@ A voter records each tenure that it accepts or learns to be chosen, with the tim
 reason that came with the tenure. The rules of the protocol do not use these entries. Some recorded tenures
 were never chosen, and a voter that was down has missed others. At least one voter of every quorum accepted
 each chosen tenure. So the entries of a quorum are complete, except for entries that its voters have deleted
-and tenures that were decided before these voters were added.
+and older tenures that they did not copy when they were added (`log_copy.py`).
 
 An entry is known to be chosen if it was announced, or if a later chosen tenure names it as a predecessor. The
 current tenure is known from a query.

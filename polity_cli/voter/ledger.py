@@ -22,7 +22,7 @@ newer schema are refused. Nothing here repairs or replaces a damaged file.
 """
 
 import os
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from types import TracebackType
 from typing import Self
@@ -179,9 +179,24 @@ class Ledger:
     def history(self, role: str, before: int, limit: int) -> list[HistoryEntry]:
         """Return the history of a role below the term `before`, the newest first: at most `limit` entries.
 
-        The history has every tenure that this voter accepted, chosen or not.
+        The history has every tenure that this voter accepted or copied, chosen or not.
         """
         return register_table.history(self._db, role, before, limit)
+
+    def next_logged_role(self, after: str) -> str | None:
+        """Return the first role after `after` in byte order that has a history. It may lack a register."""
+        rows = self._db.execute("SELECT role FROM seen WHERE role > ? ORDER BY role LIMIT 1", (after,))
+        return str(rows[0][0]) if rows else None
+
+    def add_history(self, polity: bytes, logs: Mapping[str, Sequence[HistoryEntry]]) -> None:
+        """Merge other voters' entries into the roles' histories, if this voter still belongs to `polity`.
+
+        No vote depends on them, so the serial stays the same.
+        """
+        with self._db.transaction():
+            if self.me().polity == polity:
+                for role, log in logs.items():
+                    register_table.add_history(self._db, role, log)
 
     def has_promised(self, ballot: Ballot) -> bool:
         """Return whether some role has accepted less than `ballot`, and promised `ballot` or more."""
@@ -227,6 +242,11 @@ class Ledger:
     def record(self, digest: bytes) -> bytes | None:
         """Return the encoded voter list with this digest, or None if any of its pages is missing."""
         return page_table.load(self._db, digest)
+
+    def all_records(self) -> list[bytes]:
+        """Return every complete voter list that this voter has received, whether or not it was chosen."""
+        digests = self._db.execute("SELECT DISTINCT digest FROM page")
+        return [record for (digest,) in digests if (record := self.record(digest))]
 
     def known_serials(self) -> dict[tuple[str, bytes], int]:
         """Return the highest serial that each voter has shown, by node and voter id."""

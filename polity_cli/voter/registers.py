@@ -4,11 +4,11 @@ A *register* is the role's Paxos state: the promised and accepted ballots, and t
 tenures. A *tenure* is one term with its holder.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from time import time
 from typing import Any, NamedTuple
 
-from polity_cli.consensus import horizon
+from polity_cli.consensus import horizon, log_copy
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import FAST, Ballot
 from polity_cli.consensus.history import UNHEALTHY, HistoryEntry, entry_of, unhealthy_streak
@@ -57,14 +57,12 @@ _INSERT = f"INSERT OR REPLACE INTO register VALUES ({', '.join('?' * len(_TYPES)
 
 _KEPT_TERMS = 400
 """The history of a role reaches back this many terms. About half of them are vacancies."""
-_KEPT_SLOTS = 14
-"""The number of recent slots whose tenures are kept regardless of age.
-
-The next tenure is kept too, because it shows how the slot ended.
-"""
 _TRIM_HISTORY = "DELETE FROM seen WHERE role = ? AND term < ?"
+# The tenure after a slot is kept too, because it shows how the slot ended.
 _TRIM_ALL_BUT_SLOTS = f"""
-WITH slots AS (SELECT term FROM seen WHERE role = ? AND slot != '' ORDER BY term DESC LIMIT {_KEPT_SLOTS})
+WITH slots AS (
+    SELECT term FROM seen WHERE role = ? AND slot != '' ORDER BY term DESC LIMIT {log_copy.KEPT_SLOTS}
+)
 {_TRIM_HISTORY} AND term NOT IN (SELECT term + column1 FROM slots, (VALUES (0), (1), (2)))
 """
 _TRIM_ALL_BUT_FIRST_FAILURE = f"{_TRIM_HISTORY} AND term NOT IN (? - 1, ?)"
@@ -77,6 +75,7 @@ ON CONFLICT (role, term, claim) DO UPDATE SET
     is_chosen = max(is_chosen, excluded.is_chosen),
     reason = CASE WHEN reason = '' THEN excluded.reason ELSE reason END
 """
+_REPLACE_HISTORY = "INSERT OR REPLACE INTO seen VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)"
 _SELECT_HISTORY = """
 SELECT term, holder, claim, after, slot, at, is_chosen, reason FROM seen
 WHERE role = ? AND term < ? ORDER BY term DESC, claim LIMIT ?
@@ -178,6 +177,12 @@ def history(db: LedgerDb, role: str, before: int, limit: int) -> list[HistoryEnt
     """Return the history of a role below the term `before`, the newest first: at most `limit` entries."""
     rows = db.execute(_SELECT_HISTORY, (role, before, limit), _HISTORY_TYPES)
     return [HistoryEntry(*row)._replace(is_chosen=bool(row[6])) for row in rows]
+
+
+def add_history(db: LedgerDb, role: str, copied: Sequence[HistoryEntry]) -> None:
+    """Merge entries from other voters into the history of a role, within a transaction."""
+    entries = log_copy.to_save(history(db, role, MAX_TERM, -1), copied)
+    db.execute_many(_REPLACE_HISTORY, [(role, *entry) for entry in entries])
 
 
 def has_open_promise(db: LedgerDb, ballot: Ballot) -> bool:

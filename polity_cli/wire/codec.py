@@ -118,7 +118,8 @@ def _history_entry(value: object) -> HistoryEntry:
     )
 
 
-def _history(value: object) -> tuple[HistoryEntry, ...]:
+def decode_history(value: object) -> tuple[HistoryEntry, ...]:
+    """Return the log entries in an unpacked array. Raises Garbled."""
     return tuple(_history_entry(entry) for entry in array(value))
 
 
@@ -245,7 +246,7 @@ _MESSAGE_FORMATS: dict[int, tuple[type, tuple[Callable[[object], object], ...]]]
     35: (m.Page, (*_REPLY_HEAD, _digest, _byte, _byte, _page, _serial)),
     36: (m.Holding, (*_REPLY_HEAD, _digest, _flag, _serial)),
     37: (m.RoleList, (*_REPLY_HEAD, _roles, _flag, _seconds, _serial)),
-    38: (m.TenureList, (*_REPLY_HEAD, _history, _flag, _serial)),
+    38: (m.TenureList, (*_REPLY_HEAD, decode_history, _flag, _serial)),
     39: (m.RunEnd, (*_REPLY_HEAD, _term, _serial)),
     40: (m.Lease, (*_REPLY_HEAD, _holder, _term, _seconds, _seconds, _serial)),
     41: (m.RegisterList, (*_REPLY_HEAD, each(_register), _flag, _serial)),

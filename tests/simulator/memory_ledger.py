@@ -5,11 +5,11 @@ from __future__ import annotations
 from contextlib import nullcontext
 from math import ceil
 
-from polity_cli.consensus import horizon, places
+from polity_cli.consensus import horizon, log_copy, places
 from polity_cli.consensus.acceptor import VoterIdentity, on_entering
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import NO_POLITY, Leased, Register, RoleBallots, RunningLease
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM
 from polity_cli.errors import LedgerError
 from polity_cli.system.clock import boottime_s
 from polity_cli.voter import leases
@@ -77,6 +77,17 @@ class MemoryLedger(Ledger):
         found = [entry for (of, term, _), entry in self._history.items() if of == role and term < before]
         found.sort(key=lambda entry: (-entry.term, entry.claim))
         return found if limit < 0 else found[:limit]
+
+    def next_logged_role(self, after):
+        return min((role for role, _, _ in self._history if role > after), default=None)
+
+    def add_history(self, polity, logs):
+        for role, log in logs.items() if polity == self._me.polity else ():
+            for entry in log_copy.to_save(self.history(role, MAX_TERM, -1), log):
+                self._history[role, entry.term, entry.claim] = entry
+
+    def all_records(self):
+        return [record for digest in self._pages if (record := self.record(digest))]
 
     def last_end(self, role):
         return self._ends.get(role, 0)

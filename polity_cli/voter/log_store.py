@@ -1,0 +1,84 @@
+"""Serves a ledger's logs to new voters, and remembers whether this voter has copied the others' logs.
+
+A file next to the ledger names the epoch of the last copy. If it is lost, the copy is only repeated.
+"""
+
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.consensus import log_copy
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.history import HistoryEntry
+from polity_cli.consensus.tenure import MAX_TERM
+from polity_cli.system import files
+from polity_cli.voter.ledger import Ledger
+from polity_cli.wire import electorate_codec
+from polity_cli.wire.log_pages import LogPage
+
+FILE_KIND = "logs-copied"
+PAGE_ENTRIES = 500
+"""A page ends after about this many entries. Saving it holds the write lock for a few milliseconds."""
+
+
+class PendingCopy(NamedTuple):
+    """A copy that a voter has yet to make. `lists` has the voter lists since it became due, oldest first."""
+
+    voter: bytes
+    electorate: Electorate
+    lists: list[Electorate]
+
+
+class LogStore:
+    """The logs in a ledger, and the file at `path`. Every method may raise LedgerError."""
+
+    def __init__(self, ledger: Ledger, path: str) -> None:
+        self._ledger = ledger
+        self._path = path
+        self.save = ledger.add_history
+
+    def page(self, after: str) -> LogPage:
+        """Return the logs of the next roles after a name."""
+        is_complete = self.pending() is None
+        logs: dict[str, list[HistoryEntry]] = {}
+        count = 0
+        while count < PAGE_ENTRIES:
+            role = self._ledger.next_logged_role(after)
+            if role is None:
+                return LogPage(logs, False, is_complete)
+            logs[role] = log_copy.worth_copying(self._ledger.history(role, MAX_TERM, -1))
+            count += len(logs[role])
+            after = role
+        return LogPage(logs, True, is_complete)
+
+    def pending(self) -> PendingCopy | None:
+        """Return the copy that this voter has to make, or None."""
+        me = self._ledger.me()
+        data = self._ledger.record(me.digest)
+        if data is None:
+            return None
+        electorate = electorate_codec.decode_record(data)
+        copied_epoch = self._copied_epoch(me.polity, me.voter)
+        if electorate.goal.node_of(me.voter) is None or copied_epoch >= me.epoch:
+            return None
+        stored = map(electorate_codec.decode_record, self._ledger.all_records())
+        lists = [record for record in stored if record.polity == me.polity and record.epoch <= me.epoch]
+        gap = log_copy.last_gap([electorate, *lists], me.voter)
+        if gap <= copied_epoch:
+            return None
+        lists.sort(key=lambda record: record.epoch)
+        return PendingCopy(me.voter, electorate, [record for record in lists if record.epoch >= gap])
+
+    def mark_done(self, copy: PendingCopy) -> None:
+        """Record that a copy is complete. Raises OSError."""
+        line = f"{copy.electorate.polity.hex()} {copy.voter.hex()} {copy.electorate.epoch}\n"
+        files.replace(self._path, line.encode(), 0o644)
+
+    def last_copy(self) -> str:
+        """Return a text that changes with each completed copy."""
+        with suppress(OSError), open(self._path, encoding="ascii", errors="replace") as file:
+            return file.read()
+        return ""
+
+    def _copied_epoch(self, polity: bytes, voter: bytes) -> int:
+        owner, _, epoch = self.last_copy().strip().rpartition(" ")
+        return int(epoch) if owner == f"{polity.hex()} {voter.hex()}" and epoch.isdigit() else 0
