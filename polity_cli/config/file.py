@@ -40,6 +40,18 @@ _SYNTAX_HINTS = (
 )
 _DEFAULT_SYNTAX_HINT = 'write one setting per line: key = "text"'
 
+MAX_DEPTH = 32
+"""The limit on nested brackets, and on the dots in a key. No setting needs more than a few.
+
+tomllib recurses for each bracket, and its time grows with the square of a key's dots.
+"""
+_TOKEN = r"""(?sx)
+    "{3} (?: \\. | [^\\] )*? (?: "{3,5} | \\?\Z ) | '{3} .*? (?: '{3,5} | \Z )   # multi-line strings
+    | " (?: \\. | [^"\\\n] )*+ "? | ' [^'\n]* '?                              # other strings
+    | \# [^\n]*                                                              # comments
+    | [][{}.,=\n]
+"""
+
 
 class ConfigFile(NamedTuple):
     """The top-level settings of a configuration file, and its tables, whose values are not validated yet."""
@@ -104,6 +116,7 @@ def _read_toml(path: str) -> dict[str, object]:
             f"the configuration {path} is empty: it may be a pipe that was read before",
             hint="save the configuration in a file",
         )
+    _check_depth(path, text)
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
@@ -116,6 +129,32 @@ def _read_toml(path: str) -> dict[str, object]:
             if "overwrite" in str(error) or "twice" in str(error)
             else _syntax_hint(lines[int(match[1]) - 1] if match else lines[-1]),
         ) from None
+    except ValueError:  # Python refuses to convert thousands of digits
+        raise BadConfiguration(
+            f"the configuration file {path} contains a number that is too long", hint="shorten that number"
+        ) from None
+
+
+def _check_depth(path: str, text: str) -> None:
+    """Raise BadConfiguration if the text exceeds MAX_DEPTH, not counting its strings and comments."""
+    brackets = dots = 0
+    for match in re.finditer(_TOKEN, text):
+        token = match[0]
+        if token in ("[", "{"):
+            brackets += 1
+        elif token in ("]", "}"):
+            brackets -= 1
+        elif token == ".":
+            dots += 1
+        elif token in (",", "=", "\n"):
+            dots = 0
+        if max(brackets, dots) > MAX_DEPTH:
+            line = text.count("\n", 0, match.start()) + 1
+            raise BadConfiguration(
+                f"the configuration file {path} is nested too deeply in line {line}: the limit is "
+                f"{MAX_DEPTH} levels of brackets, or {MAX_DEPTH} dots in a key",
+                hint=_DEFAULT_SYNTAX_HINT,
+            )
 
 
 def locate(path: str, key: str) -> str:

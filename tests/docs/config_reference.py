@@ -30,6 +30,7 @@ file has an error, the reload fails and the old settings stay in use.
 
 Write durations as a number of seconds, or as a string with a unit, for example `"5m"`. Relative paths are
 resolved from the directory that contains the file.
+The limit for nested brackets, and for dots in a key, is 32.
 """
 _FOOT = """\
 ## Options and environment
