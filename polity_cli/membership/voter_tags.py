@@ -8,9 +8,10 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
+from polity_cli.transport.endpoint import tag_name
 from polity_cli.transport.port import LEAVING
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
-from polity_cli.transport.spares import auto_tag, cluster_label
+from polity_cli.transport.spares import NO_CLUSTER, auto_tag, cluster_label
 from polity_cli.voter.ledger import ledger_path
 
 
@@ -46,14 +47,22 @@ class VoterTags:
         """
         wanted = self._wanted_tags(tags) if self._may_vote else self._leftover_deletions(tags)
         wanted |= self._wanted_expect_tag(tags)
-        changes = {name: value for name, value in wanted.items() if tags.get(name, "") != value}
-        additions = {name: value for name, value in changes.items() if value}
-        if excess := excess_bytes({**tags, **additions}):
+        if wanted.get(self._auto_tag) and not self.is_leaving and self._excess_bytes(tags, wanted):
+            # The shorter value fitted before the bootstrap. It only costs a spare more messages.
+            wanted[self._auto_tag] = NO_CLUSTER
+        if excess := self._excess_bytes(tags, wanted):
             raise BadConfiguration(
                 f"cannot mark {self._node} as a voter: its Serf tags would exceed {MAX_TAG_BYTES} bytes",
                 hint=f"shorten this node's other tags by {excess} bytes",
             )
-        return changes
+        return {name: value for name, value in wanted.items() if tags.get(name, "") != value}
+
+    def _excess_bytes(self, tags: Mapping[str, str], wanted: Mapping[str, str]) -> int:
+        """Return the excess without the agent's endpoint, which `TagKeeper` drops if it does not fit."""
+        omitted = {tag_name(self._settings.namespace), *(name for name in wanted if not wanted[name])}
+        return excess_bytes(
+            {name: value for name, value in {**tags, **wanted}.items() if name not in omitted}
+        )
 
     def _wanted_tags(self, tags: Mapping[str, str]) -> dict[str, str]:
         namespace = self._settings.namespace

@@ -17,6 +17,7 @@ from polity_cli.errors import SerfRequestError, Unfit
 from polity_cli.serf.tags import excess_bytes
 from polity_cli.system import reload_socket
 from polity_cli.transport.access import token_of
+from tests.cluster.autoscaling import OPTIONS as VOTE_OPTIONS
 from tests.cluster.commands import OK, ask, founded
 from tests.support.sessions import session_on
 
@@ -183,3 +184,22 @@ def test_sighup_reloads_the_configuration_unless_it_is_invalid(cluster, tmp_path
         os.kill(pid, signal.SIGHUP)
         logged(node, f"TCP port {7400 + times}")
     assert node.voter_pid == pid
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("endpoint", [True, False], ids=["with direct tag", "without direct tag"])
+def test_an_agent_whose_tags_just_fitted_before_the_bootstrap_starts_again(cluster, endpoint):
+    (node,) = cluster(1, **VOTE_OPTIONS).nodes
+    token(node)
+    node.kill_voter()
+    with node.serf() as serf:
+        if not endpoint:
+            serf.tags(delete=["polity-direct"])
+        excess = excess_bytes(serf.members()[0].tags | {"meta": "x" * 600})
+        serf.tags({"meta": "x" * (600 - excess)})
+    for command in ("found --expect 1 --wait", "elect primary --wait"):
+        node.voter_log.write_text("")
+        node.start_voter()
+        logged(node, "voting as n1")
+        assert ask(node, *command.split()).code == OK
+        node.kill_voter()
