@@ -9,6 +9,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.errors import BadConfiguration
 from polity_cli.membership.absences import VoterMemory
+from polity_cli.membership.placement import NodePosition, positions_of
 from polity_cli.membership.policy import Absence, VoterFacts, next_change
 from polity_cli.membership.readiness import why_not_ready
 from polity_cli.transport.port import Node
@@ -34,8 +35,10 @@ def facts_of(
     leaving="",
     drained="",
     trim=False,
+    zones="",
+    last_resort=False,
 ):
-    """Each string has one digit per node."""
+    """Each string has one digit per node, except that `zones` has a letter or "-" for n1, n2 and so on."""
     return VoterFacts(
         voter_set(*map(int, listed), rule=QuorumPercentage(0.5, min_votes)),
         responding={f"n{digit}": voter_id(int(digit)) for digit in alive},
@@ -45,6 +48,8 @@ def facts_of(
         leaving=names(leaving),
         drained=names(drained),
         may_trim=trim,
+        may_shrink_to_one=last_resort,
+        positions={f"n{number}": NodePosition(zone.strip("-")) for number, zone in enumerate(zones, 1)},
     )
 
 
@@ -52,6 +57,10 @@ def result(facts, settings=DEFAULTS, policy=next_change):
     change = policy(facts, settings)
     voters = change.applied_to(facts.voters) if change else facts.voters
     return "".join(sorted(entry.node[1] for entry in voters.voters))
+
+
+def last_resort(listed, alive, leaving, min_votes=1, **options):
+    return facts_of(listed, alive, leaving=leaving, min_votes=min_votes, last_resort=True, **options)
 
 
 CASES = {
@@ -77,6 +86,28 @@ CASES = {
     "a leave keeps the quorum": (facts_of("12345", "123", permanent="45", leaving="1"), "12345"),
     "a trim keeps permanent voters": (facts_of("1234567", "1234567", permanent="7", trim=True), "12347"),
     "a trim removes dead voters first": (facts_of("1234567", "234567", gone_s=0, trim=True), "23456"),
+    "a trim keeps all zones": (facts_of("1234567", "1234567", zones="aaaabbc", trim=True), "12567"),
+    "a crowded zone gives up votes": (facts_of("12345", "12345678", zones="aaaaabbc"), "12678"),
+    "two zones cannot be made safe": (facts_of("12345", "12345678", zones="aaaaabbb"), "12345"),
+    "a safe list is not improved": (facts_of("12345", "1234567", zones="aabbcde"), "12345"),
+    "a spare of unknown zone is no gain": (facts_of("12345", "123456", zones="aaabb-"), "12345"),
+    "zones wait for a missing voter": (facts_of("12345", "12346", zones="aaabbc", gone_s=0), "12345"),
+    "a replacement suits the zones": (facts_of("12345", "1234678", zones="aabbca-c"), "12348"),
+    "any zone is better than no voter": (facts_of("12345", "12346", zones="aabbca"), "12346"),
+    "a second node stays a spare": (facts_of("1", "12", min_votes=1), "1"),
+    "a second permanent node is added": (facts_of("1", "12", min_votes=1, permanent="2"), "12"),
+    "one voter grows to three": (facts_of("1", "123", min_votes=1), "123"),
+    "two voters stay": (facts_of("12", "12", min_votes=1), "12"),
+    "the only vote moves": (facts_of("1", "123", min_votes=1, leaving="1"), "2"),
+    "a leave first waits for a spare": (facts_of("123", "123", min_votes=1, leaving="1"), "123"),
+    "three shrink to one": (last_resort("123", "123", "1"), "2"),
+    "a late spare is still preferred": (last_resort("123", "1234", "1"), "234"),
+    "a minimum of two forbids one voter": (last_resort("123", "123", "1", min_votes=2), "123"),
+    "the last voter responds": (last_resort("123", "13", "1"), "3"),
+    "the last voter is not drained": (last_resort("123", "123", "1", drained="2"), "3"),
+    "the last voter is the permanent one": (last_resort("123", "123", "1", permanent="3"), "3"),
+    "two permanent voters both stay": (last_resort("123", "123", "1", permanent="23"), "123"),
+    "not all can leave": (last_resort("123", "123", "123"), "123"),
 }
 
 
@@ -101,6 +132,8 @@ def settings_of(tmp_path, line):
         ("strike_failed_after_s = 60", facts_of("12345", "123", gone_s=60), "123"),
         ("max_voters = 7", facts_of("123", "12345678"), "1234567"),
         ("tend_every_s = 0", facts_of("1234", "12356", leaving="1"), "2345"),
+        ("tend_every_s = 0", facts_of("12345", "123456", zones="aaabbc"), "12345"),
+        ("tend_every_s = 0", last_resort("12", "12", "1"), "2"),
     ],
 )
 def test_explicit_settings_apply_to_replaceable_voters(tmp_path, line, facts, expected):
@@ -111,6 +144,19 @@ def test_explicit_settings_apply_to_replaceable_voters(tmp_path, line, facts, ex
 def test_an_invalid_max_voters_is_rejected(tmp_path, value):
     with pytest.raises(BadConfiguration, match="whole number from 3 to 100"):
         settings_of(tmp_path, f"max_voters = {value}")
+
+
+@pytest.mark.parametrize("address", ["10.0.{}.{}:7946", "fd00:{}::{}:7946"])
+def test_addresses_choose_the_spare_but_cause_no_change(address):
+    members = [
+        Node(f"n{number}", "alive", True, address.format(subnet, number))
+        for number, subnet in enumerate("1122113", 1)
+    ]
+    positions = positions_of(members)
+    assert result(facts_of("12345", "1234567")._replace(positions=positions)) == "12345"
+    replacing = facts_of("12345", "123467")._replace(positions=positions)
+    assert result(replacing) == "12347"
+    assert result(replacing._replace(unreported=names("7"))) == "12346"
 
 
 def test_a_spare_with_a_copied_ledger_is_not_added():

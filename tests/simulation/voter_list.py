@@ -5,21 +5,32 @@ the second needs a quorum of both lists. The checked properties are:
 
 - N1: the quorum survives if each loss has waited for the readiness check or for `polity leave`.
 - N2: the list settles, at the expected size and with the best possible fault tolerance.
-- N3: a drained voter stays. So does a responding one, unless it is leaving or the first list is trimmed.
-- N4: the list never shrinks below three voters, or to a size at which every voter is needed.
+- N3: a drained voter stays. So does a responding one, unless it is leaving, the first list is trimmed, or
+  fewer zones can then end the quorum.
+- N4: the list never shrinks below three voters, or to a size at which every voter is needed. The exception to
+  N3 and N4 is a single voter that remains when `polity leave` has waited for a spare in vain.
 - N5: after a staged shutdown without spares, any quorum of the original voters can start the site.
+
+`voter_placement.py` has more scenarios and properties.
 """
 
 import random
+import runpy
+import tempfile
+from collections import Counter
 from dataclasses import dataclass, field
+from functools import cache
 from itertools import combinations
+from pathlib import Path
 
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.voter_change import change_for
 from polity_cli.membership import policy, readiness
+from polity_cli.membership.placement import NodePosition
 from polity_cli.membership.policy import Absence, VoterFacts, failures_tolerated, nodes_of
+from tests.support.releases import BEFORE_ZONES, exported
 
 SETTINGS = ReconcileSettings(leave_grace_s=200)
 """A shorter grace period saves simulated time. It is not marked as explicit."""
@@ -36,29 +47,57 @@ def released_policy(facts, settings):
     return None if change.applied_to(facts.voters) == facts.voters else change
 
 
+@cache
+def previous_policy():
+    """Return the policy of 0.5.0, from its source."""
+    with tempfile.TemporaryDirectory() as folder:
+        source = exported(BEFORE_ZONES, Path(folder)) / "polity_cli/membership/policy.py"
+        return runpy.run_path(str(source))["next_change"]
+
+
 @dataclass(eq=False)
 class Machine:
     name: str
     voter: bytes
     is_old: bool
+    """Whether it runs 0.4.0."""
+    is_previous: bool
+    """Whether it runs 0.5.0."""
+    zone: str
+    address: int
     status: str = "alive"
     side: int = 0
     is_leaving: bool = False
+    has_waited_for_spare: bool = False
     has_tag: bool = True
     last_seen: dict = field(default_factory=dict)
     """When this node last saw each other node, or first heard of it."""
+    returned_at: dict = field(default_factory=dict)
+    """When this node, as a voter, last saw each other node come back."""
+
+    @property
+    def policy(self):
+        if self.is_old:
+            return released_policy
+        return previous_policy() if self.is_previous else policy.next_change
 
 
 class World:
-    def __init__(self, rng, size, *, old=0, min_votes=2, automatic=True):
+    def __init__(
+        self, rng, size, *, old=0, previous=0, min_votes=2, automatic=True, zones=(), shows_zones=True
+    ):
         self.rng = rng
         self.now = 0
         self.machines = {}
         self.drained = set()
+        self.permanent = set()
+        self._shows_zones = shows_zones
         self._automatic = automatic
         self._detection_s = rng.randint(1, 7)
         for number in range(size):
-            self.launch(is_old=number < old)
+            self.launch(
+                is_old=number < old, is_previous=number < previous, zone=zones[number] if zones else ""
+            )
         voters = [Enrolled(machine.voter, machine.name) for machine in self.up]
         self.record = first_record(b"a polity", voters, QuorumPercentage(0.5, min_votes))
         self.run(10)
@@ -71,9 +110,17 @@ class World:
     def listed(self):
         return {entry.node for entry in self.record.voters}
 
-    def launch(self, name=None, *, is_old=False):
+    def launch(self, name=None, *, is_old=False, is_previous=False, zone=""):
         name = name or f"i-{self.rng.getrandbits(32):08x}"
-        self.machines[name] = Machine(name, self.rng.randbytes(8), is_old)
+        voter = self.rng.randbytes(8)
+        address = int.from_bytes(zone.encode() + voter[:1])  # each zone has a subnet
+        self.machines[name] = Machine(name, voter, is_old, is_previous, zone, address)
+
+    def critical_zones(self, voters, positions=None):
+        """Return the zones whose loss ends the quorum of these voters, in truth or by `positions`."""
+        counts = Counter((positions or self.machines)[name].zone for name in voters)
+        quorum = self.record.current.rule(len(voters))
+        return {zone for zone, count in counts.items() if zone and len(voters) - count < quorum}
 
     def stop(self, machine):
         machine.status = self.rng.choice(["left", "failed"])
@@ -105,9 +152,13 @@ class World:
         for _ in range(seconds):
             self.now += 1
             up = self.up
-            for machine in up:
-                machine.last_seen.update({other.name: self.now for other in up if other.side == machine.side})
             listed = self.listed
+            for machine in up:
+                visible = [other.name for other in up if other.side == machine.side]
+                for name in visible if machine.name in listed else ():
+                    if self.now - machine.last_seen.get(name, self.now) > self._detection_s:
+                        machine.returned_at[name] = self.now
+                machine.last_seen.update(dict.fromkeys(visible, self.now))
             self.share_memory([machine for machine in up if machine.name in listed and not machine.is_old])
             if active := [machine for machine in up if machine.name in listed or machine.is_old]:
                 self._act(self.rng.choice(active))
@@ -128,18 +179,31 @@ class World:
             self.record = self.record.completed()
             return
         facts = self._facts(machine, responding)
-        change = (released_policy if machine.is_old else policy.next_change)(facts, SETTINGS)
+        change = machine.policy(facts, SETTINGS)
         if change is None:
             return
         target = change.applied_to(facts.voters)
         assert failures_tolerated(target, responding) >= 0, "N1: the new list has no quorum"
+        if not (target.n == 1 and machine.has_waited_for_spare):
+            self._check_removals(machine, facts, target)
+        assert (facts.voters.n, target.n) != (1, 2) or machine.is_previous, "N7: a second voter was added"
+        self.record = self.record.joint_with(target)
+
+    def _check_removals(self, machine, facts, target):
         removed = self.listed - nodes_of(target) - facts.leaving
         assert not removed & self.drained, "N3: a drained voter was removed"
-        assert facts.may_trim or not removed & responding.keys(), "N3: a responding voter was removed"
+        assert not removed & self.permanent, "N3: a permanent voter was removed"
+        if removed & facts.responding.keys() and not facts.may_trim:
+            before = self.critical_zones(self.listed, facts.positions)
+            after = self.critical_zones(nodes_of(target), facts.positions)
+            assert after < before, "N3: a responding voter was removed"
         if target.n < facts.voters.n and not machine.is_old:
             assert target.n >= 3, "N4: fewer than three voters remain"
             assert target.may_fail, "N4: the new list needs every voter"
-        self.record = self.record.joint_with(target)
+
+    def _position(self, machine):
+        is_shown = self._shows_zones and not machine.is_previous
+        return NodePosition(machine.zone if is_shown else "", machine.address)
 
     def _facts(self, observer, responding):
         absent = {}
@@ -155,10 +219,13 @@ class World:
             responding,
             candidates=sorted(name for name in responding if self.machines[name].has_tag),
             absent=absent,
-            replaceable=frozenset(machine.name for machine in known if not machine.is_old),
+            replaceable=frozenset(machine.name for machine in known if not machine.is_old) - self.permanent,
             leaving=frozenset(machine.name for machine in known if machine.is_leaving),
             drained=frozenset(self.drained),
             may_trim=self._automatic and self.record.epoch == 1 and not has_old_agent,
+            may_shrink_to_one=observer.has_waited_for_spare,
+            positions={machine.name: self._position(machine) for machine in known},
+            returned={name: self.now - at for name, at in observer.returned_at.items()},
         )
 
     def leave(self, machines):
@@ -167,6 +234,7 @@ class World:
         for _ in range(90):
             for machine in machines:
                 machine.is_leaving |= self.now >= starts[machine]
+                machine.has_waited_for_spare = self.now >= starts[machine] + 55
                 if machine.is_leaving and machine.status == "alive" and machine.name not in self.listed:
                     if not machine.has_tag:
                         self.stop(machine)
