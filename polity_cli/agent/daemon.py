@@ -199,6 +199,8 @@ class Agent:
         self._settings = new
         self._client.settings = new
         self._maintainer.on_reload(new)
+        if self._tag_keeper is not None:
+            self._tag_keeper.set_zone(new.zone)
         self._apply_log_level()
         has_other_serf = destination(old) != destination(new)
         if has_other_serf or old.roles != new.roles:
@@ -389,6 +391,7 @@ class Agent:
         self._tag_keeper = TagKeeper(
             partial(self._connect_as, node), voter_tags, self._settings.namespace, node
         )
+        self._tag_keeper.set_zone(self._settings.zone)
         start_thread("tags", self._tag_keeper.run, self._stopping)
 
     def _open_voter(self, node: str) -> None:

@@ -20,6 +20,7 @@ from polity_cli.config.http import HttpSettings, http_settings
 from polity_cli.config.notify import NotifySettings, notify_settings
 from polity_cli.config.paths import expanded
 from polity_cli.config.watch import WatchSettings, watch_settings
+from polity_cli.config.zone import check_zone
 from polity_cli.consensus.names import as_seen, composed
 from polity_cli.consensus.voter_change import MOST_VOTERS
 from polity_cli.errors import BadConfiguration, BadInput
@@ -38,6 +39,7 @@ _VARIABLES = {
     "rpc_user": "POLITY_RPC_USER",
     "state_dir": "POLITY_STATE_DIR",
     "namespace": "POLITY_NAMESPACE",
+    "zone": "POLITY_ZONE",
 }
 
 
@@ -78,6 +80,7 @@ class Settings(NamedTuple):
     rpc_user: str | None = None
     notify: NotifySettings | None = None
     log_level: str = DEFAULT_LOG_LEVEL
+    zone: str = ""
 
     def failover_of(self, role: str) -> FailoverPolicy | None:
         """Return the policy in the table [roles.ROLE], or None if the role has no table."""
@@ -96,6 +99,7 @@ def load(
     state_dir: str | None = None,
     namespace: str | None = None,
     config: str | None = None,
+    zone: str | None = None,
     environ: Mapping[str, str] = os.environ,
 ) -> Settings:
     """Return the settings for these options. Raises BadConfiguration and BadInput."""
@@ -104,14 +108,16 @@ def load(
         "rpc_auth_file": rpc_auth_file,
         "state_dir": state_dir,
         "namespace": namespace,
+        "zone": zone,
     }
     path = config_path(config, environ)
     from_file, tables = read_config(path)
-    if "namespace" in from_file:
-        try:
-            check_namespace(from_file["namespace"])
-        except BadInput as error:
-            raise setting_error(path, "namespace", str(error), error.hint) from None
+    for key, check in ("namespace", check_namespace), ("zone", check_zone):
+        if key in from_file:
+            try:
+                check(from_file[key])
+            except BadInput as error:
+                raise setting_error(path, key, str(error), error.hint) from None
     values = {
         key: options.get(key) or variable(environ, name) or from_file.get(key)
         for key, name in _VARIABLES.items()
@@ -132,6 +138,7 @@ def load(
         notify=notify_settings(tables["notify"], path) if "notify" in tables else None,
         roles=failover_policies(tables.get("roles", {}), path),
         log_level=_log_level(from_file.get("log_level", DEFAULT_LOG_LEVEL), path),
+        zone=check_zone(values["zone"] or ""),
     )
 
 

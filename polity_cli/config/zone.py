@@ -10,10 +10,11 @@ _MAX_LENGTH = 63
 
 def check_zone(name: str) -> str:
     """Return `name`, or raise BadInput. An empty name means that the node is in no zone."""
-    if len(name) > _MAX_LENGTH or not re.fullmatch(r"[A-Za-z0-9_.:/-]*", name):
+    if name and (len(name) > _MAX_LENGTH or not re.fullmatch(r"[A-Za-z0-9_.:/-]+", name)):
         shown = name if len(name) <= _MAX_LENGTH else f"{name[:_MAX_LENGTH]}..."
         raise BadInput(
             f"{shown!r} is not a valid zone name",
-            hint=f"use up to {_MAX_LENGTH} letters, digits and -_.:/ as in eu-west-1a",
+            hint=f"use up to {_MAX_LENGTH} letters, digits and -_.:/ as in eu-west-1a. The zone comes from "
+            "--zone, POLITY_ZONE or polity.toml",
         )
     return name

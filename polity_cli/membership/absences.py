@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.config.paths import file_of
-from polity_cli.membership.policy import Absence
+from polity_cli.membership.policy import STEADY_AFTER_S, Absence
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system import files
 from polity_cli.transport.port import Node
@@ -27,7 +27,10 @@ _MAX_CHECK_GAP_S = 300.0
 
 
 class Absences(NamedTuple):
-    """Nodes that have left or failed: name, status, and when that was first seen, in Unix time."""
+    """Nodes that have left or failed: name, status, and when that was first seen, in Unix time.
+
+    A node that has returned stays for `STEADY_AFTER_S`, with the status "alive".
+    """
 
     seen: tuple[tuple[str, str, float], ...] = ()
 
@@ -48,21 +51,28 @@ class Absences(NamedTuple):
     def updated(self, nodes: Iterable[Node], now_s: float) -> "Absences":
         """Return the absences according to the current status of these nodes."""
         before = {(node, status): since for node, status, since in self.seen}
-        gone = [
-            (node.name, node.status)
-            for node in nodes
-            if node.status in (MemberStatus.LEFT, MemberStatus.FAILED)
-        ]
-        # If the clock was set back, an absence restarts now. Otherwise its grace period would last too long.
-        return Absences(
-            tuple(
-                (node, status, min(now_s, before.get((node, status), now_s))) for node, status in sorted(gone)
-            )
-        )
+        known = {node for node, _ in before}
+        seen = []
+        for node in nodes:
+            # If the clock was set back, the time restarts now. Otherwise a grace period would last too long.
+            since = min(now_s, before.get((node.name, node.status), now_s))
+            is_back = node.status == MemberStatus.ALIVE and node.name in known
+            is_gone = node.status in (MemberStatus.LEFT, MemberStatus.FAILED)
+            if is_gone or (is_back and now_s - since < STEADY_AFTER_S):
+                seen.append((node.name, node.status, since))
+        return Absences(tuple(sorted(seen)))
 
     def at(self, now_s: float) -> dict[str, Absence]:
         """Return how long each node has been absent."""
-        return {node: Absence(status, now_s - since) for node, status, since in self.seen}
+        return {
+            node: Absence(status, now_s - since)
+            for node, status, since in self.seen
+            if status != MemberStatus.ALIVE
+        }
+
+    def returned(self, now_s: float) -> dict[str, float]:
+        """Return how long each node that was absent recently has been back."""
+        return {node: now_s - since for node, status, since in self.seen if status == MemberStatus.ALIVE}
 
 
 class VoterMemory:

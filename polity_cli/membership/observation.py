@@ -20,6 +20,7 @@ from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.membership.absences import VoterMemory
+from polity_cli.membership.placement import positions_of
 from polity_cli.membership.policy import Absence, VoterFacts, next_change, nodes_of
 from polity_cli.membership.voters import VoterList
 from polity_cli.serf.member_status import MemberStatus
@@ -32,12 +33,13 @@ def observe(session: Session, electorate: Electorate, state_dir: str, now_s: flo
     members = session.members()
     listed = {entry.node for entry in electorate.voters}
     memory = VoterMemory(state_dir, session.namespace, session.node)
-    absent = memory.absences(members, listed, now_s).at(now_s)
+    absences = memory.absences(members, listed, now_s)
     own = own_voter.identity(session)
     facts = assumed_facts(electorate.goal, members, {session.node: own.voter} if own else {})
-    may_change = (listed & absent.keys()) | (set(facts.candidates) - listed)
+    may_change = listed.union(facts.candidates)
     return facts._replace(
-        absent=absent,
+        absent=absences.at(now_s),
+        returned=absences.returned(now_s),
         replaceable=memory.replaceable(members, listed),
         drained=frozenset(node for node in may_change if seems_drained(session, node)),
         may_trim=electorate.epoch == 1 and is_automatic(electorate.polity),
@@ -68,6 +70,7 @@ def assumed_facts(voters: VoterSet, members: Collection[Node], known_ids: dict[s
         candidates=sorted(node.name for node in alive if node.votes or node.auto),
         absent={},
         leaving=frozenset(node.name for node in members if node.is_leaving),
+        positions=positions_of(members),
     )
 
 
@@ -113,8 +116,8 @@ def _with_reports(session: Session, facts: VoterFacts, deadline: Deadline) -> Vo
     unusable = {node for node, report in reports.items() if report.disk_fault or report.shutdown} & spares
     candidates = [node for node in facts.candidates if node not in unusable]
     return facts._replace(
-        # A spare without a report is tried last. It may still respond through Serf.
-        candidates=sorted(candidates, key=lambda node: node not in reports),
+        candidates=candidates,
+        unreported=frozenset(candidates).difference(reports),
         leaving=facts.leaving | {node for node, report in reports.items() if report.is_leaving},
         may_trim=facts.may_trim and all(report.keeps_spares for report in reports.values()),
     )

@@ -18,6 +18,7 @@ from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.transport.endpoint import Endpoint, events_tag, tag_name
 from polity_cli.transport.serf_queries import VOTER_TAG
+from polity_cli.transport.spares import zone_tag
 
 _CHECK_EVERY_S = 20.0
 """The interval between regular checks of the tags.
@@ -46,6 +47,9 @@ class TagKeeper:
         self._voter_tags = voter_tags
         self._namespace = namespace
         self._direct_tag = tag_name(namespace)
+        self._zone_tag = zone_tag(namespace)
+        self._zone = ""
+        self._zone_refusals = 0
         self._node = node
         self._endpoint: Endpoint | None = None
         self._knows_endpoint = threading.Event()
@@ -57,6 +61,12 @@ class TagKeeper:
         if endpoint != self._endpoint or not self._knows_endpoint.is_set():
             self._endpoint = endpoint
             self._knows_endpoint.set()
+            self.check_soon()
+
+    def set_zone(self, zone: str) -> None:
+        """Set the node's zone, or "" for none. Does not block."""
+        if zone != self._zone:
+            self._zone = zone
             self.check_soon()
 
     def check_soon(self) -> None:
@@ -85,7 +95,7 @@ class TagKeeper:
     def ensure_tags(self, serf: SerfClient) -> None:
         """Make the changes that the node's tags need. Raises SerfError, and BadConfiguration."""
         tags = tags_of(serf, self._node)
-        if changes := self._changes(tags):
+        if changes := self._changes(tags) or self._zone_change(tags):
             # Other agents cannot connect while the tag has an old token.
             replaces_endpoint = self._direct_tag in tags and self._direct_tag in changes
             if os.environ.get("POLITY_JOIN_WAIT") != "0":
@@ -108,7 +118,7 @@ class TagKeeper:
 
     def _apply(self, serf: SerfClient, tags: Mapping[str, str]) -> None:
         changes = self._changes(tags)
-        kept = {name: value for name, value in tags.items() if name not in changes}
+        kept = {name: value for name, value in tags.items() if name not in (*changes, self._zone_tag)}
         if excess := excess_bytes(kept | {name: value for name, value in changes.items() if value}):
             changes = self._voter_tags.changes(tags)
             if not self._refusals or self._direct_tag in tags:
@@ -116,6 +126,7 @@ class TagKeeper:
             self._log_refusal(
                 f"the tags would exceed {MAX_TAG_BYTES} bytes; shorten the others by {excess} bytes"
             )
+        changes |= self._zone_change({**tags, **changes})
         try:
             if changes:
                 change_tags(serf, changes)
@@ -127,6 +138,22 @@ class TagKeeper:
             self._log_refusal(str(error))
             with suppress(SerfRequestError):
                 serf.tags(delete=[self._direct_tag])
+
+    def _zone_change(self, tags: Mapping[str, str]) -> dict[str, str]:
+        """Return the change that the zone's tag needs. It gets only the room that all other tags leave."""
+        zone = self._zone
+        present = {name: value for name, value in tags.items() if value}
+        if zone and (excess := excess_bytes(present | {self._zone_tag: zone})):
+            self._zone_refusals += 1
+            logger.warning(
+                "this node's zone is ignored, because its Serf tags would exceed %d bytes. Shorten the "
+                "zone's name or the other tags by %d bytes",
+                MAX_TAG_BYTES,
+                excess,
+                extra=occurrence(self._zone_refusals),
+            )
+            zone = ""
+        return {} if present.get(self._zone_tag, "") == zone else {self._zone_tag: zone}
 
     def _log_refusal(self, reason: str) -> None:
         self._refusals += 1
