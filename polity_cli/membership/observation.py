@@ -16,12 +16,14 @@ from polity_cli.client.founding import is_automatic
 from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.session import Session
 from polity_cli.config.settings import ReconcileSettings
+from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.electorate import Electorate, VoterSet
+from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.placement import positions_of
-from polity_cli.membership.policy import Absence, VoterFacts, next_change, nodes_of
+from polity_cli.membership.policy import ROLLING_REBOOT, Absence, VoterFacts, next_change, nodes_of
 from polity_cli.membership.voters import VoterList
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
@@ -37,13 +39,15 @@ def observe(session: Session, electorate: Electorate, state_dir: str, now_s: flo
     own = own_voter.identity(session)
     facts = assumed_facts(electorate.goal, members, {session.node: own.voter} if own else {})
     may_change = listed.union(facts.candidates)
-    return facts._replace(
+    facts = facts._replace(
         absent=absences.at(now_s),
         returned=absences.returned(now_s),
         replaceable=memory.replaceable(members, listed),
         drained=frozenset(node for node in may_change if seems_drained(session, node)),
         may_trim=electorate.epoch == 1 and is_automatic(electorate.polity),
     )
+    logs = {node: own_voter.history(session, mark_of(node), 1) for node in facts.drained & listed}
+    return facts._replace(rebooting=frozenset(node for node in logs if _is_rolling_reboot(logs[node])))
 
 
 def ask_about_unknown_voters(session: Session, state_dir: str) -> None:
@@ -99,7 +103,7 @@ def verified_change(
         checked |= unchecked
         for node in sorted(unchecked):
             if is_drained(session, node, deadline):
-                facts = facts._replace(drained=facts.drained | {node})
+                facts = _with_drain(session, facts, node, deadline)
             elif node in added and node not in responding:
                 facts = _with_identity(session, facts, node, voter_list.electorate, deadline)
             elif node not in facts.replaceable and _is_departure_in_doubt(session, node, facts.absent[node]):
@@ -121,6 +125,22 @@ def _with_reports(session: Session, facts: VoterFacts, deadline: Deadline) -> Vo
         leaving=facts.leaving | {node for node, report in reports.items() if report.is_leaving},
         may_trim=facts.may_trim and all(report.keeps_spares for report in reports.values()),
     )
+
+
+def _with_drain(session: Session, facts: VoterFacts, node: str, deadline: Deadline) -> VoterFacts:
+    """Add a drain that a quorum has confirmed. The local log may lack its reason."""
+    facts = facts._replace(drained=facts.drained | {node})
+    if node in nodes_of(facts.voters) & facts.replaceable:
+        mark = mark_of(node)
+        current = session.tenure_of(mark, deadline=deadline)
+        log = session.tenures(mark, current=current, limit=1, fills_gaps=True, deadline=deadline)
+        if _is_rolling_reboot(log):
+            return facts._replace(rebooting=facts.rebooting | {node})
+    return facts
+
+
+def _is_rolling_reboot(drain_log: list[HistoryEntry]) -> bool:
+    return bool(drain_log) and drain_log[0].reason == ROLLING_REBOOT
 
 
 def _with_identity(

@@ -17,7 +17,8 @@ The replaceable nodes of `polity agent --vote` often never come back, so their r
   lets the quorum survive the loss of its zone (`placement.py`).
 
 A drained node is neither added nor removed, unless it is leaving. It may be about to reboot, and other drains
-rely on the current quorum size.
+rely on the current quorum size. But a replaceable voter may have been terminated while it was drained, so
+once it is gone, its drain protects it only for a while.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -35,6 +36,10 @@ REPLACE_AFTER_S = 10.0
 
 It is long enough for Serf to restart, and short enough to finish before a deployment stops the next node.
 """
+DRAINED_GRACE_S = 900.0
+"""How long a drained replaceable voter may be absent if the quorum is not at risk. It allows for a reboot."""
+ROLLING_REBOOT = "rolling-reboot"
+"""The reason of a drain whose node keeps its vote, because the sample `polity-reboot` waits for that vote."""
 STEADY_AFTER_S = 60.0
 """How long a spare must have been back before it replaces a healthy voter.
 
@@ -61,6 +66,8 @@ class VoterFacts(NamedTuple):
     replaceable: frozenset[str] = frozenset()
     leaving: frozenset[str] = frozenset()
     drained: frozenset[str] = frozenset()
+    rebooting: frozenset[str] = frozenset()
+    """The drained voters with the reason ROLLING_REBOOT."""
     may_trim: bool = False
     """Whether the list comes from an automatic bootstrap, and no older agent would undo a removal."""
     may_shrink_to_one: bool = False
@@ -77,6 +84,7 @@ def next_change(facts: VoterFacts, settings: ReconcileSettings) -> VoterChange |
 
     If a quorum of the current voters responds, so does a quorum of the new ones.
     """
+    facts = facts._replace(drained=facts.drained - _lapsed_drains(facts))
     available = _available_candidates(facts)
     unlisted = facts.replaceable - nodes_of(facts.voters)
     spares = {node: voter for node, voter in available.items() if node in unlisted}
@@ -144,6 +152,15 @@ def _follow_members(
     if facts.may_trim:
         voters = _trim(voters, facts, settings.max_voters)
     return voters
+
+
+def _lapsed_drains(facts: VoterFacts) -> set[str]:
+    """Return the drained voters that have been gone for so long that the ordinary rules apply to them."""
+    is_at_risk = failures_tolerated(facts.voters, facts.responding) <= 0
+    limit_s = REPLACE_AFTER_S if is_at_risk else DRAINED_GRACE_S
+    drained = (nodes_of(facts.voters) & facts.replaceable & facts.drained) - facts.rebooting
+    gone = (drained & facts.absent.keys()) - facts.responding.keys()
+    return {node for node in gone if facts.absent[node].seconds >= limit_s}
 
 
 def _available_candidates(facts: VoterFacts) -> dict[str, bytes]:
@@ -230,7 +247,7 @@ def _spread_over_zones(facts: VoterFacts, spares: Mapping[str, bytes]) -> VoterS
 def _shrink_to_one(voters: VoterSet, facts: VoterFacts) -> VoterSet:
     """Keep a single responding voter, if the quorum rule allows that and all the others may be removed."""
     staying = nodes_of(voters) - facts.leaving
-    protected = staying - facts.replaceable
+    protected = (staying - facts.replaceable) | (staying & facts.rebooting)
     able = [
         entry
         for entry in voters.voters

@@ -5,8 +5,9 @@ the second needs a quorum of both lists. The checked properties are:
 
 - N1: the quorum survives if each loss has waited for the readiness check or for `polity leave`.
 - N2: the list settles, at the expected size and with the best possible fault tolerance.
-- N3: a drained voter stays. So does a responding one, unless it is leaving, the first list is trimmed, or
-  fewer zones can then end the quorum.
+- N3: a responding voter stays, unless it is leaving, the first list is trimmed, or fewer zones can then end
+  the quorum. A drained voter that is gone stays for 15 minutes if another may still fail, and in a rolling
+  reboot for ever.
 - N4: the list never shrinks below three voters, or to a size at which every voter is needed. The exception to
   N3 and N4 is a single voter that remains when `polity leave` has waited for a spare in vain.
 - N5: after a staged shutdown without spares, any quorum of the original voters can start the site.
@@ -90,6 +91,7 @@ class World:
         self.now = 0
         self.machines = {}
         self.drained = set()
+        self.rebooting = set()
         self.permanent = set()
         self._shows_zones = shows_zones
         self._automatic = automatic
@@ -191,7 +193,11 @@ class World:
 
     def _check_removals(self, machine, facts, target):
         removed = self.listed - nodes_of(target) - facts.leaving
-        assert not removed & self.drained, "N3: a drained voter was removed"
+        assert not removed & self.rebooting, "N3: a voter was removed in a rolling reboot"
+        is_at_risk = failures_tolerated(facts.voters, facts.responding) == 0
+        for name in removed & self.drained:
+            assert name in facts.absent, "N3: a drained voter was removed"
+            assert is_at_risk or facts.absent[name].seconds >= 900, "N3: a drained voter was removed early"
         assert not removed & self.permanent, "N3: a permanent voter was removed"
         if removed & facts.responding.keys() and not facts.may_trim:
             before = self.critical_zones(self.listed, facts.positions)
@@ -222,6 +228,7 @@ class World:
             replaceable=frozenset(machine.name for machine in known if not machine.is_old) - self.permanent,
             leaving=frozenset(machine.name for machine in known if machine.is_leaving),
             drained=frozenset(self.drained),
+            rebooting=frozenset(self.rebooting),
             may_trim=self._automatic and self.record.epoch == 1 and not has_old_agent,
             may_shrink_to_one=observer.has_waited_for_spare,
             positions={machine.name: self._position(machine) for machine in known},
@@ -275,14 +282,37 @@ def forgotten_voter(rng):
     """A drained voter is terminated, and outlasts every node that has seen its tags."""
     world = World(rng, 5)
     first, *others = world.up
-    world.drained = {first.name}
+    world.drained = world.rebooting = {first.name}
     world.lose(first)
     for machine in others:
         world.launch()
         world.lose(machine)
-    world.drained = set()
+    world.drained = world.rebooting = set()
     world.launch()
     world.check_settled(after_s=40)
+
+
+def terminated_while_drained(rng):
+    """Termination hooks run out of time, so nobody undrains their nodes."""
+    world = World(rng, rng.randint(3, 6), previous=rng.randint(0, 1))
+    for _ in range(rng.randint(1, 3)):
+        machine = world.machines[rng.choice(sorted(world.listed & world.responding().keys()))]
+        world.drained.add(machine.name)
+        world.lose(machine)
+        if len(world.up) < 3 or rng.random() < 0.7:
+            world.launch()
+        world.run(1)
+    world.check_settled(after_s=960 if len(world.up) > 4 else SETTINGS.leave_grace_s + 40)
+
+
+def rolling_reboot(rng):
+    world = World(rng, rng.randint(3, 6))
+    for name in sorted(world.listed):
+        world.drained = world.rebooting = {name}
+        world.lose(world.machines[name])
+        world.run(rng.randint(5, 40))
+        world.machines[name].status = "alive"
+    world.check_settled(after_s=10)
 
 
 def scaling(rng):
@@ -369,6 +399,8 @@ def mixed_versions(rng):
 SCENARIOS = (
     refresh,
     forgotten_voter,
+    terminated_while_drained,
+    rolling_reboot,
     scaling,
     flapping,
     partitions,
