@@ -15,7 +15,16 @@ from polity_cli.errors import BadConfiguration
 from polity_cli.hints import Hint
 from polity_cli.system.text import decoded
 
-_KEYS = ("rpc_addr", "rpc_auth_file", "rpc_user", "state_dir", "namespace", "log_level", "watchdog_device")
+_KEYS = (
+    "rpc_addr",
+    "rpc_auth_file",
+    "rpc_user",
+    "state_dir",
+    "namespace",
+    "zone",
+    "log_level",
+    "watchdog_device",
+)
 _TABLES = ("voters", "direct", "http", "watch", "notify", "roles")
 _VOTERS_KEYS = ("tend_every_s", "leave_grace_s", "strike_failed_after_s", "max_voters")
 

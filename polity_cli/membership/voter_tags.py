@@ -11,7 +11,7 @@ from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 from polity_cli.transport.endpoint import tag_name
 from polity_cli.transport.port import LEAVING
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
-from polity_cli.transport.spares import NO_CLUSTER, auto_tag, cluster_label
+from polity_cli.transport.spares import NO_CLUSTER, auto_tag, cluster_label, zone_tag
 from polity_cli.voter.ledger import ledger_path
 
 
@@ -58,8 +58,9 @@ class VoterTags:
         return {name: value for name, value in wanted.items() if tags.get(name, "") != value}
 
     def _excess_bytes(self, tags: Mapping[str, str], wanted: Mapping[str, str]) -> int:
-        """Return the excess without the agent's endpoint, which `TagKeeper` drops if it does not fit."""
-        omitted = {tag_name(self._settings.namespace), *(name for name in wanted if not wanted[name])}
+        """Return the excess without the endpoint and the zone, which `TagKeeper` drops to make room."""
+        namespace = self._settings.namespace
+        omitted = {tag_name(namespace), zone_tag(namespace), *(name for name in wanted if not wanted[name])}
         return excess_bytes(
             {name: value for name, value in {**tags, **wanted}.items() if name not in omitted}
         )

@@ -46,6 +46,7 @@ Command line options override environment variables, which override the configur
 | `POLITY_RPC_USER` | | `rpc_user` |
 | `POLITY_STATE_DIR` | `--state-dir` | `state_dir` |
 | `POLITY_NAMESPACE` | `--namespace` | `namespace` |
+| `POLITY_ZONE` | `polity agent --zone` | `zone` |
 | `POLITY_TEND` | | `tend_every_s` |
 | `POLITY_JOIN_WAIT` | | set to 0 if no node has a `member-join` handler, so that agents set tags at once |
 | `POLITY_LOG_LEVEL` | | `log_level`, also for `polity run`, other commands and the hook |
@@ -78,6 +79,10 @@ TABLES = {
                 "Selects one of [several polity clusters](cluster.md#namespaces) that "
                 "share a Serf cluster. Use up to 32 letters, digits and `-_.`, and the same value on every "
                 "node."
+            ),
+            "zone": (
+                "This node's availability zone or rack, so that the agents can [spread the "
+                "voters](../guides/autoscaling.md#zones). Use up to 63 letters, digits and `-_.:/`."
             ),
             "log_level": (
                 "The log level of `polity agent` and the service supervisors: `debug`, `info`, `warning` or "

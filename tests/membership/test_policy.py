@@ -208,6 +208,18 @@ def test_the_cluster_is_ready_only_if_any_node_may_be_lost():
     assert "changing" in why_not_ready(record.joint_with(voter_set(1, 2, 4)), facts.responding, ())
 
 
+def test_a_spare_that_was_absent_gets_a_healthy_voters_place_only_after_a_minute(tmp_path):
+    def voters_at(now_s, status="alive"):
+        memory = VoterMemory(str(tmp_path), "polity", "n1")
+        absences = memory.absences([Node("n6", status, True)], [], now_s)
+        assert ("n6" in absences.at(now_s)) == (status != "alive")
+        return result(facts_of("12345", "123456", zones="aaabbc")._replace(returned=absences.returned(now_s)))
+
+    assert voters_at(0) == "12456"
+    voters_at(10, "failed")
+    assert [voters_at(now_s) for now_s in (20, 79, 80, 81)] == ["12345", "12345", "12456", "12456"]
+
+
 def test_a_voter_stays_replaceable_until_it_is_seen_as_permanent(tmp_path):
     def replaceable(*members):
         return VoterMemory(str(tmp_path), "polity", "n1").replaceable(members, ["n2", "n3"])

@@ -18,7 +18,7 @@ def _no_join_window(monkeypatch):
     monkeypatch.setenv("POLITY_JOIN_WAIT", "0")
 
 
-def calls_for(present, *, endpoint=OWN, voter_tags=(), refusal="", checks=1):
+def calls_for(present, *, endpoint=OWN, voter_tags=(), zone="", refusal="", checks=1):
     """Return the tags that each call to Serf sets and deletes."""
     calls = []
 
@@ -30,6 +30,7 @@ def calls_for(present, *, endpoint=OWN, voter_tags=(), refusal="", checks=1):
     serf = SimpleNamespace(members_filtered=lambda name: [SimpleNamespace(tags=present)], tags=tags)
     keeper = TagKeeper(None, SimpleNamespace(changes=lambda tags: dict(voter_tags)), "polity", "n1")
     keeper.publish(endpoint)
+    keeper.set_zone(zone)
     for _ in range(checks):
         keeper.ensure_tags(serf)
     return calls
@@ -69,3 +70,17 @@ def test_a_tag_that_spreads_slowly_is_not_an_error(caplog):
 def test_an_endpoint_that_does_not_fit_is_left_out(caplog):
     assert calls_for({"many": "x" * 477}, voter_tags=VOTER) == [(VOTER, [TAG])]
     assert "shorten the others by 19 bytes" in caplog.text
+
+
+def test_the_zone_is_set_with_the_other_tags_and_deleted_when_it_is_unset():
+    tags = {TAG: str(OWN), "polity-zone": "a"}
+    assert calls_for({}, zone="a") == [(tags, [])]
+    assert calls_for(tags, zone="a") == []
+    assert calls_for(tags) == [({}, ["polity-zone"])]
+
+
+def test_the_zone_makes_room_for_the_endpoint():
+    zone = "z" * 60
+    others = {"many": "x" * 420}
+    assert calls_for(others | {"polity-zone": zone}, zone=zone) == [({TAG: str(OWN)}, ["polity-zone"])]
+    assert calls_for(others | {TAG: str(OWN)}, zone=zone) == []

@@ -1,0 +1,38 @@
+"""What `polity doctor` reports about the zones of five voters."""
+
+import pytest
+
+from polity_cli.doctor.finding import OK, WARN
+from polity_cli.doctor.zones import check_zones
+from polity_cli.transport.port import Node
+from tests.simulator.cluster import voter_set
+
+
+def findings(zones, answering="12345", auto="new"):
+    members = [
+        Node(f"n{number}", "alive", True, auto=auto, zone=zone.strip("-"))
+        for number, zone in enumerate(zones, 1)
+    ]
+    return list(check_zones(voter_set(1, 2, 3, 4, 5), members, [f"n{digit}" for digit in answering]))
+
+
+def test_a_cluster_without_zones_gets_no_finding():
+    assert findings("------") == []
+
+
+@pytest.mark.parametrize(
+    ("arguments", "level", "text", "advice"),
+    [
+        (["aabbc"], OK, "survives", ""),
+        (["aaabbb"], WARN, "zone a would end the quorum: it has 3 voters (n1, n2, n3)", "add nodes"),
+        (["aaabbc"], WARN, "zone a", "the agents move votes"),
+        (["aaabbc", "12345", ""], WARN, "zone a", "permanent voters"),
+        (["aabbc", "1235"], WARN, "zone a", "unreachable voters"),
+        (["aab--"], WARN, "n4, n5", "--zone"),
+    ],
+)
+def test_each_layout_gets_suitable_advice(arguments, level, text, advice):
+    (finding,) = findings(*arguments)
+    assert finding.level == level
+    assert text in finding.text
+    assert advice in finding.advice
