@@ -15,7 +15,7 @@ SHORTEST_LEASE_S = 3
 systemd's timers may be a quarter of a second late, and killing a service needs a shell and `systemctl`.
 """
 SHUTDOWN_STOP_S = 600.0
-"""The stop timeout during a system shutdown, for a unit that has none of its own."""
+"""The stop timeout of a unit that has none, during a system shutdown or after another unit has failed."""
 FAILED_STOP_S = 60.0
 """The stop timeout of a unit that has none and may itself have failed, unless --stop-timeout is given."""
 

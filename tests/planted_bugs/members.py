@@ -145,6 +145,21 @@ def a_crash_shortens_the_stop_of_every_unit(patch):
     patch.setattr(working, "_failed_units", lambda *_: frozenset())
 
 
+@bug(StopRuns(stops.draw_hang_behind_a_crash(0), "K8"))
+def a_hung_server_may_stop_for_ever_after_a_crash(patch):
+    shipped = ending._default_timeout_s
+
+    def unlimited(state, facts):
+        return inf if state.stopping.failed_units else shipped(state, facts)
+
+    patch.setattr(ending, "_default_timeout_s", unlimited)
+
+
+@bug(StopRuns(stops.draw_crash_during_a_planned_stop(1), "K2"))
+def a_crash_limits_a_planned_stop(patch):
+    patch.setattr("polity_cli.units.members.snapshot.UnitSnapshot.has_planned_stop", False)
+
+
 @bug(StopRuns(stops.draw_shared_failure(0), "K1"))
 def only_the_first_unit_to_exit_counts_as_failed(patch):
     patch.setattr(working, "_failed_units", lambda unit, *_: frozenset({unit}))

@@ -18,6 +18,7 @@ def test_each_sentence_has_a_line_of_its_own(tmp_path):
     ("limit", "options", "expected"),
     [
         ("infinity", ["--fence=manual"], "kills db.service if it has not stopped within 60 s"),
+        ("infinity", ["--fence=manual"], "after a failure of another unit, the limit is 10 minutes"),
         ("1h", ["--fence=manual"], "could wait 1h. To limit all stops, add an option such as --stop-timeout"),
         ("1min 30s", ["--fence=manual"], "in a planned stop"),
         ("1h", ["--stop-timeout=300"], "in a planned stop"),

@@ -5,7 +5,7 @@ from math import inf
 
 from polity_cli.run.job import Bounds
 from polity_cli.system.systemd import State, seconds_in
-from polity_cli.units.definition import FAILED_STOP_S, Definition
+from polity_cli.units.definition import FAILED_STOP_S, SHUTDOWN_STOP_S, Definition
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.states import has_no_stop_timeout
@@ -39,7 +39,8 @@ def _describe_limits_after_failure(definition: Definition, states: Mapping[str, 
         if has_no_stop_timeout(state):
             yield (
                 f"after a failure of {unit}, its disk or the health check, "
-                f"polity kills {unit} if it has not stopped within {FAILED_STOP_S:g} s"
+                f"polity kills {unit} if it has not stopped within {FAILED_STOP_S:g} s; "
+                f"after a failure of another unit, the limit is {SHUTDOWN_STOP_S / 60:g} minutes"
             )
         elif seconds_in(limit) > _LONG_STOP_S:
             yield (

@@ -1,12 +1,13 @@
 """Simulates services that must stop, or must stay stopped. The claims of `managed_services.py` apply too.
 
 K1  a failed service without a stop timeout is replaced about a minute after its stop could begin
-K2  no unit is killed in a planned stop, before its own stop timeout, or for the failure of another unit
+K2  no unit is killed in a planned stop, before its own stop timeout, or soon after another unit's failure
 K3  during a restore or a cold backup, the server starts only if the operator or the job asks for that
 K4  that time does not count towards the duration of the next start
 K5  workers in login sessions do not outlive the start of the service that created them
 K6  the role stays when an operator stops a bound unit, and moves when that unit crashes
 K7  `unpin` warns exactly if it leaves the server down for a job
+K8  after another unit's failure, a hung server is replaced within the time limit of a shutdown
 """
 
 from contextlib import ExitStack
@@ -22,6 +23,7 @@ from polity_cli.run.reporter import Reporter
 from polity_cli.system import clock
 from polity_cli.units import job_lock
 from polity_cli.units.members.states import was_main_killed
+from polity_cli.units.supervisor.rules import ending
 from tests.simulation.runs.managed.deeds import Deed
 from tests.simulation.runs.managed.units import TEXTS, WITH_SESSION, Habits
 from tests.simulation.runs.managed_services import Care, Repair, Script, ServiceSimulation
@@ -40,7 +42,15 @@ _TEXTS = {
     "dependent.service": f"[Unit]\nRequires={SERVER}\nAfter={SERVER}\n[Service]\nTimeoutStopSec=infinity",
 }
 _GROUPS = (("data.mount", SERVER), (SERVER,))
+_CRASHES = (
+    (("data.mount", SERVER, "archive.service"), "archive.service"),
+    (("archive.service", SERVER), "archive.service"),
+    ((SERVER,), "exporter.service"),
+)
+"""Groups, each with a unit other than the server that crashes."""
 _LONGEST_START_S = 15.0
+_SHUTDOWN_STOP_S = 80.0
+"""Replaces the ten minutes, which take long to simulate. The planned stops here last longer."""
 
 
 class Step(Enum):
@@ -158,7 +168,7 @@ class Stops(ServiceSimulation):
 def play(script):
     """Return the finished simulation. Raises Violation."""
     schedule = Schedule(script.seed, script.shape, (), script.incidents, False, None, True, script.rates)
-    with mock.patch.dict(TEXTS, _TEXTS):
+    with mock.patch.dict(TEXTS, _TEXTS), mock.patch.object(ending, "SHUTDOWN_STOP_S", _SHUTDOWN_STOP_S):
         return simulate(script.seed, schedule, partial(Stops, script))
 
 
@@ -200,16 +210,32 @@ def draw_failure(seed):
 
 def draw_crash_of_another_unit(seed):
     """The healthy server saves its data after the crash of a later, an earlier or a bound unit."""
-    units, crashed = [
-        (("data.mount", SERVER, "archive.service"), "archive.service"),
-        (("archive.service", SERVER), "archive.service"),
-        ((SERVER,), "exporter.service"),
-    ][seed % 3]
+    units, crashed = _CRASHES[seed % 3]
     incidents = [
         *(_at(8, Step.SLOW_STOP, SERVER, 70), _at(9, Deed.CRASH, crashed)),
         *(_at(88, Expect.NO_KILL, SERVER), _at(89, Expect.SERVER_ON, "K2", node="n1")),
     ]
     return _script(seed, incidents, units=units)
+
+
+def draw_hang_behind_a_crash(seed):
+    """The server hangs, and the only sign is the crash of a later, an earlier or a bound unit."""
+    units, crashed = _CRASHES[seed % 3]
+    incidents = [
+        *(_at(8, Step.SLOW_STOP, SERVER, inf), _at(9, Deed.CRASH, crashed)),
+        _at(22 + _SHUTDOWN_STOP_S, Expect.SERVER_ON, "K8", node="n1"),
+    ]
+    return _script(seed, incidents, units=units)
+
+
+def draw_crash_during_a_planned_stop(seed):
+    """Another unit crashes while the server saves its data for `systemctl stop`, `restart` or a recall."""
+    stop = [(Deed.STOP, SERVER), (Deed.RESTART, SERVER), (Kind.RECALL,)][seed % 3]
+    incidents = [
+        *(_at(8, Step.SLOW_STOP, SERVER, 90), _at(9, *stop)),
+        *(_at(14, Deed.CRASH, "archive.service"), _at(108, Expect.NO_KILL, SERVER)),
+    ]
+    return _script(seed, incidents, units=("archive.service", SERVER))
 
 
 def draw_shared_failure(seed):
@@ -233,7 +259,7 @@ def draw_crash_of_a_needed_unit(seed):
 
 
 def draw_planned_stop(seed):
-    incidents = [_at(8, Step.SLOW_STOP, SERVER, 70), _at(9, Kind.RECALL), _at(90, Expect.NO_KILL, SERVER)]
+    incidents = [_at(8, Step.SLOW_STOP, SERVER, 85), _at(9, Kind.RECALL), _at(105, Expect.NO_KILL, SERVER)]
     return _script(seed, incidents)
 
 

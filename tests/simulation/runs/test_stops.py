@@ -1,4 +1,4 @@
-"""Simulated service stops keep the invariants K1 to K6 of `stops.py`."""
+"""Simulated service stops keep the invariants K1 to K8 of `stops.py`."""
 
 import pytest
 
@@ -15,6 +15,8 @@ SEEDS = [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in (0, 2, 3
     [
         stops.draw_failure,
         stops.draw_crash_of_another_unit,
+        stops.draw_hang_behind_a_crash,
+        stops.draw_crash_during_a_planned_stop,
         stops.draw_shared_failure,
         stops.draw_crash_of_a_needed_unit,
         stops.draw_planned_stop,

@@ -47,7 +47,7 @@ class Stopping(NamedTuple):
     """Whether to release the work lock even if it is pinned. Otherwise a pinned lock is kept."""
     is_for_order: bool = False
     is_planned: bool = False
-    """Whether the health checks failed during a `systemctl stop` or `systemctl restart`."""
+    """Whether a unit or the health checks failed during a `systemctl stop` or `systemctl restart`."""
     failed_units: frozenset[str] = frozenset()
     """The units to which a failure is confined. If this is empty, any of them may have failed."""
 

@@ -97,6 +97,7 @@ def stop_work(
     uses_unit_timeouts = keeps_pin or not facts.definition.is_plain
     was_steady = facts.members.now_s >= state.readiness.up_since_s + STEADY_S
     snapshot = facts.members.snapshot
+    has_planned_stop = snapshot is not None and snapshot.has_planned_stop
     has_only_follower_failed = bool(failed_units) and failed_units.isdisjoint(facts.definition.units)
     stopping = Stopping(
         ended,
@@ -107,7 +108,7 @@ def stop_work(
         is_excused=was_steady or bool(facts.eligibility_problem and facts.eligibility_problem.is_excused),
         ends_work=not keeps_pin,
         is_for_order=ended == FOR_NEW_DEFINITION,
-        is_planned=bool(facts.role.unhealthy) and snapshot is not None and snapshot.has_planned_stop,
+        is_planned=bool(facts.role.unhealthy or failed_units) and has_planned_stop,
         failed_units=failed_units,
     )
     progress = (
@@ -226,8 +227,9 @@ def _default_timeout_s(state: RuleState, facts: Facts) -> float:
     """Return the stop timeout for units without one. A failed server may never manage to shut down."""
     if facts.definition.stop_timeout_s is not None:
         return inf
-    if state.stopping.ended.unhealthy and not (state.stopping.is_planned or state.stopping.failed_units):
-        return FAILED_STOP_S
+    if state.stopping.ended.unhealthy and not state.stopping.is_planned:
+        # A unit that has not failed may be saving its data, or it may hang and have caused the crash.
+        return SHUTDOWN_STOP_S if state.stopping.failed_units else FAILED_STOP_S
     return SHUTDOWN_STOP_S if facts.shutdown is ShutdownNotice.NODE else inf
 
 
