@@ -23,6 +23,7 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.errors import LedgerError, PolityError, SerfError, SerfUnreachable
 from polity_cli.jobs.inventory import added_jobs
 from polity_cli.jobs.output import output_topics
+from polity_cli.membership.bootstrapper import Bootstrapper
 from polity_cli.membership.maintainer import MembershipMaintainer
 from polity_cli.membership.member_watch import watch_members
 from polity_cli.membership.record_follower import RecordFollower
@@ -112,6 +113,7 @@ class Agent:
         self._tag: OwnTag | None = None
         self._sets_voter_tag = sets_voter_tag
         self._expect = expect
+        self._bootstrapper = Bootstrapper(self._client, self._leaving, may_bootstrap=expect > 0)
         self._affiliation: AffiliationReporter | None = None
         self._tag_keeper: TagKeeper | None = None
         self._voter_list = NO_POLITY, 0
@@ -306,6 +308,7 @@ class Agent:
                 self._voter_list_follower.fetch_soon()
             if self._voter_list != (me.polity, me.epoch):
                 self._voter_list = me.polity, me.epoch
+                self._bootstrapper.on_new_voter_list()
                 self._note_new_members()
 
     def _members_changed(self, members: Sequence[Member], joined: Collection[str]) -> None:
@@ -336,6 +339,7 @@ class Agent:
 
     def _note_new_members(self) -> None:
         self._maintainer.on_new_members()
+        self._bootstrapper.on_new_members()
         if self._tag_keeper is not None:
             self._tag_keeper.check_soon()
         if self._exchange is not None:
@@ -424,6 +428,7 @@ class Agent:
         start_thread("members", watch_members, self._connect, self._members_changed, self._stopping)
         start_thread("orphans", keep_releasing, self._client, node, self._stopping)
         start_thread("rejoin", self._maintainer.reconnect_absent_voters)
+        start_thread("bootstrap", self._bootstrapper.run)
         start_thread("record", self._voter_list_follower.run)
 
     def _set_is_voter(self, votes: bool) -> None:

@@ -14,6 +14,7 @@ from time import monotonic, time
 from typing import NamedTuple
 
 from polity_cli.client.backlog import Backlog
+from polity_cli.client.stale_nodes import StaleNodes, in_other_clusters
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import survey
 from polity_cli.consensus.ballot import ID_BYTES, round_of_time
@@ -69,12 +70,12 @@ class Waiting(NamedTuple):
 
 
 def multiple_clusters_error(
-    mine: bytes, cluster_id_by_node: Mapping[str, bytes], warning: str = ""
+    mine: bytes, cluster_id_by_node: Mapping[str, bytes], warning: str = "", stale_node: str | None = None
 ) -> TwoPolities:
     """Return the error for several polity clusters that share one Serf cluster.
 
     `mine` is the ID of the cluster that the request was for. `cluster_id_by_node` covers the nodes that
-    replied.
+    replied. `stale_node` is the local node's name, if only its own ledger causes the error.
     """
 
     def describe(polity: bytes) -> str:
@@ -82,12 +83,20 @@ def multiple_clusters_error(
         return f"{', '.join(nodes) or 'no node that answered'} in {polity.hex()}"
 
     others = sorted(set(cluster_id_by_node.values()) - {mine, m.NO_POLITY})
+    advice = (
+        "disconnect the clusters, or give one of them a different namespace. To keep only one, run `polity "
+        "dissolve` on each node of the other, and then `polity voters sync` in the one you keep. If you have "
+        "used `polity voters rescue`, keep the rescued cluster"
+    )
+    if stale_node is not None:
+        advice = (
+            f"{stale_node} has the ledger of a cluster without a quorum, and the other cluster works. To "
+            f"join that one, run `polity dissolve` on {stale_node}"
+        )
     return TwoPolities(
         f"{'two' if len(others) == 1 else len(others) + 1} separate polity clusters are connected through "
         f"Serf: {describe(mine)}, which received this request; {'; '.join(map(describe, others))}",
-        hint=f"{warning}disconnect the clusters, or give one of them a different namespace. To keep only "
-        "one, run `polity dissolve` on each node of the other, and then `polity voters sync` in the "
-        "one you keep. If you have used `polity voters rescue`, keep the rescued cluster",
+        hint=warning + advice,
     )
 
 
@@ -115,8 +124,9 @@ class Broadcaster:
 
     `electorate` is the newest voter list that the last operation saw. `cluster_id_by_node` covers the nodes
     that replied to the current operation. A reply from another cluster raises TwoPolities, unless
-    `ignores_other_polities` is set. `voter_ids` has the voter ID in each of those replies. `recipients` are
-    the nodes of every voter list that the current operation has used or proposed.
+    `ignores_other_polities` is set or `stale_nodes` finds the node stale. `voter_ids` has the voter ID in
+    each of those replies. `recipients` are the nodes of every voter list that the current operation has used
+    or proposed.
     """
 
     def __init__(
@@ -136,6 +146,7 @@ class Broadcaster:
         self.recipients: set[str] = set()
         self.electorate: Electorate | None = None
         self.ignores_other_polities = False
+        self.stale_nodes: StaleNodes | None = None
         self.base_pace = RetryTiming()
         """The delays of an operation while nothing is known about the speed of the voters."""
         self.backlog: Backlog | None = None
@@ -219,7 +230,7 @@ class Broadcaster:
             return Step(state)
         self.watch(Replied(*received, state.counts(*received)))
         if isinstance(received.reply, m.Refusal) and received.reply.reason == m.OTHER_POLITY:
-            self.check_cluster_ids(polity, warning(_may_take_effect(machine, state)))
+            self._raise_on_conflict(polity, warning(_may_take_effect(machine, state)))
         return machine.on_reply(state, *received, self.clock(), self.rng, electorate_codec)
 
     def _extended_deadline_s(self, deadline: Deadline) -> float:
@@ -299,17 +310,39 @@ class Broadcaster:
         return self.base_pace.for_answers_after(self.network.answer_s)
 
     def check_cluster_ids(self, mine: bytes, warning: str = "") -> None:
-        """Raise TwoPolities if a voter from another cluster has replied to this operation."""
+        """Raise TwoPolities if a voter from another cluster has replied, unless its node is stale."""
         with suppress(SerfError):
             while self.listen(self.clock()) is not None:
                 pass  # answers that have arrived already
-        if self.ignores_other_polities or not set(self.cluster_id_by_node.values()) - {mine, m.NO_POLITY}:
+        self._raise_on_conflict(mine, warning)
+
+    def conflicts(self, mine: bytes, cluster_id_by_node: Mapping[str, bytes]) -> dict[str, bytes]:
+        """Return the nodes of other clusters that are not known to be stale, with their cluster IDs."""
+        others = in_other_clusters(mine, cluster_id_by_node)
+        if others and self.stale_nodes is not None:
+            with suppress(SerfError):
+                return self.stale_nodes.conflicts(mine, others, self.network.members())
+        return others
+
+    def conflict_error(
+        self, mine: bytes, cluster_id_by_node: Mapping[str, bytes], warning: str = ""
+    ) -> TwoPolities:
+        """Like `multiple_clusters_error`, but find out whether the local node is the stale one."""
+        stale_node = None
+        with suppress(SerfError):
+            if self.stale_nodes is not None and self.stale_nodes.is_own_node_stale(cluster_id_by_node):
+                stale_node = self.stale_nodes.node
+        return multiple_clusters_error(mine, cluster_id_by_node, warning, stale_node)
+
+    def _raise_on_conflict(self, mine: bytes, warning: str) -> None:
+        """Unless this raises, it leaves the waiting replies to the operation."""
+        if self.ignores_other_polities or not (conflicts := self.conflicts(mine, self.cluster_id_by_node)):
             return
         until_s = self.clock() + _COLLECT_REPLIES_S
         with suppress(SerfError):
             while self.clock() < until_s and not self.stop.is_set():
                 self.listen(until_s)
-        raise multiple_clusters_error(mine, self.cluster_id_by_node, warning)
+        raise self.conflict_error(mine, self.cluster_id_by_node | conflicts, warning)
 
 
 def _may_take_effect(machine: Machine[S], state: S) -> bool:

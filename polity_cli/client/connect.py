@@ -182,6 +182,17 @@ class Dialer:
     ) -> Iterator[tuple[str, questions.Body]]:
         return questions.ask(agent, lambda: peers_of(serf, settings.namespace), nodes, message, deadline)
 
+    def send_to_agents(
+        self,
+        settings: Settings,
+        serf: SerfClient,
+        agent: AgentAddress,
+        nodes: Collection[str],
+        message: bytes,
+        deadline: Deadline,
+    ) -> Iterator[tuple[str, bytes]]:
+        return questions.send(agent, lambda: peers_of(serf, settings.namespace), nodes, message, deadline)
+
     def news(self, agent: AgentAddress, node: str) -> News:
         return News(agent, node)
 

@@ -59,6 +59,7 @@ class Connections:
             self.node = holding.node if holding else node_name(self.serf)
             self.agent = dialer.agent(settings, self.node, self.serf)
             self.ask_agents = partial(dialer.ask_agents, settings, self.serf, self.agent)
+            self.send_to_agents = partial(dialer.send_to_agents, settings, self.serf, self.agent)
             self.network = dialer.network(settings, self.serf, self.agent)
             opened.callback(self.network.close)
             # A running agent has already checked that its machine is not a clone, and it may serve containers

@@ -8,13 +8,13 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 
 from polity_cli.client import queries
-from polity_cli.client.broadcast import multiple_clusters_error
+from polity_cli.client.cluster_choice import choose_cluster, may_be_from_stale_node
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.messages import NO_POLITY, AskEnd, Page, RunEnd
+from polity_cli.consensus.messages import AskEnd, Page, RunEnd
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.survey import QUICK_ASKS
-from polity_cli.errors import NoQuorum, SerfError
+from polity_cli.errors import NoQuorum, SerfError, TwoPolities
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.announcements import epoch_notice
@@ -66,14 +66,19 @@ def identify(session: Session, node: str, deadline: Deadline) -> Page | None:
 def newest_electorate(
     session: Session, deadline: Deadline, awaited: Collection[str]
 ) -> tuple[Electorate, dict[str, Page]]:
-    """Return the newest record that any answering voter has, and the answers of a `roll_call`."""
+    """Return the newest record that any answering voter has, and the answers of a `roll_call`.
+
+    Any answer from another cluster comes from a stale node. Raises TwoPolities otherwise.
+    """
     electorate = session.electorate(deadline=deadline)
     pages = roll_call(session, deadline, listed_voters={e.node for e in electorate.voters}, awaited=awaited)
-    if any(page.polity not in (NO_POLITY, electorate.polity) for page in pages.values()):
-        raise multiple_clusters_error(electorate.polity, {node: page.polity for node, page in pages.items()})
+    if conflict := cluster_conflict(session, electorate, pages):
+        raise conflict
     session.records.adopt(electorate)
     newest_page = max(
-        (page for page in pages.values() if page.digest), key=lambda page: page.epoch, default=None
+        (page for page in pages.values() if page.polity == electorate.polity),
+        key=lambda page: page.epoch,
+        default=None,
     )
     if newest_page is not None and newest_page.epoch > electorate.epoch:
         record = queries.learn_record(session.voters, newest_page.digest, deadline=deadline)
@@ -81,6 +86,15 @@ def newest_electorate(
             session.records.adopt(record)
             electorate = record
     return electorate, pages
+
+
+def cluster_conflict(
+    session: Session, electorate: Electorate, pages: Mapping[str, Page]
+) -> TwoPolities | None:
+    """Return the error for answers to a roll call from other clusters, unless those nodes are stale."""
+    cluster_ids = {node: page.polity for node, page in pages.items()}
+    conflicts = session.voters.conflicts(electorate.polity, cluster_ids)
+    return session.voters.conflict_error(electorate.polity, cluster_ids | conflicts) if conflicts else None
 
 
 def fetch_electorate(session: Session, deadline: Deadline) -> None:
@@ -113,6 +127,9 @@ def reread_electorate(session: Session) -> Electorate:
 def ask_for_electorate(session: Session, deadline: Deadline) -> Electorate | None:
     """Fetch the voter list from the voters, ignoring the local copy. Raises NoQuorum."""
     record = queries.learn_electorate(session.voters, deadline=deadline)
+    if record is not None and may_be_from_stale_node(session.voters, record):
+        with suppress(TwoPolities):  # the caller's roll call shows that too
+            record = choose_cluster(session.voters, record)
     if session.records.stored() is None:
         session.records.current = record  # so that the session can tell spares from voters
     return record

@@ -16,7 +16,9 @@ from polity_cli.errors import (
     FoundingRefused,
     NoQuorum,
 )
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire import codec
 
 _AUTOMATIC = bytes.fromhex("a07001")
@@ -67,6 +69,7 @@ def run_founding(
     nodes = tuple(nodes)
     with suppress(AttributeError):  # a process of 0.4.0 sends to every tagged node anyway
         voters.recipients.update(nodes)
+    started_s = voters.clock()
     first = bootstrap.start(nodes, polity, rule, now_s=voters.clock(), rng=voters.rng)
     try:
         outcome = voters.drive(
@@ -84,4 +87,17 @@ def run_founding(
             "an upgrade",
         ) from error
     assert outcome is not None
+    if outcome.verdict is BootstrapVerdict.CLASH and outcome.other is None:
+        # The other attempts cannot finish either while a node is missing.
+        with suppress(AttributeError):  # a process of an earlier version may not record the replies
+            if missing := _missing_nodes(voters, outcome.mine, voters.clock() - started_s):
+                return outcome._replace(verdict=BootstrapVerdict.MISSING, missing=missing)
     return outcome
+
+
+def _missing_nodes(voters: Broadcaster, nodes: Iterable[str], waited_s: float) -> tuple[str, ...]:
+    """Return the `nodes` that are not alive in Serf, or have had time to reply and have not."""
+    present = {node.name for node in voters.network.members() if node.status == MemberStatus.ALIVE}
+    if waited_s >= ANSWER_S:
+        present &= voters.cluster_id_by_node.keys()
+    return tuple(node for node in nodes if node not in present)

@@ -4,7 +4,7 @@ In identifiers, the voter list is the `electorate` or `record`, and a `tenure` i
 holder. A role is *unsettled* if the replies so far do not prove its current tenure.
 """
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from typing import TypeVar
 
 from polity_cli.client.broadcast import Broadcaster, Replied
@@ -331,6 +331,20 @@ def roll_call(
         if enough({*present, *voters.rollbacks.found}):
             break
     return present
+
+
+def is_quorum(electorate: Electorate, pages: Mapping[str, m.Page]) -> bool:
+    """Return whether these answers to a roll call come from a quorum of the listed voters."""
+    return electorate.is_quorum(listed_voters_in(electorate, pages))
+
+
+def listed_voters_in(electorate: Electorate, pages: Mapping[str, m.Page]) -> set[bytes]:
+    """Return the IDs of the listed voters that have given these answers to a roll call."""
+    return {
+        page.voter
+        for node, page in pages.items()
+        if page.polity in (electorate.polity, m.NO_POLITY) and electorate.node_of(page.voter) == node
+    }
 
 
 def _fetch_remaining_pages(

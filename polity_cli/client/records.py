@@ -7,9 +7,10 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from polity_cli.client import queries
-from polity_cli.client.broadcast import Broadcaster, multiple_clusters_error
+from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.cluster_choice import choose_cluster, may_be_from_stale_node
 from polity_cli.client.local import entered_record
-from polity_cli.client.setup_hints import JOIN_HINT, missing_voters_hint
+from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.consensus import epochs
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
@@ -21,8 +22,6 @@ from polity_cli.transport.spares import spares_in
 from polity_cli.voter.handler import handle
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import electorate_codec
-
-_ROLL_CALL_S = 1.0
 
 
 class ElectorateRecords:
@@ -80,7 +79,9 @@ class ElectorateRecords:
                 self._voters, deadline=deadline, unfounded=self._not_bootstrapped
             )
             if fetched is not None:
-                self._check_for_other_clusters(fetched)
+                would_join = self._ledger is not None and self._ledger.me().polity == NO_POLITY
+                if would_join or may_be_from_stale_node(self._voters, fetched):
+                    fetched = choose_cluster(self._voters, fetched)
                 self.current = fetched
                 self._is_fetched = True
         return self.current
@@ -114,7 +115,7 @@ class ElectorateRecords:
                 "found` only for a new cluster",
             )
         if any(node.expects for node in members):
-            return NotFounded("the cluster is not bootstrapped yet", hint=JOIN_HINT)
+            return NotFounded("the cluster is not bootstrapped yet", hint=missing_voters_hint(members))
         if len(answered) == 1:
             return NotFounded(
                 f"no cluster state was found on {answered[0]}, and Serf shows no other voter",
@@ -163,20 +164,3 @@ class ElectorateRecords:
         if newest != asked or self._is_fetched:
             self._is_fetched = False
             self.adopt(newest)
-
-    def _check_for_other_clusters(self, fetched: Electorate) -> None:
-        """Raise TwoPolities if several clusters respond and the local voter belongs to none yet.
-
-        Otherwise the voter would join whichever cluster replies first.
-        """
-        if self._ledger is None or self._ledger.me().polity != NO_POLITY:
-            return
-        members = self._voters.network.members()
-        tagged = {node.name for node in members if node.is_live_voter} - spares_in(members, fetched)
-        # Use a separate timeout, because a roll call that is cut short could miss the other cluster.
-        pages = queries.roll_call(
-            self._voters, deadline=Deadline(_ROLL_CALL_S, self._voters.clock), enough=tagged.issubset
-        )
-        cluster_id_by_node = {name: page.polity for name, page in pages.items()}
-        if set(cluster_id_by_node.values()) - {NO_POLITY, fetched.polity}:
-            raise multiple_clusters_error(fetched.polity, cluster_id_by_node)

@@ -17,6 +17,7 @@ from polity_cli.client.local import entered_record
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
+from polity_cli.client.stale_nodes import StaleNodes
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.paths import file_of
 from polity_cli.consensus.drain_marks import is_reserved
@@ -97,6 +98,7 @@ class Session:
         self._network.choose_nodes = self.records.choose_nodes
         self._network.known_voters = self.records.known_voters
         self._network.is_quorum = self.records.is_quorum
+        voters.stale_nodes = StaleNodes(self.node, partial(_ask_agents, connections), voters.clock)
         if os.path.exists(counts := self.file_of("counts")):
             voters.on_outcome = partial(outcomes.report, counts)
         if holding is not None:
@@ -180,8 +182,7 @@ class Session:
         self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
     ) -> Iterator[tuple[str, Body]]:
         """Yield the answers of these nodes' agents as they arrive (`transport/questions.py`)."""
-        message = question(topic, body | {WITHIN_S: deadline.left_s()})
-        return self.connections.ask_agents(nodes, message, deadline)
+        return _ask_agents(self.connections, nodes, topic, body, deadline)
 
     def ignore_ledger(self) -> None:
         """Ask the other voters in place of this node's ledger, which is out of date."""
@@ -639,6 +640,12 @@ class Session:
             return None
         is_current = (me.polity, me.epoch) == (electorate.polity, electorate.epoch)
         return register if is_current and electorate.node_of(me.voter) == self.node else None
+
+
+def _ask_agents(
+    connections: Connections, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
+) -> Iterator[tuple[str, Body]]:
+    return connections.ask_agents(nodes, question(topic, body | {WITHIN_S: deadline.left_s()}), deadline)
 
 
 def _required_votes_function(quorum_func: Callable[[int], int]) -> Callable[[Electorate], int]:

@@ -16,8 +16,12 @@ def missing_voters_hint(members: Collection[Node]) -> str:
     A single-voter cluster is suggested only if Serf knows no other node, and with a warning: a node that has
     lost both its ledger and its peers looks the same.
     """
-    if any(node.expects for node in members):
+    if any(node.expects and not node.auto for node in members):
         return JOIN_HINT
+    if expected := max((node.expects for node in members), default=0):
+        if sum(node.is_live_voter for node in members) >= expected:
+            return "the agents are bootstrapping it. If that takes long, `polity found` shows the cause"
+        return f"start `polity agent --vote --expect {expected}` on more nodes, until {expected} are up"
     if len(members) > 1:
         return "start `polity agent --vote` on each node that should vote, and try again"
     if not any(node.votes for node in members):

@@ -8,7 +8,9 @@ from contextlib import closing, suppress
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
+from polity_cli.client.founding import known_record
 from polity_cli.client.local import known_roles, node_name, tenure_in, voter_nodes
+from polity_cli.client.session import Session
 from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_option
 from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.consensus.shell import shell_word
@@ -37,6 +39,7 @@ from polity_cli.doctor.stop_order import check_stop_order
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
 from polity_cli.doctor.units import check_units
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
+from polity_cli.membership.unused_ledgers import find_unused_ledgers
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.member_status import MemberStatus
@@ -153,6 +156,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
             findings = list(
                 check_electorate(session, votes, former_names(settings, node), settings.reconcile.max_voters)
             )
+            findings += _check_unused_ledgers(settings, session, members)
             findings += check_notify(settings, session)
             findings += check_agent_version(session)
     yield from findings
@@ -166,6 +170,16 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         client.session() as session,
     ):
         yield from check_holders(session, has_quorum=_has_quorum(findings))
+
+
+def _check_unused_ledgers(
+    settings: Settings, session: Session, members: Sequence[Member]
+) -> Iterator[Finding]:
+    with suppress(LedgerError):  # `check_state_dir` reports an unreadable directory
+        if unused := find_unused_ledgers(
+            settings, [member.name for member in members], known_record(session)
+        ):
+            yield Finding("old ledgers", WARN, unused.text, unused.hint)
 
 
 def _check_tag(settings: Settings, node: str, members: Sequence[Member]) -> Finding:

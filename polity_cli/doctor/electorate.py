@@ -5,18 +5,20 @@ The *electorate* is the voter list, its `epoch` is its version, and its `polity`
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from polity_cli.client.broadcast import multiple_clusters_error
-from polity_cli.client.electorate import ask_for_electorate, roll_call
+from polity_cli.client.electorate import ask_for_electorate, cluster_conflict, roll_call
+from polity_cli.client.existing_cluster import find_existing_cluster
 from polity_cli.client.queries import NOBODY_ANSWERED
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
-from polity_cli.client.setup_hints import JOIN_HINT
+from polity_cli.client.setup_hints import missing_voters_hint
+from polity_cli.client.stale_nodes import describe_stale, in_other_clusters
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.doctor.zones import check_zones
 from polity_cli.errors import PolityError
+from polity_cli.membership.auto_bootstrap import second_cluster_error
 from polity_cli.membership.fault_tolerance import fault_tolerance_hint
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
@@ -66,10 +68,14 @@ def check_electorate(
     is_alone = not any(
         name != node and member_status == MemberStatus.ALIVE for name, member_status in status.items()
     )
+    if electorate is None and (existing := find_existing_cluster(session, Deadline(_TIMEOUT_S))):
+        refusal = second_cluster_error(existing)
+        yield Finding("electorate", FAIL, str(refusal), refusal.hint)
+        return
     if electorate is None:
         advice = "to bootstrap it, run `polity found`"
         if any(member.expects for member in members):
-            advice = JOIN_HINT
+            advice = missing_voters_hint(members)
         elif is_alone:
             advice = (
                 "to use polity on this machine alone, run `polity found --expect 1`. If this node belongs "
@@ -88,6 +94,13 @@ def check_electorate(
     spares = spares_in(members, electorate)
     tagged = {m.name for m in members if m.is_live_voter} - spares
     answers = roll_call(session, Deadline(_TIMEOUT_S))
+    conflict = cluster_conflict(session, electorate, answers)
+    if conflict is None:
+        cluster_ids = {name: page.polity for name, page in answers.items()}
+        for name in sorted(in_other_clusters(electorate.polity, cluster_ids)):
+            yield Finding("polities", WARN, *describe_stale(name))
+            del answers[name]
+            tagged.discard(name)
     has_quorum = _quorum_margin(electorate, answers) >= 0
     rolled_back = session.rolled_back
     reports = read_reports(session, {*answers, node}, roles=())
@@ -113,9 +126,7 @@ def check_electorate(
     if rolled_back:
         yield rollback("set back", rolled_back)
     yield from _check_copies(electorate, node, answers)
-    cluster_ids = {name: page.polity for name, page in answers.items()}
-    if set(cluster_ids.values()) - {NO_POLITY, electorate.polity}:
-        conflict = multiple_clusters_error(electorate.polity, cluster_ids)
+    if conflict is not None:
         yield Finding("polities", FAIL, str(conflict), conflict.hint)
     elif node in answers and (votes or any(e.node == node for e in electorate.voters)):
         yield _check_voter_list_version(electorate, node, answers)
@@ -127,7 +138,7 @@ def check_electorate(
         yield Finding("enrolment", WARN, text, "to undo that, restart the polity agent")
     elif node in spares:
         yield Finding("enrolment", OK, f"{node} is a spare, and gets a vote when one is needed")
-    elif votes and node in answers:
+    elif votes and node in answers and answers[node].polity in (NO_POLITY, electorate.polity):
         yield from _check_is_listed(electorate, node, answers[node].voter, has_quorum, former)
     silent = sorted(tagged - {*answers, *rolled_back})
     if silent:

@@ -53,6 +53,6 @@ def elect_or_found(
         return elect()
     except NotFounded:
         # Imported here, so that ordinary elections do not load code that is needed once per cluster.
-        from polity_cli.membership.founding import found  # noqa: PLC0415
-    found(session, default_rule=default_rule, deadline=deadline, automatic=True)
+        from polity_cli.membership.auto_bootstrap import found_or_join  # noqa: PLC0415
+    found_or_join(session, default_rule=default_rule, deadline=deadline)
     return elect()

@@ -3,7 +3,7 @@
 In identifiers, to `found` a cluster is to bootstrap it, as in the command `polity found`.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from polity_cli.client.founding import found_with, known_record, record_of_others
 from polity_cli.client.session import Session
@@ -43,6 +43,7 @@ def found(
     default_rule: QuorumRule | None = None,
     deadline: Deadline,
     automatic: bool = False,
+    existing: Callable[[], Electorate | None] = lambda: None,
 ) -> tuple[Electorate, bool]:
     """Bootstrap the cluster with all nodes that have the voter tag.
 
@@ -50,6 +51,8 @@ def found(
     default is the minimum of the rule, but at least 3. Without a `rule`, the plan of `polity init` applies,
     or else `default_rule`, or else a plain majority. Raises FoundingRefused, which lists the nodes that do
     not reply or that conflict, and OutcomeUnknown if the bootstrap may still complete later.
+
+    `existing` is called just before the bootstrap. If it returns a voter list, that is the result.
     """
     known = known_record(session)
     if known is not None:
@@ -61,6 +64,8 @@ def found(
         members = _await_voters(session, expect, rule, deadline.within(_AGENT_START_S))
         if set(future_voters(members)) == earlier:
             break
+    if (known := existing()) is not None:
+        return known, False
     candidates = future_voters(members)
     planned = expected_voters(members)
     if rule is None and planned:
@@ -73,7 +78,7 @@ def found(
         )
     # Every candidate takes part, because two bootstraps exclude each other only if their voters overlap.
     names = [node.name for node in candidates]
-    automatic = automatic and not planned and any(node.auto for node in candidates)
+    automatic = automatic and not has_plan(members) and any(node.auto for node in candidates)
     outcome = found_with(session, names, rule, deadline=deadline, automatic=automatic)
     if outcome.verdict is BootstrapVerdict.FOUNDED:
         assert outcome.record is not None
@@ -115,19 +120,6 @@ def _could_bootstrap_twice(members: Iterable[Node]) -> bool:
     return sum(node.status == MemberStatus.ALIVE and not node.votes for node in members) >= MIN_VOTERS
 
 
-def found_if_planned(session: Session, *, deadline: Deadline) -> Electorate | None:
-    """Bootstrap the cluster if the voters that `polity init` expects have joined.
-
-    Returns the voter list if this call created it, and otherwise None.
-    """
-    members = session.members()
-    planned = expected_voters(members)
-    if not planned or len(future_voters(members)) < max(planned, MIN_VOTERS):
-        return None
-    electorate, is_new = found(session, deadline=deadline)
-    return electorate if is_new else None
-
-
 def future_voters(members: Iterable[Node]) -> list[Node]:
     """Return the nodes that a bootstrap includes: those that have the voter tag and have not left Serf."""
     return [
@@ -138,11 +130,16 @@ def future_voters(members: Iterable[Node]) -> list[Node]:
 
 
 def expected_voters(members: Iterable[Node]) -> int:
-    """Return the number of voters that `polity init` has planned, or 0 if no node has run that command.
+    """Return the number of voters that `polity init` or `polity agent --expect` asks for, or 0.
 
     A node that has left may already belong to a cluster, and would not be asked. So its plan does not count.
     """
     return max((node.expects for node in members if node.status != MemberStatus.LEFT), default=0)
+
+
+def has_plan(members: Iterable[Node]) -> bool:
+    """Return whether `polity init` has planned the voters. Their list is then not trimmed."""
+    return expected_voters(node for node in members if not node.auto) > 0
 
 
 def rule_for(voters: int) -> QuorumRule:

@@ -19,7 +19,7 @@ from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import Settings
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfUnreachable
-from polity_cli.membership.founding import found_if_planned
+from polity_cli.membership.auto_bootstrap import found_if_planned
 from polity_cli.membership.observation import ask_about_unknown_voters, observe
 from polity_cli.membership.policy import REPLACE_AFTER_S, failures_tolerated, nodes_of
 from polity_cli.membership.reconcile import is_due, reconcile, try_lock

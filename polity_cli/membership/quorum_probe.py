@@ -8,12 +8,13 @@ from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
 
-from polity_cli.client import queries
 from polity_cli.client.affiliations import PROBE_S
 from polity_cli.client.agent_records import SendToAgents, first_pages, whole_record
 from polity_cli.client.client import Client
+from polity_cli.client.electorate import roll_call
+from polity_cli.client.queries import is_quorum, listed_voters_in
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.messages import NO_POLITY, Page
+from polity_cli.consensus.messages import Page
 from polity_cli.errors import SerfError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
@@ -28,19 +29,6 @@ def hears_quorum(client: Client, node: str, electorate: Electorate) -> bool:
         with suppress(SerfError):
             pages |= _ask_through_serf(client, electorate, pages)
     return is_quorum(electorate, pages)
-
-
-def is_quorum(electorate: Electorate, pages: Mapping[str, Page]) -> bool:
-    """Return whether these answers to a roll call come from a quorum of the listed voters."""
-    return electorate.is_quorum(_voters_in(electorate, pages))
-
-
-def _voters_in(electorate: Electorate, pages: Mapping[str, Page]) -> set[bytes]:
-    return {
-        page.voter
-        for node, page in pages.items()
-        if page.polity in (electorate.polity, NO_POLITY) and electorate.node_of(page.voter) == node
-    }
 
 
 def _ask_directly(
@@ -64,7 +52,6 @@ def _ask_through_serf(client: Client, electorate: Electorate, pages: Mapping[str
     with client.session(limit_s=PROBE_S) as session:
         alive = {node.name for node in session.members() if node.status == MemberStatus.ALIVE}
         silent = [entry for entry in electorate.voters if entry.node in alive and entry.node not in pages]
-        if not electorate.is_quorum(_voters_in(electorate, pages) | {entry.voter for entry in silent}):
+        if not electorate.is_quorum(listed_voters_in(electorate, pages) | {entry.voter for entry in silent}):
             return {}
-        awaited = {entry.node for entry in silent}
-        return queries.roll_call(session.voters, deadline=Deadline(PROBE_S), enough=awaited.issubset)
+        return roll_call(session, Deadline(PROBE_S), listed_voters={entry.node for entry in silent})

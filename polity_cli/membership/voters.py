@@ -13,6 +13,7 @@ from polity_cli.client.electorate import newest_electorate, rolled_back_voters
 from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
+from polity_cli.client.stale_nodes import describe_stale, in_other_clusters
 from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
@@ -69,6 +70,8 @@ class VoterList(NamedTuple):
     voters: tuple[VoterStatus, ...]
     present: tuple[tuple[str, bytes], ...] = ()
     spares: tuple[str, ...] = ()
+    stale: tuple[str, ...] = ()
+    """The nodes of another cluster that are ignored (`client/stale_nodes.py`)."""
     zones: Mapping[str, str] = {}
 
     @property
@@ -142,12 +145,14 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
     Waits longer for the answers of the nodes `awaited`.
     """
     electorate, pages = newest_electorate(session, deadline, awaited)
+    stale = in_other_clusters(electorate.polity, {node: page.polity for node, page in pages.items()}).keys()
+    pages = {node: page for node, page in pages.items() if node not in stale}
     set_back = rolled_back_voters(session)
     members = session.members()
     status = {node.name: node.status for node in members}
     listed = {e.node for e in electorate.voters}
     non_voters = {node.name for node in members if node.auto or not node.votes} - listed
-    spares = sorted(node.name for node in members if node.may_be_spare and node.name not in listed)
+    spares = sorted({node.name for node in members if node.may_be_spare} - listed - stale)
     old, new = electorate.current, electorate.goal
     voters = [
         VoterStatus(
@@ -176,7 +181,15 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
     may_fail = min(voter_set.may_fail for voter_set in electorate.voter_sets)
     zones = {node.name: node.zone for node in members if node.zone}
     return VoterList(
-        electorate, old.q, len(electorate.voters), may_fail, tuple(voters), present, tuple(spares), zones
+        electorate,
+        old.q,
+        len(electorate.voters),
+        may_fail,
+        tuple(voters),
+        present,
+        tuple(spares),
+        tuple(sorted(stale)),
+        zones,
     )
 
 
@@ -211,6 +224,9 @@ def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList)
             )
         if members[name].is_leaving:
             raise Unfit(f"{name} is leaving the cluster", hint="to undo that, restart the polity agent there")
+        if name in voter_list.stale:
+            text, hint = describe_stale(name)
+            raise Unfit(text, hint=hint)
         if name not in present and any(row.set_back and row.node == name for row in voter_list.voters):
             raise Unfit(f"the ledger of {name} was rolled back", hint=rollback_advice([name]))
         if name not in present:

@@ -33,14 +33,14 @@ class AffiliationReporter:
         self._node = node
         self._report_store = report_store
         self._is_replaceable = is_replaceable
-        self._last_probe: tuple[Electorate | None, bool, Deadline] = None, False, Deadline(0)
+        self._last_probe: tuple[Electorate | None, bool, Deadline] = None, False, Deadline(_REUSE_S)
         self._running_work = RunningWork(client.settings, node)
         with suppress(OSError):
             self._running_work.exists()  # finds what a reboot has left, before the agent locks those files
 
     @property
     def topics(self) -> dict[str, Topic]:
-        return {AFFILIATION: Topic(self._answer, reads_disk=True)}
+        return {AFFILIATION: Topic(self._answer, reads_disk=True, is_shared=True)}
 
     def current(self) -> Affiliation:
         """Return the node's state, which can take seconds. Thread-safe. Raises PolityError and OSError."""

@@ -26,6 +26,7 @@ from polity_cli.errors import (
     Unfit,
 )
 from polity_cli.membership import founding, voters
+from polity_cli.membership.auto_bootstrap import found_or_join
 from polity_cli.membership.voters import VoterList
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Ack
@@ -153,7 +154,7 @@ class NodeReadiness:
             if self._is_sole_voter:
                 founding.found(session, expect=1, rule=founding.rule_for(1), deadline=deadline)
             elif expected and len(tagged) >= expected:
-                founding.found(session, deadline=deadline)
+                found_or_join(session, deadline=deadline)
             else:
                 return BootstrapProgress(None, tagged, expected)
         voter_list = voters.voter_list(session, deadline=deadline, awaited=[session.node])

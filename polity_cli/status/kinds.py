@@ -74,6 +74,7 @@ class ProblemKind(StrEnum):
     CLOCK = "clock"
     NO_SPARE = "no_spare"
     NO_WRITES = "no_writes"
+    STALE_NODE = "stale_node"
 
     # Drains and pauses: `maintenance_problems.py`
     LONG_DRAIN = "long_drain"

@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from polity_cli.client.stale_nodes import describe_stale
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem, few
@@ -26,6 +27,7 @@ class VoterHealth(NamedTuple):
     cannot_write: tuple[str, ...] = ()
     silent: tuple[str, ...] = ()
     """The nodes of the voters that did not respond."""
+    stale: tuple[str, ...] = ()
 
 
 def down_nodes(view: View, voters: VoterHealth | None) -> list[str]:
@@ -41,7 +43,10 @@ def down_nodes(view: View, voters: VoterHealth | None) -> list[str]:
 
 
 def evaluate_voters(voters: VoterHealth) -> Iterator[Problem]:
-    """Yield a problem if too few voters can write, or if one more failure would lose the quorum."""
+    """Yield a problem if too few voters can write, or if one more failure would lose the quorum.
+
+    Each stale node gets a warning too.
+    """
     hint = voters.advice or "run `polity voters`"
     if voters.quorum_margin < 0 and voters.cannot_write:
         text = (
@@ -53,6 +58,8 @@ def evaluate_voters(voters: VoterHealth) -> Iterator[Problem]:
         voter = "one more voter" if voters.population > 1 else "the only voter"
         text = f"if {voter} fails, the quorum is lost and all services and jobs stop"
         yield Problem(Level.WARNING, ProblemKind.NO_SPARE, None, text, hint)
+    for node in voters.stale:
+        yield Problem(Level.WARNING, ProblemKind.STALE_NODE, None, *describe_stale(node), node)
 
 
 def evaluate_nodes(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Problem]:

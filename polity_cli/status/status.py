@@ -248,7 +248,12 @@ def _voter_health(voter_list: VoterList) -> VoterHealth:
     unwritable = tuple(row.node for row in voter_list.voters if row.enrolled and row.disk_fault)
     silent = tuple(row.node for row in voter_list.voters if row.enrolled and not row.answers)
     return VoterHealth(
-        voter_list.population, voter_list.quorum_margin, advice_on_voters(voter_list), unwritable, silent
+        voter_list.population,
+        voter_list.quorum_margin,
+        advice_on_voters(voter_list),
+        unwritable,
+        silent,
+        voter_list.stale,
     )
 
 

@@ -29,6 +29,8 @@ class Topic(NamedTuple):
 
     answer: Callable[[Body], Body]
     reads_disk: bool = False
+    is_shared: bool = False
+    """With `reads_disk`: concurrent requests share one call, which gets an empty body, so none is dropped."""
 
 
 def encode(body: Body) -> bytes:

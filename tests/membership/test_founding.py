@@ -6,8 +6,9 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import FoundingRefused
+from polity_cli.membership.auto_bootstrap import found_if_planned
 from polity_cli.membership.first_election import elect_or_found
-from polity_cli.membership.founding import found_if_planned, rule_for
+from polity_cli.membership.founding import rule_for
 from polity_cli.system.clock import Deadline
 from tests.support.sessions import session_on
 

@@ -54,6 +54,7 @@ def all_bugs() -> dict[str, Bug]:
         "ways",
         "heartbeats",
         "holder",
+        "other_clusters",
         "take_over",
         "outside_work",
         "running_work",

@@ -31,6 +31,8 @@ class SimDialer(Dialer):
     def ask_agents(self, settings, serf, agent, nodes, message, deadline):
         return iter(())
 
+    send_to_agents = ask_agents
+
     def in_background(self, name, work):
         work()
 

@@ -5,6 +5,7 @@ Heartbeats have priority: each loop iteration handles all pending heartbeats, bu
 
 import asyncio
 from collections.abc import Callable, Mapping
+from functools import partial
 from math import inf
 from time import monotonic
 
@@ -18,6 +19,8 @@ _MAX_QUEUED = 8
 
 It is well below a connection's window, so that requests stuck on a hung disk cannot block heartbeats.
 """
+_MAX_SHARED_WAIT_S = 10.0
+"""Requests that share a call have no such limit, so they give up on a hung disk after this time."""
 
 
 class TopicDispatcher:
@@ -28,6 +31,7 @@ class TopicDispatcher:
         self._tasks = tasks
         self._worker = Worker("exchange-questions")
         self._turn = asyncio.Lock()
+        self._shared_calls: dict[Topic, Callable[[], Body]] = {}
 
     def answer(self, message: bytes, reply: Callable[[bytes], object]) -> None:
         """Call `reply` once; with empty bytes if there is no answer."""
@@ -44,6 +48,10 @@ class TopicDispatcher:
             topic = self._topics.get(str(body.get("topic")))
             if topic is not None and not topic.reads_disk:
                 answer = _answer_in_time(topic, body, until_s)
+            elif topic is not None and topic.is_shared:
+                call = self._shared_calls.setdefault(topic, partial(topic.answer, {}))
+                async with asyncio.timeout(min(_MAX_SHARED_WAIT_S, until_s - monotonic())):
+                    answer = encode(await self._worker.share(call))
             elif topic is not None and self._worker.unfinished < _MAX_QUEUED:
                 answer = await self._worker.run(_answer_in_time, topic, body, until_s)
         reply(answer if len(answer) <= MAX_BYTES // 2 else b"")

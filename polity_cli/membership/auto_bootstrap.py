@@ -1,0 +1,60 @@
+"""Bootstraps a cluster without `polity found`, but never beside a node that belongs to one."""
+
+from collections.abc import Collection
+from functools import partial
+
+from polity_cli.client.existing_cluster import ExistingCluster, find_existing_cluster, join_cluster
+from polity_cli.client.session import Session
+from polity_cli.client.starting_agents import MIN_VOTERS
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.quorum import QuorumRule
+from polity_cli.errors import FoundingRefused
+from polity_cli.membership.founding import expected_voters, found, future_voters, has_plan
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import Node
+
+
+def found_or_join(
+    session: Session, *, deadline: Deadline, default_rule: QuorumRule | None = None
+) -> tuple[Electorate, bool]:
+    """Like `found`, but first look for a cluster that a non-voter knows."""
+    existing = partial(_join_existing, session, deadline)
+    return found(session, default_rule=default_rule, deadline=deadline, automatic=True, existing=existing)
+
+
+def found_if_planned(session: Session, *, deadline: Deadline) -> Electorate | None:
+    """Bootstrap the cluster if the voters that `polity init` expects have joined.
+
+    Returns the voter list if this call created it, and otherwise None.
+    """
+    members = session.members()
+    if not has_plan(members) or len(future_voters(members)) < max(expected_voters(members), MIN_VOTERS):
+        return None
+    electorate, is_new = found_or_join(session, deadline=deadline)
+    return electorate if is_new else None
+
+
+def are_expected_agents_up(members: Collection[Node]) -> bool:
+    """Return whether as many future voters are alive as the highest --expect asks for."""
+    return 0 < expected_voters(members) <= sum(node.is_live_voter for node in members)
+
+
+def second_cluster_error(existing: ExistingCluster) -> FoundingRefused:
+    """Return the error for a bootstrap that would create a second cluster."""
+    return FoundingRefused(
+        f"no new cluster was bootstrapped, because an existing one is known on {', '.join(existing.nodes)}",
+        hint=f"its voters may only be partitioned; run `polity voters` on {existing.nodes[0]}. If they are "
+        "permanently gone, see `polity voters rescue --help`, or `polity dissolve --help` to start again",
+    )
+
+
+def _join_existing(session: Session, deadline: Deadline) -> Electorate | None:
+    """Join the cluster that the non-voters know, and return its voter list. Raises FoundingRefused."""
+    existing = find_existing_cluster(session, deadline)
+    if existing is None:
+        return None
+    # Permanent voters do not follow a rescue, so they stay free for whatever their operator decides.
+    if existing.record is None or not all(node.auto for node in future_voters(session.members())):
+        raise second_cluster_error(existing)
+    join_cluster(session, existing.record)
+    return existing.record

@@ -1,0 +1,289 @@
+"""Bootstraps, elections and new nodes next to the remains of an older cluster, with the shipped code.
+
+Messages are repeated and delayed. They are also lost, until the round in which an outcome is required.
+
+    F1  with --expect N, no cluster exists before N agents are up
+    F2  then there is one without any election, and it may be trimmed; without --expect, there is none
+    F3  no automatic bootstrap succeeds beside a non-voter that knows a cluster and answers
+    F4  a silent non-voter does not block the first election
+    F5  every candidate's error names the dead node that blocks the bootstrap
+    X1  stale nodes make no election of the working cluster fail, and the voter list reports them
+    X2  a node of another cluster that is permanent or silent, or has a quorum, work or a pin, is an error
+    X3  a command on a stale node fails, with the hint to dissolve that node
+    X4  a new node joins the working cluster, and never a stale node's
+"""
+
+import random
+import tempfile
+from contextlib import ExitStack, closing, suppress
+from functools import partial
+
+import pytest
+
+from polity_cli.client.client import Client
+from polity_cli.client.electorate import fetch_electorate
+from polity_cli.client.founding import is_automatic
+from polity_cli.client.local import entered_record
+from polity_cli.client.session import Session
+from polity_cli.consensus.messages import NO_POLITY, Refusal
+from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.tenure import PINNED
+from polity_cli.consensus.work_locks import lock_of
+from polity_cli.errors import PolityError, TwoPolities
+from polity_cli.membership.bootstrapper import Bootstrapper
+from polity_cli.membership.first_election import elect_or_found
+from polity_cli.membership.voters import answering_voters
+from polity_cli.reports.affiliation import AffiliationReporter
+from polity_cli.reports.store import ReportStore
+from polity_cli.run.run_locks import lock_run
+from polity_cli.system.clock import Deadline
+from polity_cli.transport import questions
+from polity_cli.transport.spares import cluster_label
+from polity_cli.voter import handler, non_voter
+from polity_cli.wire import codec
+from polity_cli.wire.affiliation import AFFILIATION
+from tests.checkers.operation import Violation
+from tests.simulation.runs.process import Process, current
+from tests.simulation.take_over import _ProcessPort, _ProcessStop
+from tests.simulator.cluster import unreliable
+from tests.simulator.electorates import MAJORITY
+from tests.simulator.sessions import SessionCluster
+
+SEEDS = range(24)
+OLD = "n1", "n2", "n3", "n4", "n5"
+NEW = "n6", "n7", "n8"
+LATE = "n9"
+OLD_ID, NEW_ID = b"old-----", b"new-----"
+
+
+class _Fleet(SessionCluster):
+    """Nine nodes with `polity agent --vote`, except for those in `permanent` and `non_voters`.
+
+    Direct connections do not reach the nodes in `closed_ports`.
+    """
+
+    def __init__(self, patch, folder, stack):
+        self.expect = 0
+        self.permanent, self.non_voters, self.closed_ports = set(), set(), set()
+        self.stack = stack
+        super().__init__(9, patch, folder)
+        self.terminate(*self.voters())
+        self._reporters = {}
+        patch.setattr(Client.dialer, "network", lambda _, serf, agent: _ProcessPort(self, serf.node))
+        patch.setattr(Client.dialer, "ask_agents", self._ask_agents)
+        patch.setattr(Client.dialer, "send_to_agents", self._send_to_agents)
+        patch.setattr(questions, "send", self._send_to_agents)
+        patch.setattr(Session, "agent_nodes", lambda _: set(self.voters()))
+
+    def terminate(self, *nodes):
+        self.down.update(nodes)
+        self.status.update(dict.fromkeys(nodes))
+
+    def start(self, *nodes):
+        self.revive(*nodes)
+        for node in nodes:
+            self._reporters[node] = AffiliationReporter(
+                self.client(node), node, ReportStore(), lambda node=node: node not in self.permanent
+            )
+
+    def members(self):
+        return tuple(map(self._with_tags, super().members()))
+
+    def _with_tags(self, node):
+        if node.name in self.non_voters | self.permanent:
+            return node._replace(votes=node.name in self.permanent)
+        record = entered_record(self.ledger(node.name))
+        return node._replace(auto=cluster_label(record), expects=0 if record else self.expect)
+
+    def _answer_that_fits(self, ledger, data):
+        if any(ledger is self.ledger(node) for node in self.non_voters):
+            return non_voter.respond(ledger, *codec.decode_with_serials(data, codec.QUERY_BYTES))
+        return super()._answer_that_fits(ledger, data)
+
+    def _reachable(self, nodes, deadline):
+        yield from sorted(set(nodes) - self.down - self.closed_ports)
+        if any(self.status[node] for node in set(nodes) & (self.down | self.closed_ports)):
+            current().sleep(deadline.left_s())
+
+    def _send_to_agents(self, *arguments):
+        nodes, message, deadline = arguments[-3:]
+        for node in self._reachable(nodes, deadline):
+            yield node, handler.answer(self.ledger(node), message)
+
+    def _ask_agents(self, settings, serf, agent, nodes, message, deadline):
+        for node in self._reachable(nodes, deadline):
+            yield node, self._reporters[node].topics[AFFILIATION].answer({})
+
+    def cluster_ids(self, nodes):
+        return {self.ledger(node).me().polity for node in nodes} - {NO_POLITY}
+
+    def disturb(self, *, loss):
+        self.faults = unreliable(self.chance.choice([0, loss]), 0.1, 0.3, 0.1)
+
+    def run_on(self, nodes, program):
+        """Run a function of a session on these nodes at nearly the same time. Returns results and errors."""
+        results = {}
+
+        def run(node):
+            current().sleep(self.chance.uniform(0, 0.5))
+            try:
+                results[node] = program(self.session(node, _ProcessStop()))
+            except PolityError as error:
+                results[node] = error
+
+        processes = [Process(self, node, node, partial(run, node)) for node in nodes]
+        self.run(self.now_s + 600, done=lambda: all(process.is_over for process in processes))
+        return [results[node] for node in nodes]
+
+
+def _require(condition, text):
+    if not condition:
+        raise Violation(text)
+
+
+def _elect(session):
+    return elect_or_found(session, "report", deadline=Deadline(15)).verdict
+
+
+def _has_one_winner(results):
+    wins = results.count(Verdict.WON) + results.count(Verdict.HELD)
+    return wins == 1 and results.count(Verdict.LOST) == len(results) - 1
+
+
+def _run_agent(fleet, session):
+    bootstrapper = Bootstrapper(fleet.client(session.node), session.stop, may_bootstrap=fleet.expect > 0)
+    end = Deadline(70)
+    while end.left_s():
+        with suppress(PolityError):
+            bootstrapper.check(fleet.session(session.node, session.stop))
+        current().sleep(fleet.chance.uniform(2, 10))
+
+
+def expected_agents(fleet, seed):
+    fleet.expect = (0, 3, 4, 5)[seed % 4]
+    early = OLD[: fleet.expect - 1]
+    fleet.disturb(loss=0.1)
+    fleet.start(*early)
+    fleet.run_on(early, partial(_run_agent, fleet))
+    if not fleet.expect:
+        _require(not fleet.cluster_ids(OLD), "F2: agents without --expect have bootstrapped")
+        return
+    fleet.run_on(early, _elect)
+    _require(not fleet.cluster_ids(OLD), f"F1: {len(early)} of {fleet.expect} agents have bootstrapped")
+    fleet.start(*OLD)
+    fleet.run_on(OLD, partial(_run_agent, fleet))
+    cluster_ids = fleet.cluster_ids(OLD)
+    _require(len(cluster_ids) == 1, f"F2: the agents have bootstrapped {len(cluster_ids)} clusters")
+    _require(is_automatic(*cluster_ids), "F2: the first voter list will not be trimmed")
+    fleet.kill("n1")
+    fleet.disturb(loss=0)
+    _require(_has_one_winner(fleet.run_on(OLD[1:], _elect)), "F2: the election after a failure has failed")
+
+
+def replacements(fleet, seed):
+    """Three new voters start beside two non-voters, of which n5 knows a cluster."""
+    case = ("answers", "closed port", "permanent", "silent")[seed % 4]
+    fleet.non_voters = {"n4", "n5"}
+    fleet.enter(fleet.record_of(OLD[:3], OLD_ID, MAJORITY), "n5")
+    fleet.start("n4", "n5", *NEW)
+    fleet.disturb(loss=0)
+    if case == "silent":
+        fleet.down.add("n5")
+        _require(_has_one_winner(fleet.run_on(NEW, _elect)), "F4: a silent agent has blocked the election")
+        return
+    fleet.closed_ports = {"n5"} if case == "closed port" else set()
+    fleet.permanent = set(NEW) if case == "permanent" else set()
+    fleet.expect = fleet.chance.choice([0, 3])
+    fleet.run_on(NEW, partial(_run_agent, fleet))
+    fleet.run_on(NEW, _elect)
+    expected = {OLD_ID} if case == "answers" else set()
+    _require(fleet.cluster_ids(NEW) == expected, f"F3: {case}: the new nodes are in {fleet.cluster_ids(NEW)}")
+
+
+def dead_node(fleet, seed):
+    fleet.start(*OLD)
+    fleet.kill("n5")
+    fleet.status["n5"] = ("failed", "alive")[seed % 2]
+    fleet.disturb(loss=0.1)
+    for error in fleet.run_on(OLD[:4], _elect):
+        _require("n5" in str(error), f"F5: {error}")
+
+
+def _return_old_nodes(fleet, nodes):
+    """Start a working cluster, and these nodes of an older one. n1 was stopped in the middle of a job."""
+    fleet.enter(fleet.record_of(OLD, OLD_ID, MAJORITY), *OLD)
+    fleet.enter(fleet.record_of(NEW, NEW_ID, MAJORITY), *NEW)
+    with closing(_lock(fleet, "n1", "backup")) as lock:
+        lock.write("backup", 7)
+    fleet.status.update(dict.fromkeys(OLD, fleet.chance.choice([None, "failed"])))
+    fleet.start(*nodes, *NEW)
+
+
+def _lock(fleet, node, role):
+    return fleet.stack.enter_context(
+        closing(lock_run(fleet.folder, "polity", node, role, agent=fleet.folder))
+    )
+
+
+def stale_nodes(fleet, seed):
+    stale = OLD[: 1 + seed % 2]
+    _return_old_nodes(fleet, stale)
+    _lock(fleet, "n1", "backup")  # as while the agent tries to release the role
+    _lock(fleet, "n1", "report").write("report", 0)  # as during an election
+    fleet.disturb(loss=0.2)
+    results = fleet.run_on(NEW, _elect)
+    _require(not any(isinstance(result, TwoPolities) for result in results), f"X1: {results}")
+    fleet.disturb(loss=0)
+    _require(_has_one_winner(fleet.run_on(NEW, _elect)), "X1: the elections have failed")
+    (voters,) = fleet.run_on(["n6"], lambda session: answering_voters(session, deadline=Deadline(15)))
+    _require((voters.stale, voters.spares) == (stale, ()), f"X1: {voters}")
+    for node, error in zip(stale, fleet.run_on(stale, _elect), strict=True):
+        _require(isinstance(error, TwoPolities) and f"dissolve` on {node}" in error.hint, f"X3: {error!r}")
+
+    fleet.start(LATE)
+    with fleet.without(*NEW[: seed % 4]):
+        fleet.run_on([LATE], lambda session: fetch_electorate(session, Deadline(15)))
+    fleet.run_on([LATE], lambda session: fetch_electorate(session, Deadline(15)))
+    _require(fleet.cluster_ids([LATE]) == {NEW_ID}, f"X4: the new node is in {fleet.cluster_ids([LATE])}")
+
+
+def _pin(session):
+    with session.changing_work_locks():
+        return session.elect(lock_of("db"), mark=PINNED).verdict
+
+
+def active_nodes(fleet, seed):
+    """n1 is idle, but n2 must not be ignored."""
+    case = ("permanent", "silent", "quorum", "quorum through Serf", "work", "pin")[seed % 6]
+    if case == "pin":
+        fleet.enter(fleet.record_of(OLD, OLD_ID, MAJORITY), *OLD)
+        fleet.start(*OLD)
+        assert fleet.run_on(["n2"], _pin) == [Verdict.WON]
+        fleet.terminate(*OLD)
+    _return_old_nodes(fleet, OLD[:3] if case.startswith("quorum") else OLD[:2])
+    fleet.permanent = {"n2"} if case == "permanent" else set()
+    fleet.closed_ports = {"silent": {"n2"}, "quorum through Serf": {"n3"}}.get(case, set())
+    if case == "work":
+        _lock(fleet, "n2", "db").write("db", 3)
+    if case not in ("permanent", "silent"):
+        fleet.tamper = _drop_refusals_except_of_n1
+    fleet.start(LATE)
+    for result in fleet.run_on([*NEW, LATE], _elect):
+        _require(isinstance(result, TwoPolities), f"X2: {case}: {result!r}")
+    _require(not fleet.cluster_ids([LATE]), f"X4: {case}: the new node has chosen a cluster")
+
+
+def _drop_refusals_except_of_n1(node, data):
+    is_lost = node != "n1" and isinstance(codec.decode_reply(data), Refusal)
+    return [] if is_lost else [(node, data)]
+
+
+SCENARIOS = expected_agents, replacements, dead_node, stale_nodes, active_nodes
+
+
+def simulate(scenario, seed):
+    """Run one schedule. Raises Violation."""
+    with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        fleet = _Fleet(patch, folder, stack)
+        fleet.chance = random.Random(seed)
+        scenario(fleet, seed)
