@@ -7,25 +7,27 @@ import sys
 import threading
 import time
 from collections import ChainMap
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
 
 from polity_cli.agent.components import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, Components
+from polity_cli.agent.dialer import AgentDialer
 from polity_cli.agent.startup_checks import check_address, check_ledger
 from polity_cli.client.client import Client
-from polity_cli.client.connect import check_reload, connect_to_serf, destination
-from polity_cli.client.local import node_name, voter_nodes
+from polity_cli.client.connect import check_reload, connect_to_serf, destination, open_client
+from polity_cli.client.local import entered_record, node_name
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.errors import LedgerError, PolityError, SerfError, SerfUnreachable
 from polity_cli.jobs.inventory import added_jobs
 from polity_cli.jobs.output import output_topics
 from polity_cli.membership.bootstrapper import Bootstrapper
 from polity_cli.membership.maintainer import MembershipMaintainer
-from polity_cli.membership.member_watch import watch_members
+from polity_cli.membership.member_watch import MemberChanges, MemberWatch
 from polity_cli.membership.record_follower import RecordFollower
 from polity_cli.membership.tag_keeper import TagKeeper
 from polity_cli.membership.voter_tags import VoterTags
@@ -37,6 +39,7 @@ from polity_cli.run.lender import RunFileService
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.handlers import FILTER_ADVICE, describe_unfiltered
+from polity_cli.serf.member_snapshot import SnapshotClient
 from polity_cli.serf.process import bound_host
 from polity_cli.serf.tags import tags_of
 from polity_cli.serf.types import Event, Member, QueryEvent, UserEvent
@@ -51,7 +54,6 @@ from polity_cli.transport.agent_lock import AgentLock
 from polity_cli.transport.announcements import asks_for_events, decode_announcement, is_epoch_notice
 from polity_cli.transport.departures import departure_topics
 from polity_cli.transport.direct import own_agent_unavailable
-from polity_cli.transport.endpoint import events_tag
 from polity_cli.transport.exchange.keyring import KeyWatch
 from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.own_tag import OwnTag
@@ -118,6 +120,11 @@ class Agent:
         self._tag_keeper: TagKeeper | None = None
         self._voter_list = NO_POLITY, 0
         """The cluster ID and the epoch in the ledger, when the agent last looked."""
+        self._electorate: Electorate | None = None
+        """The voter list of that epoch."""
+        self._member_watch = MemberWatch(
+            lambda: None if self._is_voter else self._electorate, self._members_changed
+        )
         self._announced_list = NO_POLITY, 0
         """The cluster ID and epoch of the latest announcement, until they are compared with the ledger."""
         self._is_voter = True
@@ -307,25 +314,27 @@ class Agent:
             if me.polity in (NO_POLITY, polity) and epoch > me.epoch:
                 self._voter_list_follower.fetch_soon()
             if self._voter_list != (me.polity, me.epoch):
+                self._electorate = entered_record(self._ledger)
                 self._voter_list = me.polity, me.epoch
                 self._bootstrapper.on_new_voter_list()
                 self._note_new_members()
 
-    def _members_changed(self, members: Sequence[Member], joined: Collection[str]) -> None:
-        if any(map(self._needs_poll, members)):
-            self._note_new_members()
-        elif self._is_voter and self._exchange is not None:
-            self._exchange.poll_soon()  # voters pass announcements on to the non-voters
-        if joined and not self._is_voter and self._ledger is not None and self._node is not None:
-            voters = voter_nodes(self._ledger.path, self._node) or set()
-            if not voters.isdisjoint(joined):
-                self._voter_list_follower.fetch_soon()
+    def _listed_voters(self) -> set[str] | None:
+        electorate = self._electorate
+        return None if electorate is None else {entry.node for entry in electorate.voters}
 
-    def _needs_poll(self, member: Member) -> bool:
-        """Return whether a change of this member needs a poll. Polling for all would slow large clusters."""
-        namespace = self._settings.namespace
-        is_tagged = member.tags.get(namespace) == VOTER_TAG or events_tag(namespace) in member.tags
-        return is_tagged or member.name == self._node
+    def _members_changed(self, changes: MemberChanges) -> None:
+        voters = self._listed_voters() or set()
+        self._update_links()
+        if self._node in changes.nodes:
+            self._note_new_members()
+        elif voters & changes.nodes or any(map(self._has_voter_tag, changes.records)):
+            self._maintainer.on_new_members()
+        if not self._is_voter and voters & changes.joined:
+            self._voter_list_follower.fetch_soon()
+
+    def _has_voter_tag(self, member: Member) -> bool:
+        return member.tags.get(self._settings.namespace) == VOTER_TAG
 
     def _handle_announcement(self, message: bytes) -> None:
         """React to an announcement that has arrived directly. This must not block."""
@@ -342,6 +351,9 @@ class Agent:
         self._bootstrapper.on_new_members()
         if self._tag_keeper is not None:
             self._tag_keeper.check_soon()
+        self._update_links()
+
+    def _update_links(self) -> None:
         if self._exchange is not None:
             self._exchange.poll_soon()
 
@@ -407,6 +419,7 @@ class Agent:
         self._ledger = Ledger.open(path, node)
         self._ledger.memory = self._heartbeat_voter.memory
         check_ledger(self._ledger)
+        self._check_voter_list()
         Identity(state_dir, namespace, node).follow()
         self._voter = Voter(
             self._ledger,
@@ -425,7 +438,7 @@ class Agent:
         with self._reloading:
             self._components.restart_notifier(self._settings, node, lambda: self._is_voter)
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
-        start_thread("members", watch_members, self._connect, self._members_changed, self._stopping)
+        start_thread("members", self._member_watch.run, self._connect, node, self._stopping)
         start_thread("orphans", keep_releasing, self._client, node, self._stopping)
         start_thread("rejoin", self._maintainer.reconnect_absent_voters)
         start_thread("bootstrap", self._bootstrapper.run)
@@ -469,7 +482,8 @@ class Agent:
             connect=partial(self._connect_exchange, node),
             publish=self._tag_keeper.publish,
             listen_on=(direct.host, direct.port),
-            listed_voters=partial(voter_nodes, ledger_path(state_dir, namespace, node), node),
+            listed_voters=self._listed_voters,
+            on_link_lost=self._member_watch.expect_change,
             find_bound=lambda port: bound_host(self._settings.rpc_addr, port),
             on_announcement=self._handle_announcement,
             lender=RunFileService(state_dir, namespace, node),
@@ -483,12 +497,11 @@ class Agent:
             ),
             open_report_channel=self._report_store.connection,
         )
-        start_thread(
-            "keys",
-            KeyWatch(self._connect, self._exchange.replace_token, lambda: self._is_voter).run,
-            self._stopping,
-        )
+        key_watch = KeyWatch(self._connect, self._exchange.replace_token, lambda: self._is_voter)
+        exchange_ended = Stop(self._stopping)
+        start_thread("keys", key_watch.run, exchange_ended)
         self._exchange.run()
+        exchange_ended.set()
 
     def _wake_waiters(self, key: str) -> None:
         if self._exchange is not None:
@@ -534,8 +547,8 @@ class Agent:
             on_error.pop_all()
         return serf
 
-    def _connect(self) -> SerfClient:
-        return connect_to_serf(self._settings)
+    def _connect(self) -> SnapshotClient:
+        return open_client(SnapshotClient, self._settings)
 
 
 def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False, expect: int = 0) -> None:
@@ -544,6 +557,7 @@ def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False
     log_to_stderr("polity agent")
     end_on_shortage()
     leave_no_lock_file()
+    Client.dialer = AgentDialer()
     own_agent_unavailable.set()
     agent = Agent(settings, load_settings, sets_voter_tag=sets_voter_tag, expect=expect)
     agent.run()

@@ -4,6 +4,7 @@ import os
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from time import monotonic
+from typing import TypeVar
 
 from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.local import node_name
@@ -21,6 +22,8 @@ from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.news import News
 from polity_cli.voter.ledger import BUSY_TIMEOUT_S, Ledger, ledger_path
 from polity_cli.voter.schema import DiskFull
+
+C = TypeVar("C", bound=SerfClient)
 
 SERF_LIMIT_S = 10.0
 """The timeout of a call to Serf.
@@ -40,7 +43,12 @@ def connect_to_serf(settings: Settings, limit_s: float = SERF_LIMIT_S) -> SerfCl
     `limit_s` is the timeout, which is capped at 5 seconds for connecting and at 10 seconds for each later
     call.
     """
-    return SerfClient.connect(
+    return open_client(SerfClient, settings, limit_s)
+
+
+def open_client(kind: type[C], settings: Settings, limit_s: float = SERF_LIMIT_S) -> C:
+    """Like `connect_to_serf`, but for any subclass of `SerfClient`."""
+    return kind.connect(
         settings.rpc_addr,
         auth_key=settings.rpc_auth,
         serf_user=settings.rpc_user,

@@ -3,6 +3,7 @@
 A node is drained while it holds its *mark*, a role that is hidden from users.
 """
 
+from collections.abc import Collection
 from math import inf
 from time import monotonic
 
@@ -45,6 +46,12 @@ def seems_drained(session: Session, node: str = "") -> bool:
     """Return whether the local ledger shows a drain. It may have missed one while its voter was down."""
     node = node or session.node
     return own_voter.confirmed(session, mark_of(node)).holder == node
+
+
+def seemingly_drained(session: Session, nodes: Collection[str]) -> frozenset[str]:
+    """Return the nodes for which `seems_drained` holds, without reading the ledger for each of them."""
+    marks = session.ledger.roles_with_prefix(drain_marks.PREFIX) if session.ledger and nodes else set()
+    return frozenset(node for node in nodes if mark_of(node) in marks and seems_drained(session, node))
 
 
 def drained(node: str) -> Drained:

@@ -12,7 +12,7 @@ from math import inf
 from time import time
 
 from polity_cli.client.client import Client
-from polity_cli.client.connect import connect_to_serf
+from polity_cli.client.connect import SERF_LIMIT_S
 from polity_cli.client.electorate import fetch_electorate, is_voter, reread_electorate
 from polity_cli.client.founding import known_record
 from polity_cli.client.session import Session
@@ -28,6 +28,7 @@ from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import MEMBERS_CACHE_S
+from polity_cli.transport.port import Node
 from polity_cli.transport.spares import NO_CLUSTER, has_live_quorum
 from polity_cli.voter.identity import Identity
 
@@ -57,6 +58,8 @@ class MembershipMaintainer:
         self._has_replaceable = False
         self._has_fetched = False
         self._is_at_risk = False
+        self._settled_members: set[Node] | None = None
+        """The members that the latest check saw, unless it left something to do."""
 
     def on_reload(self, settings: Settings) -> None:
         self._settings = settings
@@ -92,7 +95,7 @@ class MembershipMaintainer:
         while self._wait_until_enabled():
             try:
                 with (
-                    connect_to_serf(self._settings) as serf,
+                    self._client.dialer.serf(self._settings, SERF_LIMIT_S) as serf,
                     closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,
                 ):
                     while not self._stopping.is_set() and (every_s := self._reconcile_every_s):
@@ -130,10 +133,12 @@ class MembershipMaintainer:
             if early.is_set():
                 self._check_early = Stop()
                 repeats = 0
-            self._replacement_due = Deadline(inf)
+            if is_regular or early.is_set() or not self._replacement_due.left_s():
+                self._settled_members = None
+                self._replacement_due = Deadline(inf)
             try:
                 with self._client.session(self._stopping) as session:
-                    is_settled = self._check(session, is_regular=is_regular)
+                    is_settled = self._check_unless_settled(session, is_regular=is_regular)
                 failures = 0
             except PolityError as error:
                 is_settled = False
@@ -149,6 +154,14 @@ class MembershipMaintainer:
     def _next_regular_check(self) -> Deadline:
         # The jitter keeps agents that were started together from querying at the same time.
         return Deadline(self._reconcile_every_s * random.uniform(0.75, 1.25) or inf)
+
+    def _check_unless_settled(self, session: Session, *, is_regular: bool) -> bool:
+        members = set(session.members())
+        if members != self._settled_members:
+            self._settled_members = None
+            if self._check(session, is_regular=is_regular):
+                self._settled_members = members
+        return self._settled_members is not None
 
     def _check(self, session: Session, *, is_regular: bool) -> bool:
         """Check the voter list once. Returns False if a change is still due. Raises PolityError."""

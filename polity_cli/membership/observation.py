@@ -10,7 +10,7 @@ from collections.abc import Collection
 
 from polity_cli.client import own_voter
 from polity_cli.client.departures import has_left
-from polity_cli.client.drains import is_drained, list_drained, seems_drained
+from polity_cli.client.drains import is_drained, list_drained, seemingly_drained
 from polity_cli.client.electorate import identify
 from polity_cli.client.founding import is_automatic
 from polity_cli.client.reports import alive_nodes, read_reports
@@ -43,7 +43,7 @@ def observe(session: Session, electorate: Electorate, state_dir: str, now_s: flo
         absent=absences.at(now_s),
         returned=absences.returned(now_s),
         replaceable=memory.replaceable(members, listed),
-        drained=frozenset(node for node in may_change if seems_drained(session, node)),
+        drained=seemingly_drained(session, may_change),
         may_trim=electorate.epoch == 1 and is_automatic(electorate.polity),
     )
     logs = {node: own_voter.history(session, mark_of(node), 1) for node in facts.drained & listed}

@@ -23,7 +23,7 @@ from polity_cli.transport.spares import zone_tag
 _CHECK_EVERY_S = 20.0
 """The interval between regular checks of the tags.
 
-A change of the node's tags normally triggers the check, but Serf drops log lines when it is busy.
+A change of the node's tags normally triggers the check, but two changes between polls can cancel out.
 """
 _RETRY_S = 1.0
 _ENDPOINT_TIMEOUT_S = 5.0

@@ -37,6 +37,7 @@ S = TypeVar("S", bound=Stream[Any])
 
 DEFAULT_ADDR = "127.0.0.1:7373"
 DEFAULT_BUFFER_RECORDS = 4096
+BUFFERED_LOG_LINES = 512
 
 _MAX_DEFAULT_QUERY_S = 30.0
 """An upper bound on Serf's default query timeout, which is 3.2 s per decimal digit of the node count."""
@@ -306,6 +307,9 @@ class SerfClient:
     def monitor(self, log_level: str = "INFO") -> Stream[str]:
         """Follow the agent's log. A connection can have only one log stream.
 
+        Do not keep a stream below `ERR` open. If it falls behind, Serf logs a warning for each dropped line,
+        including the dropped warnings, which can exhaust its memory. `recent_log` is safe.
+
         Args:
             log_level: The lowest level to include, such as `DEBUG`, `INFO` or `ERR`.
 
@@ -314,6 +318,29 @@ class SerfClient:
         """
         request = {"LogLevel": check_text("log_level", log_level)}
         return self._open("monitor", request, types.parse_log)
+
+    def recent_log(self, *, pause_s: float = 0.25) -> list[str]:
+        """Fetch the lines that the agent has buffered, without leaving a log stream open.
+
+        Args:
+            pause_s: How long to wait for another line. Serf does not mark the end of the buffer.
+
+        Returns:
+            Up to 512 lines of all levels, whatever the agent's `log_level` is. The oldest is first.
+        """
+        conn = self._connection("monitor")
+        stream = Stream(conn, "monitor", types.parse_log, None)
+        conn.request(stream, {"LogLevel": "TRACE"}, then_stop=True)
+        lines: list[str] = []
+        try:
+            # The buffer is never empty, because Serf has logged this connection.
+            while len(lines) < BUFFERED_LOG_LINES:
+                if (line := stream.next(pause_s if lines else self._timeout_s)) is None:
+                    break
+                lines.append(line)
+        finally:
+            stream.stop()  # also reads the reply to the first stop, without which Serf may log an error
+        return lines
 
     def stop(self, stream: Stream[Any]) -> None:
         """Stop a stream. This is the same as calling `stream.stop()`.

@@ -229,15 +229,22 @@ class Connection:
         except SerfProtocolError as error:
             raise SerfProtocolError(f"{command}: {error}", hint=_NOT_SERF_HINT) from None
 
-    def request(self, owner: Receiver, body: object, timeout_s: float | None = None) -> None:
-        """Send the owner's command with this body, and wait for the first answer."""
+    def request(
+        self, owner: Receiver, body: object, timeout_s: float | None = None, *, then_stop: bool = False
+    ) -> None:
+        """Send the owner's command with this body, and wait for the first answer.
+
+        `then_stop` stops a stream in the same write, so that it ends even if this process is suspended.
+        """
         timeout_s = self.timeout_s if timeout_s is None else timeout_s
         deadline = monotonic() + timeout_s
         with self.lock:
-            self._seq += 1
-            owner.seq = self._seq
+            owner.seq = self._seq + 1
+            self._seq += 2 if then_stop else 1
         header = {"Command": owner.command, "Seq": owner.seq}
         data = encode(header) if body is None else encode(header, body)
+        if then_stop:
+            data += encode({"Command": "stop", "Seq": owner.seq + 1}, {"Stop": owner.seq})
         answered = False
         with self.lock:
             if self._lost is not None:

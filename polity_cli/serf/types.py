@@ -115,7 +115,12 @@ class StreamOverflow(SerfError):
 
 def parse_members(body: object) -> tuple[Member, ...]:
     """Parse a `{"Members": [...]}` body; the order is the agent's."""
-    return tuple(map(_member, _optional(body, "Members", list) or []))
+    return tuple(map(parse_member, _optional(body, "Members", list) or []))
+
+
+def member_records(body: object) -> dict[str, object]:
+    """Return the unparsed records of a `{"Members": [...]}` body, by node name."""
+    return {_field(record, "Name", str): record for record in _optional(body, "Members", list) or []}
 
 
 def parse_joined(body: object) -> int:
@@ -193,7 +198,7 @@ def parse_query_record(body: object) -> QueryRecord | None:
     return Ack(node) if kind == "ack" else Response(node, _payload(body))
 
 
-def _member(value: object) -> Member:
+def parse_member(value: object) -> Member:
     return Member(
         name=_field(value, "Name", str),
         addr=_ip_text(_field_of(value, "Addr")),

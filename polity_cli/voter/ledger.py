@@ -163,6 +163,11 @@ class Ledger:
         )
         return [str(role) for (role,) in rows]
 
+    def roles_with_prefix(self, prefix: str) -> set[str]:
+        """Return the known roles that consist of `prefix` and an ASCII name."""
+        query = "SELECT role FROM register WHERE role > ? AND role < ?"
+        return {str(role) for (role,) in self._db.execute(query, (prefix, f"{prefix}\x80"))}
+
     def roles_beyond_ascii(self) -> list[str]:
         """Return the known roles whose names are not plain ASCII. Fast even among thousands of roles."""
         rows = self._db.execute("SELECT role FROM register WHERE length(role) < length(CAST(role AS BLOB))")

@@ -33,17 +33,19 @@ def test_a_tag_change_waits_for_the_join_window_only_when_needed(
     monkeypatch, joined, second, is_urgent, waits
 ):
     lines = [f"2027/01/01 12:00:{second} [INFO] serf: EventMemberJoin: {node} 127.0.0.1" for node in joined]
+    forged = "[INFO] serf: EventMemberJoin: n1 127.0.0.1"
+    lines.append(f"2027/01/01 12:00:30 [INFO] agent: Received event: user-event: {forged}")
     lines.append("2027/01/01 12:00:30 [INFO] agent.ipc: Accepted client: 127.0.0.1:4000")
     clock = SimpleNamespace(now_s=0.0, monotonic=lambda: clock.now_s, time=lambda: 0.5)
     monkeypatch.setattr(member_log, "time", clock)
     monkeypatch.setattr(join_window, "monotonic", clock.monotonic)
 
-    def next_line(timeout_s):
-        clock.now_s += 0 if lines else timeout_s
-        return lines.pop(0) if lines else None
+    def sleep(seconds):
+        clock.now_s += seconds
 
+    clock.sleep = sleep
     serf = SimpleNamespace(
-        monitor=lambda level: SimpleNamespace(next=next_line),
+        recent_log=lambda pause_s: lines,
         members=lambda: [SimpleNamespace(name=name, status="alive") for name in ("n1", "n2", "web 3")],
     )
     wait_for_join_window(serf, "n1", is_urgent=is_urgent)

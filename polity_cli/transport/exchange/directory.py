@@ -6,6 +6,7 @@ from typing import NamedTuple, TypeVar
 from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.serf.types import Member
 from polity_cli.transport.endpoint import Endpoint, Peer, events_tag, tag_name
 from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.transport.spares import auto_tag
@@ -65,11 +66,13 @@ class Directory:
         self._node = node
         self._serf: SerfClient | None = None
         self._listed_voters = listed_voters
+        self._inputs: object = None
+        self._view: ClusterView | None = None
 
     def close(self) -> None:
         if self._serf is not None:
             self._serf.close()
-        self._serf = self._bound = None
+        self._serf = self._bound = self._inputs = None
 
     def poll(self, outdated: Collection[Endpoint] = ()) -> ClusterView | None:
         """Find the other agents.
@@ -78,6 +81,13 @@ class Directory:
         not among Serf's members.
         """
         members = self._call(lambda serf: serf.members())
+        inputs = members, self._listed_voters(), set(outdated)
+        if inputs != self._inputs:
+            self._view = self._view_of(members, outdated)
+            self._inputs = inputs
+        return self._view
+
+    def _view_of(self, members: Collection[Member], outdated: Collection[Endpoint]) -> ClusterView | None:
         me = next((member for member in members if member.name == self._node), None)
         if me is None:
             return None

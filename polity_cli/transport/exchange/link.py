@@ -30,10 +30,21 @@ _MAX_PENDING = 8192
 
 
 class Link:
-    """Sends requests to `peer`. It connects on demand, in a task that belongs to `tasks`."""
+    """Sends requests to `peer`. It connects on demand, in a task that belongs to `tasks`.
 
-    def __init__(self, peer: Peer, context: ssl.SSLContext, tasks: asyncio.TaskGroup) -> None:
+    `on_lost` is called when the peer closes an established connection, as it does when it restarts.
+    """
+
+    def __init__(
+        self,
+        peer: Peer,
+        context: ssl.SSLContext,
+        tasks: asyncio.TaskGroup,
+        on_lost: Callable[[], None] = lambda: None,
+    ) -> None:
         self.peer = peer
+        self.token_changed_s = -inf
+        self._on_lost = on_lost
         self._context = context
         self._tasks = tasks
         self._task: asyncio.Task[None] | None = None
@@ -113,6 +124,7 @@ class Link:
             return False
         if peer != self.peer:
             self.peer, self._retry_at_s = peer, 0.0
+            self.token_changed_s = monotonic()
             if self._task is not None:
                 self.ask(NEW_TOKEN + token.encode(), lambda answer: None)
         return True
@@ -152,6 +164,8 @@ class Link:
                     await self._exchange_messages(self._connection)
             except (ConnectionError, EOFError):
                 self.refused_since_s = min(self.refused_since_s, monotonic())
+                if self.is_connected:
+                    self._on_lost()
         logger.debug("no connection to the agent at %s; %d answers are lost", self.peer.host, self.unanswered)
         self._reset()  # not reached after `close`, which has done this already
 

@@ -70,7 +70,7 @@ mean that there is no answer, for example because the node is overloaded.
 _POLL_EVERY_S = 5.0
 """The interval between polls of Serf's member list.
 
-A membership change triggers a poll immediately, so this interval matters only if one is missed.
+A membership change triggers a poll, except that non-voters do not watch each other.
 """
 _POLL_PAUSE_S = 0.1
 """Polls are at least this far apart, however many members change."""
@@ -133,6 +133,7 @@ class Exchange:
         listed_voters: Callable[[], Collection[str] | None] = lambda: None,
         find_bound: Callable[[int], str] = lambda port: "",
         on_announcement: Callable[[bytes], None] = lambda message: None,
+        on_link_lost: Callable[[], None] = lambda: None,
         lender: RunFileProvider | None = None,
         answer_heartbeat: Callable[[bytes], bytes] = lambda message: b"",
         topics: Mapping[str, Topic] | None = None,
@@ -158,7 +159,6 @@ class Exchange:
         )
         self._directory = Directory(connect, namespace, node, listed_voters, find_bound)
         self._serf_worker = Worker("exchange-directory")
-        self._client_context = client_context()
         self._links: dict[str, Link] = {}
         self._heartbeat_links: dict[str, Link] = {}
         """Separate links for heartbeats and status requests.
@@ -182,6 +182,7 @@ class Exchange:
         self._outdated: dict[Endpoint, float] = {}
         """The endpoints that a Serf key change may have excluded, and the time of that change."""
         self._tasks = asyncio.TaskGroup()
+        self._new_link = partial(Link, context=client_context(), tasks=self._tasks, on_lost=on_link_lost)
         self._dispatcher = TopicDispatcher(topics or {}, self._tasks)
         self._reachability = Reachability(self._links, partial(probe_node, connect, namespace), self._tasks)
         self._router = AnnouncementRouter(node, self._links, self._reachability, self._send_event)
@@ -283,7 +284,9 @@ class Exchange:
             serving = self._tasks.create_task(serve(listen_shared(token), token))
             port.add_token(token)
             is_certain, self._is_removal_certain = self._is_removal_certain, False
-            outdated = {link.peer.endpoint: monotonic() for link in self._links.values() if is_certain}
+            # Agents that noticed the removal earlier have already replaced their tokens.
+            old = [link for link in self._links.values() if monotonic() > link.token_changed_s + _OLD_TOKEN_S]
+            outdated = {link.peer.endpoint: monotonic() for link in old if is_certain}
             grace = Deadline(_OLD_TOKEN_S)
             while grace.left_s():
                 self._poll_now.set()  # the other agents are replacing their tokens too
@@ -331,7 +334,7 @@ class Exchange:
             if monotonic() > self._outdated.get(peer.endpoint, inf) + _KEY_CHANGE_SETTLE_S:
                 del self._outdated[peer.endpoint]
             if node not in self._links:
-                self._links[node] = Link(peer, self._client_context, self._tasks)
+                self._links[node] = self._new_link(peer)
         self._update_heartbeat_links()
         self._unlinked = view.unlinked.difference(self._links)
         self._non_voters = view.non_voters
@@ -475,6 +478,7 @@ class Exchange:
                 on_done()
 
         for node in others:
+            self._poll_for_new_tag(node)
             self._ask(process, node, message, on_answer)
         if not is_own_deferred:
             self._ask(process, self._node, message, on_answer)
@@ -490,7 +494,7 @@ class Exchange:
 
         for node in nodes:
             if node != self._node and node in self._links and node not in self._heartbeat_links:
-                self._heartbeat_links[node] = Link(self._links[node].peer, self._client_context, self._tasks)
+                self._heartbeat_links[node] = self._new_link(self._links[node].peer)
             link = self._heartbeat_links.get(node)
             if node == self._node:
                 self._answer(message, partial(forward, node))
@@ -510,21 +514,20 @@ class Exchange:
         self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
     ) -> None:
         for node in nodes:
-            if not self._may_have_new_tag(node):
-                self._ask(process, node, message, forward)
-                continue
-            self._repolled_at_s[node] = monotonic()
-            self._poll_now.set()
-            if is_kind(message, AskEnd) or is_kind(message, Fetch):
+            if self._poll_for_new_tag(node) and (is_kind(message, AskEnd) or is_kind(message, Fetch)):
                 self._tasks.create_task(self._ask_after_poll(process, node, message, forward))
             else:
                 self._ask(process, node, message, forward)
 
-    def _may_have_new_tag(self, node: str) -> bool:
-        """Return whether a poll may find that the agent on an unreachable node has started."""
+    def _poll_for_new_tag(self, node: str) -> bool:
+        """Start a poll if that may find a new agent on an unreachable node. Returns whether it did."""
         if node == self._node or monotonic() < self._repolled_at_s.get(node, -inf) + _REPOLL_AFTER_S:
             return False
-        return node not in self._links or not self._links[node].is_responsive
+        if node in self._links and self._links[node].is_responsive:
+            return False
+        self._repolled_at_s[node] = monotonic()
+        self._poll_now.set()
+        return True
 
     async def _ask_after_poll(
         self, process: WaitingProcess, node: str, message: bytes, forward: _Forward

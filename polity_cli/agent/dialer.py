@@ -1,0 +1,12 @@
+"""Connects all parts of the agent to one snapshot of Serf's members."""
+
+from polity_cli.client.connect import Dialer, open_client
+from polity_cli.config.settings import Settings
+from polity_cli.serf.member_snapshot import SnapshotClient
+
+
+class AgentDialer(Dialer):
+    """Opens Serf connections that share their member list."""
+
+    def serf(self, settings: Settings, limit_s: float) -> SnapshotClient:
+        return open_client(SnapshotClient, settings, limit_s)
