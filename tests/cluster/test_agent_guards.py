@@ -1,6 +1,5 @@
 """Reloading `polity agent`, and how it handles changes to Serf's tags, name, key or addresses."""
 
-import base64
 import json
 import os
 import signal
@@ -16,16 +15,10 @@ from polity_cli.devcluster import wait_for
 from polity_cli.errors import SerfRequestError, Unfit
 from polity_cli.serf.tags import excess_bytes
 from polity_cli.system import reload_socket
-from polity_cli.transport.access import token_of
+from tests.cluster.agent_tokens import NEW_KEY, OLD_KEY, logged, token
 from tests.cluster.autoscaling import OPTIONS as VOTE_OPTIONS
 from tests.cluster.commands import OK, ask, founded
 from tests.support.sessions import session_on
-
-OLD_KEY, NEW_KEY = (base64.b64encode(bytes([number]) * 32).decode() for number in (1, 2))
-
-
-def logged(node, text, times=1):
-    wait_for(lambda: node.voter_log.read_text().count(text) >= times, 30, f"{text!r} in the agent's log")
 
 
 def restart_serf(node, **changes):
@@ -34,15 +27,6 @@ def restart_serf(node, **changes):
     file.write_text(json.dumps({key: value for key, value in config.items() if value is not None}))
     node.kill_serf()
     node.start()
-
-
-def token(node):
-    def read():
-        with node.serf() as serf:
-            return token_of(serf.members(), "polity", node.name)
-
-    wait_for(read, 30, "the agent's tag")
-    return read()
 
 
 @pytest.mark.slow
