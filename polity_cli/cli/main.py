@@ -2,9 +2,11 @@
 
 import gc
 import os
+import signal
 import sys
 import traceback
 from contextlib import suppress
+from functools import partial
 from itertools import takewhile
 from typing import NoReturn
 
@@ -12,13 +14,14 @@ import click
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import failure, report
-from polity_cli.cli.common.interruption import handle_stop_signals, reraise_dropped_interruptions, stop_timer
+from polity_cli.cli.common.interruption import reraise_dropped_interruptions, stop_timer
 from polity_cli.cli.group import COMMANDS, cli
 from polity_cli.cli.platforms import LINUX_COMMANDS, platform_error
 from polity_cli.cli.typography import typography_hint
 from polity_cli.errors import BadInput, PolityError, Unfit
+from polity_cli.system.process_exit import process_exit
 from polity_cli.system.shortage import shortage
-from polity_cli.system.signals import wake_main_thread_on_signals
+from polity_cli.system.signals import handle_stop_signals, wake_main_thread_on_signals
 
 _NOT_FOUND = 127
 
@@ -35,6 +38,7 @@ def main() -> NoReturn:
         if stream is not None:
             stream.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
     _unset_coerced_locale()
+    process_exit.note_start()
     reraise_dropped_interruptions()
     try:
         code = _run_command()
@@ -44,10 +48,15 @@ def main() -> NoReturn:
         code = Unfit.exit_code
     # While stderr is blocked, a signal cuts the wait short but does not change the exit code.
     stop_timer()
-    handle_stop_signals(lambda *_: os._exit(code))
+    handle_stop_signals(partial(_exit_on_signal, code))
     terminal.flush()
     # The interpreter's cleanup takes longer than an election, and waits for threads that may hang.
-    os._exit(code)
+    process_exit.exit(code)
+
+
+def _exit_on_signal(code: int, number: int, _: object) -> NoReturn:
+    process_exit.note_signal(number)
+    process_exit.exit(code)
 
 
 def _run_command() -> int:
@@ -91,6 +100,7 @@ def _report_error(error: BaseException, args: list[str]) -> int:
         case click.Abort() | KeyboardInterrupt():
             problem = PolityError("interrupted")
             code = 130
+            process_exit.note_signal(signal.SIGINT)
         case _:
             if os.environ.get("POLITY_DEBUG"):
                 traceback.print_exception(error)

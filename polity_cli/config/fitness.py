@@ -9,6 +9,7 @@ from time import monotonic
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.system import precedence
 from polity_cli.system.output import KEPT_BYTES, PIPE_BYTES, last_line
+from polity_cli.system.process_exit import process_exit
 
 _KILL_WAIT_S = 0.5
 
@@ -36,6 +37,7 @@ class FitnessCheck:
         except OSError as error:
             self._error = f"only_if cannot be started: {error.strerror}"
         else:
+            process_exit.add_child(self._process)
             assert self._process.stdout is not None
             os.set_blocking(self._process.stdout.fileno(), False)
 

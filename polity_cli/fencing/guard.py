@@ -33,6 +33,7 @@ from polity_cli.errors import BadInput, GuardBusy, GuardError, TermRefused
 from polity_cli.fencing import state_file
 from polity_cli.fencing.state_file import GuardState
 from polity_cli.system import files, locks, processes
+from polity_cli.system.process_exit import process_exit
 
 _MIN_WAIT_S = 0.2
 """Even with --wait 0, wait long enough for `polity guard --show` to unlock FILE.running."""
@@ -306,8 +307,8 @@ def _run(lock: int, term: int, role: str | None, command: Sequence[str]) -> int:
             _write_running(lock, f"{term} {process}\n")
         code = _await(process, forwarded)
         # Discard signals that came too late. They would kill the guard before it returns the exit code.
-        while signal.sigtimedwait(forwarded, 0):
-            pass
+        while late := signal.sigtimedwait(forwarded, 0):
+            process_exit.note_signal(late.si_signo, is_forwarded=True)
         return code
     finally:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL if sigchld_handler is None else sigchld_handler)
@@ -324,8 +325,11 @@ def _await(process: int, forwarded: set[signal.Signals]) -> int:
             if done:
                 code = os.waitstatus_to_exitcode(status)
                 return code if code >= 0 else 128 - code
-        elif received.si_code <= 0:
-            # A process sent this signal. A signal from the kernel, such as Ctrl-C at a terminal, has already
-            # reached the command, which is in the same process group.
+            continue
+        process_exit.note_signal(received.si_signo, is_forwarded=True)
+        # A signal from the kernel, such as Ctrl-C at a terminal, has already reached the command, which is in
+        # the same process group. A hang-up is the exception: it goes only to the leader of the session.
+        is_from_process = received.si_code <= 0
+        if is_from_process or (received.si_signo == signal.SIGHUP and os.getsid(0) == os.getpid()):
             with contextlib.suppress(PermissionError):  # sudo(8) runs as root
                 os.kill(process, received.si_signo)

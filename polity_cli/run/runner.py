@@ -30,7 +30,8 @@ from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
-from polity_cli.system.signals import STOP_SIGNALS
+from polity_cli.system.process_exit import process_exit
+from polity_cli.system.signals import STOP_SIGNALS, handle_stop_signals
 from polity_cli.system.timers import Alarm
 from polity_cli.wire.report import Phase
 
@@ -137,7 +138,7 @@ class Runner:
             self._wake_read_fd, self._wake_write_fd = os.pipe()
             for fd in (self._wake_read_fd, self._wake_write_fd):
                 os.set_blocking(fd, False)
-            self._previous_wakeup_fd = _pass_signals_to(self._wake_write_fd)
+            self._previous_wakeup_fd = _pass_signals_to(self._wake_write_fd, self._on_signal)
             self._watchdog.prepare(self._held.job, self._held.node, self._held.lock)
             self._orphans = Orphans(self._watchdog.pid)
             self._alarm = Alarm()
@@ -277,6 +278,11 @@ class Runner:
         with suppress(OSError):
             os.write(self._wake_write_fd, _WAKE_BYTE)
 
+    def _on_signal(self, number: int, _: object) -> None:
+        # A command that polity is already stopping does not decide the exit code.
+        is_command_in_charge = self._ended is None and not self._holder.is_stopping
+        process_exit.note_signal(number, is_forwarded=is_command_in_charge)
+
     def _forward_signals(self) -> None:
         with suppress(BlockingIOError):
             for number in os.read(self._wake_read_fd, 4096):
@@ -315,6 +321,11 @@ class Runner:
                     name,
                     self._pid,
                 )
+            case WatchdogEvent.INTERRUPTED:
+                process_exit.note_signal(signal.SIGINT)
+            case WatchdogEvent.TERMINAL:
+                self._stopped_by = self._stopped_by or int(rest[0])
+                process_exit.signal_own_group(int(rest[0]))
             case WatchdogEvent.STOPPING:
                 self._holder.on_deadline(boottime_s())
                 self._obey()
@@ -427,12 +438,9 @@ class Runner:
         self._ended = Ended(128 + signal.SIGKILL, self._holder.lost, may_run_on=has_run)
 
 
-def _pass_signals_to(pipe: int) -> int:
-    """Write the number of each signal to a pipe instead of handling it. Returns the previous pipe."""
+def _pass_signals_to(pipe: int, handler: Callable[[int, object], None]) -> int:
+    """Write the number of each signal to a pipe, and replace its handler. Returns the previous pipe."""
     signal.setitimer(signal.ITIMER_REAL, 0)
     previous = signal.set_wakeup_fd(pipe, warn_on_full_buffer=False)
-    for number in _SIGNALS:
-        # Ignored signals stay ignored, which nohup(1) relies on.
-        if signal.getsignal(number) is not signal.SIG_IGN:
-            signal.signal(number, lambda *_: None)
+    handle_stop_signals(handler, _SIGNALS)
     return previous

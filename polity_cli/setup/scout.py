@@ -23,6 +23,7 @@ from polity_cli.serf.types import Member
 from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.keys import WHERE
 from polity_cli.system.interfaces import source_towards
+from polity_cli.system.process_exit import process_exit
 
 _CONNECT_TIMEOUT_S = 5.0
 _JOIN_TIMEOUT_S = 15.0
@@ -124,6 +125,7 @@ def _temporary_agent(name: str, bind: GossipAddress, key: str) -> Iterator[SerfC
     with subprocess.Popen(
         command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace"
     ) as agent:
+        process_exit.add_child(agent)  # timeout(1) creates a process group
         assert agent.stdin is not None
         assert agent.stdout is not None
         try:

@@ -5,15 +5,17 @@ import queue
 import signal
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 
+from polity_cli.system.process_exit import process_exit
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 """The signals that ask a command to stop."""
-_SERVICE_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+SERVICE_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+"""The signals that ask the agent or the supervisor of a service to stop."""
 _WAKE_SIGNAL = signal.SIGURG
 """Ignored by default, so it is harmless if it is still pending when the process executes another program."""
 _WAKE_AGAIN_S = 0.05
@@ -63,10 +65,32 @@ class _MainThreadWaker:
 wake_main_thread_on_signals = _MainThreadWaker().start
 
 
+def handle_stop_signals(
+    handler: Callable[[int, object], object] | signal.Handlers, numbers: Iterable[int] = STOP_SIGNALS
+) -> None:
+    """Install a handler for each of the signals that is not ignored, as SIGHUP is under nohup(1)."""
+    for number in numbers:
+        if signal.getsignal(number) is not signal.SIG_IGN:
+            signal.signal(number, handler)
+
+
+def kill_children_on_fatal_signals() -> None:
+    """Make the stop signals that have no handler kill the children of `process_exit` with this process."""
+    for number in STOP_SIGNALS:
+        if signal.getsignal(number) is signal.SIG_DFL:
+            signal.signal(number, process_exit.die_from)
+
+
+def exit_on_second_signal(number: int) -> None:
+    """Exit immediately, except for SIGHUP: when a terminal closes, both the shell and the kernel send it."""
+    if number != signal.SIGHUP:
+        process_exit.exit(128 + number)
+
+
 def on_stop_signal(stop: Callable[[int], object], *more: int) -> None:
     """Call `stop(number)` in a background thread for each SIGINT, SIGTERM and signal in `more`.
 
-    Later signals wait until `stop` returns.
+    Later signals wait until `stop` returns. An ignored signal stays ignored, unless it is in `more`.
 
     Python runs signal handlers in the main thread, between any two instructions. The main thread may be
     holding a lock just then, such as the lock of the `threading.Event` that it waits for, so a handler that
@@ -78,27 +102,32 @@ def on_stop_signal(stop: Callable[[int], object], *more: int) -> None:
         while True:
             stop(received.get())
 
+    def enqueue(number: int, _: object) -> None:
+        received.put(number)
+
     wake_main_thread_on_signals()
     start_thread("stop-signals", dispatch)
-    for number in (*_SERVICE_STOP_SIGNALS, *more):
-        signal.signal(number, lambda number, _: received.put(number))
+    handle_stop_signals(enqueue, SERVICE_STOP_SIGNALS)
+    for number in more:
+        signal.signal(number, enqueue)
 
 
 class StopSignal(Stop):
-    """A `Stop` that SIGINT or SIGTERM sets. `number` is 0 until a signal arrives.
+    """A `Stop` that any of the signals in `numbers` sets. `number` is 0 until a signal arrives.
 
     A second signal makes the process exit immediately.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, numbers: Iterable[int] = STOP_SIGNALS) -> None:
         super().__init__()
         self.number = 0
         wake_main_thread_on_signals()
-        for number in _SERVICE_STOP_SIGNALS:
-            signal.signal(number, self._handle)
+        handle_stop_signals(self._handle, numbers)
 
     def _handle(self, number: int, _: object) -> None:
+        process_exit.note_signal(number)
         if self.number:
-            os._exit(128 + number)
+            exit_on_second_signal(number)
+            return
         self.number = number
         self.set()

@@ -19,6 +19,7 @@ from polity_cli.consensus.shell import shell_line
 from polity_cli.system import locks, precedence, processes
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
+from polity_cli.system.process_exit import process_exit
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.watch.outbox import RoleChange
@@ -182,6 +183,7 @@ class CommandSink:
             raise DeliveryFailed(f"cannot start the command: {error.strerror}") from error
         except ValueError as error:  # a node name contains a character that is invalid in an environment
             raise DeliveryFailed(f"cannot start the command: {error}") from error
+        process_exit.add_child(process)
         code = self._wait(process)
         if code is None:
             self._terminate(process)

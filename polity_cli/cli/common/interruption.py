@@ -4,13 +4,13 @@ A command that has not yet sent a request to the cluster stops at once. Otherwis
 first, so that the command can report whether the outcome is known.
 """
 
-import os
 import signal
 import sys
 from collections.abc import Callable
 from functools import partial
 
-from polity_cli.system.signals import STOP_SIGNALS
+from polity_cli.system.process_exit import process_exit
+from polity_cli.system.signals import exit_on_second_signal, handle_stop_signals
 from polity_cli.system.stop import Stop
 
 _GRACE_S = 2.0
@@ -88,10 +88,12 @@ class Interruption(Stop):
 
     def _on_signal(self, number: int, _: object) -> None:
         self.has_heard = True
+        process_exit.note_signal(number)
         if self._ignores_signals:
             return
         if self.signal:
-            os._exit(128 + number)
+            exit_on_second_signal(number)
+            return
         self.signal = number
         self.set()
         if self._is_repeatable or not self._has_sent_request:
@@ -126,10 +128,3 @@ def _raise(kind: type[BaseException], *_: object) -> None:
 
 def stop_timer() -> None:
     signal.setitimer(signal.ITIMER_REAL, 0)
-
-
-def handle_stop_signals(handler: Callable[[int, object], None]) -> None:
-    """Install a handler for each stop signal that is not ignored."""
-    for number in STOP_SIGNALS:
-        if signal.getsignal(number) is not signal.SIG_IGN:
-            signal.signal(number, handler)

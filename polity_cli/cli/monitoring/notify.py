@@ -15,6 +15,7 @@ from polity_cli.errors import BadConfiguration, PolityError, Unfit
 from polity_cli.notify.channel import Channel
 from polity_cli.notify.message import sample_message
 from polity_cli.system.clock import Deadline, sleep
+from polity_cli.system.signals import kill_children_on_fatal_signals
 from polity_cli.system.stop import Stop
 from polity_cli.watch.sinks import DeliveryFailed
 
@@ -49,6 +50,7 @@ def send_test(as_json: bool, location: Location) -> int:
     The command sends the message itself, so it works without Serf or a quorum. It warns you if `polity agent`
     would not send real notifications.
     """
+    kill_children_on_fatal_signals()
     with open_invocation("notify test", Options(as_json=as_json, location=location)) as invocation:
         settings = invocation.settings
         if (table := settings.notify) is None:

@@ -9,6 +9,7 @@ from polity_cli.cli.common.options import Command, Location, with_location
 from polity_cli.client.starting_agents import MIN_VOTERS
 from polity_cli.errors import BadInput
 from polity_cli.system import reload_socket
+from polity_cli.system.signals import kill_children_on_fatal_signals
 from polity_cli.wire.electorate_codec import MAX_VOTERS
 
 
@@ -60,6 +61,7 @@ def agent(vote: bool, expect: int | None, check: bool, reload: bool, location: L
         location.settings()
         reload_socket.request(_main_pid())
     else:
+        kill_children_on_fatal_signals()
         serve(location.settings, sets_voter_tag=vote, expect=expect or 0)
     return 0
 

@@ -29,6 +29,7 @@ from polity_cli.errors import BadInput
 from polity_cli.run.slots.cron import cron_zone
 from polity_cli.system import processes
 from polity_cli.system.clock import Deadline
+from polity_cli.system.signals import handle_stop_signals
 from polity_cli.system.threads import start_thread
 
 _MIN_NODES = 3
@@ -57,7 +58,7 @@ def demo(size: int, keep: bool) -> int:
     def terminate(_: int, __: object) -> None:
         raise Interrupted  # an exception, so that the cluster is stopped on the way out
 
-    signal.signal(signal.SIGTERM, terminate)
+    handle_stop_signals(terminate, [signal.SIGTERM])
     try:
         return run(size, keep=keep)
     except Interrupted:

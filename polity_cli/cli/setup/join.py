@@ -25,6 +25,7 @@ from polity_cli.setup.node import decide_node
 from polity_cli.setup.scout import ClosedPort
 from polity_cli.system.clock import Deadline
 from polity_cli.system.interfaces import is_local
+from polity_cli.system.signals import kill_children_on_fatal_signals
 
 _MAX_SEEDS = 3
 _STDIN_NOTICE_AFTER_S = 2.0
@@ -60,6 +61,7 @@ def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options:
     appears in the cluster. If the node at ADDRESS is not up yet, the command first waits for it, for up to an
     additional --timeout.
     """
+    kill_children_on_fatal_signals()
     with open_invocation("join", Options(as_json=options.as_json)) as invocation:
         if key_file and no_key:
             raise BadInput("--key-file and --no-key cannot be used together", hint="omit one of them")

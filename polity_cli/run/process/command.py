@@ -36,8 +36,8 @@ class RunningCommand:
         """Becomes readable when the first process has ended. None where a container forbids this."""
         with suppress(OSError, AttributeError):  # some builds of Python, like conda's, lack it
             self.exit_pidfd = os.pidfd_open(pid)
-        self._stop_sent_s = -inf
-        """When the group last got the stop signal."""
+        self.sent_s: dict[int, float] = {}
+        """When each signal was last forwarded to the group."""
         self.got_stop_signal = False
 
     def has_ended(self) -> bool:
@@ -46,6 +46,11 @@ class RunningCommand:
         That process is left unreaped, so that the kernel gives its ID to no other process or group.
         """
         return os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
+
+    def killed_by(self) -> int | None:
+        """Return the signal that killed the first process, or None if it is running or has exited."""
+        result = os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        return None if result is None or result.si_code == os.CLD_EXITED else result.si_status
 
     def running(self) -> list[int]:
         """Return all processes of the command that still run."""
@@ -65,8 +70,7 @@ class RunningCommand:
         """Send a signal to the process group. Return False if all its processes belong to other users."""
         if number == signal.SIGTERM:
             number = self._stop_signal
-        if number == self._stop_signal:
-            self._stop_sent_s = boottime_s()
+        self.sent_s[number] = boottime_s()
         is_allowed = processes.signal_group(self.pid, number)
         if number in (*STOP_SIGNALS, self._stop_signal):
             self.got_stop_signal = True
@@ -81,7 +85,7 @@ class RunningCommand:
         self.got_stop_signal = True
         running = self.running()
         outside = set(running) - set(processes.members(self.pid))
-        if boottime_s() >= self._stop_sent_s + grace_s:
+        if boottime_s() >= self.sent_s.get(self._stop_signal, -inf) + grace_s:
             # Signal the group in one call: a shell whose child exited first would not run its trap.
             processes.signal_group(self.pid, self._stop_signal)
         processes.signal_all(sorted(outside), self._stop_signal)  # parents mostly have the lower IDs

@@ -10,6 +10,8 @@
                      ◄────      late               not started: the deadline has passed
     signal NUMBER    ────►                         sends the signal to the whole process group
                      ◄────      refused NUMBER     not sent: all processes of the group belong to other users
+                     ◄────      interrupted        SIGINT came too late for the command to handle it
+                     ◄────      terminal NUMBER    the command had the terminal, and died from its signal
     stop             ────►                         stops the command: TERM to all of its processes, and KILL
                                                    to any that still run after the kill grace
     end              ────►                         like `stop`, but the role is still held
@@ -41,7 +43,7 @@ from typing import NamedTuple, NoReturn
 
 from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand
 from polity_cli.run.process.launch import launch, restore_signals
-from polity_cli.run.process.terminal import continue_if_stopped, pass_terminal
+from polity_cli.run.process.terminal import continue_if_stopped, fatal_terminal_signal, pass_terminal
 from polity_cli.run.run_locks import showing_command
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
@@ -80,6 +82,8 @@ class WatchdogEvent(StrEnum):
     CANCELLED = "cancelled"
     LATE = "late"
     REFUSED = "refused"
+    INTERRUPTED = "interrupted"
+    TERMINAL = "terminal"
     ENDING = "ending"
     STOPPING = "stopping"
     LEFT = "left"
@@ -159,6 +163,7 @@ class _CommandWatchdog:
         self._deadline_s = 0.0
         self._must_stop = False
         self._is_done = False
+        self._has_lent_terminal = False
         self.term = ""
         """The term in which the runner holds the role; empty until `go`."""
         self.is_runner_dead = False
@@ -183,7 +188,10 @@ class _CommandWatchdog:
             return None
         self._wait_while_running(command)
         ended_by_itself = command.has_ended() and not command.got_stop_signal
-        if ended_by_itself and self._assignment.linger_s:
+        if number := fatal_terminal_signal(command, got_terminal=self._has_lent_terminal):
+            self._report(WatchdogEvent.TERMINAL, number)
+            self._end(command, report_leftovers=False)
+        elif ended_by_itself and self._assignment.linger_s:
             self._let_children_finish(command)
             self._end(command, report_leftovers=False)
         else:
@@ -228,7 +236,7 @@ class _CommandWatchdog:
                 self._report(WatchdogEvent.STOPPING)
                 return
             command.reap_orphans()
-            continue_if_stopped(command.pid, self._runner_group)
+            self._has_lent_terminal |= continue_if_stopped(command.pid, self._runner_group)
             delay_s = POLL_S if command.exit_pidfd is None else _CHECK_STOPPED_S
             self._follow_orders(command, min(left_s, delay_s), command.exit_pidfd)
 
@@ -320,6 +328,8 @@ class _CommandWatchdog:
                 if not command.has_ended():
                     self._report(WatchdogEvent.ENDING)
             elif order == WatchdogOrder.SIGNAL and command is not None:
+                if int(rest[0]) == signal.SIGINT and command.has_ended():
+                    self._report(WatchdogEvent.INTERRUPTED)
                 is_allowed = command.signal(int(rest[0]))
                 if not is_allowed:
                     self._report(WatchdogEvent.REFUSED, rest[0])

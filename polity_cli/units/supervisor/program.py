@@ -13,7 +13,7 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.run.job import Job
 from polity_cli.system import systemd
 from polity_cli.system.log import set_level
-from polity_cli.system.signals import StopSignal
+from polity_cli.system.signals import SERVICE_STOP_SIGNALS, StopSignal
 from polity_cli.system.threads import start_thread
 from polity_cli.system.waker import Waker
 from polity_cli.units.definition import Definition
@@ -40,7 +40,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
     notify_socket = os.environ.pop("NOTIFY_SOCKET", "")  # child processes must not inherit it
     if not notify_socket:
         raise _not_started_by_systemd_error()
-    ending = StopSignal()
+    ending = StopSignal(SERVICE_STOP_SIGNALS)
     package = replacement.receive()
     if package is not None:
         start_thread("polity missed stop", _notice_missed_stop, service, ending)
