@@ -6,6 +6,7 @@ that it resembles may not do quite what the user expects.
 
 import click
 
+from polity_cli.cli.runs.lock_habits import equivalent_run
 from polity_cli.errors import BadInput
 
 _COMMAND_HINTS = {
@@ -34,6 +35,10 @@ def interpret(ctx: click.Context, args: list[str]) -> list[str]:
         case ["leader", *rest]:
             has_role = _count_leading_options(rest) < len(rest)
             words = ["who" if has_role else "roles", *rest]
+        case ["lock", *rest] if line := _run_line(ctx, [*options, *rest]):
+            raise BadInput(
+                "there is no command 'lock'", hint=f"to run this while holding the lock, use `{line}`"
+            )
         case [name, *_]:
             for names, hint in _COMMAND_HINTS.items():
                 if name in names:
@@ -42,6 +47,14 @@ def interpret(ctx: click.Context, args: list[str]) -> list[str]:
         return words
     depth = _count_command_words(ctx, words) or len(words)
     return [*words[:depth], *options, *words[depth:]]
+
+
+def _run_line(ctx: click.Context, args: list[str]) -> str | None:
+    """Translate the arguments of `polity lock`. Both flock and `consul lock` wait by default."""
+    assert isinstance(ctx.command, click.Group)
+    run = ctx.command.get_command(ctx, "run")
+    assert run is not None
+    return equivalent_run(run, args, waits=True)
 
 
 def _count_leading_options(args: list[str]) -> int:

@@ -2,6 +2,7 @@
 
 import ast
 import re
+import shlex
 from pathlib import Path
 
 import click
@@ -11,6 +12,7 @@ from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.group import cli
 from polity_cli.cli.guesses import interpret
 from polity_cli.config.notify import DEFAULT_RUNBOOK, INSTALLED_RUNBOOKS
+from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput
 from polity_cli.system import manual
 from tests.docs import cli_reference
@@ -53,6 +55,64 @@ def test_an_unsupported_guessed_command_points_to_the_right_one(typed, suggested
     with pytest.raises(BadInput) as caught:
         cli.main(typed.split(), standalone_mode=False)
     assert suggested in caught.value.hint
+
+
+@pytest.mark.parametrize(
+    ("typed", "suggested"),
+    [
+        ("run db -c 'dump | gzip'", "db -- sh -c 'dump | gzip'"),
+        ("run --lease=5 db --wait --command=dump", "db --lease 5 --wait -- sh -c dump"),
+        ("run -n db dump -c -n", "db -- dump -c -n"),
+        ("run db -n -- dump", "db -- dump"),
+        ("run -n -- -db dump", "-- -db dump"),
+        ("run -xn -E0 /run/db.lock -c dump", "/run/db.lock --conflict-exit-code 0 -- sh -c dump"),
+        ("run -w 10 db dump", "db --wait-for 10 -- dump"),
+        ("run -n 3 db dump", "db --max 3 --wait -- dump"),
+        ("lock db dump --all", "db --wait -- dump --all"),
+        ("lock -n db dump", "db -- dump"),
+        ("lock -w 0 db dump", "db -- dump"),
+        ("lock -n=3 -timeout=1m -child-exit-code db 'a; b'", "db --max 3 --wait-for 1m -- sh -c 'a; b'"),
+        ("--namespace b lock 'a && polity x' dump", "'a && polity x' --namespace b --wait -- dump"),
+    ],
+)
+def test_the_habits_of_other_lock_tools_are_answered_with_a_valid_command(typed, suggested):
+    with pytest.raises(BadInput) as caught:
+        cli.main(shlex.split(typed), standalone_mode=False)
+    assert f"`polity run {suggested}`" in caught.value.hint
+    cli.get_command(None, "run").make_context("run", shlex.split(suggested))
+
+
+@pytest.mark.parametrize("typed", ["run -s db dump", "run -n --wiat db dump", "run db -c", "run -n"])
+def test_no_command_is_suggested_if_none_does_the_same(typed):
+    with pytest.raises(click.NoSuchOption):
+        cli.main(typed.split(), standalone_mode=False)
+
+
+@pytest.mark.parametrize(
+    ("typed", "suggested"),
+    [
+        ("run db --wait -- 'dump | gzip'", "run db --wait -- sh -c 'dump | gzip'"),
+        ("run db 'dump -v' all", "run db -- sh -c 'dump -v all'"),
+        ("guard --state db --term 1 -- 'dump all'", "guard --state db --term 1 -- sh -c 'dump all'"),
+    ],
+)
+def test_a_quoted_command_is_answered_with_one_that_uses_a_shell(typed, suggested, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    done = polity(*shlex.split(typed))
+    assert done.returncode == 127
+    assert f"`polity {suggested}`" in done.stderr
+
+
+@pytest.mark.parametrize(
+    "role", ["a && polity x", "it's && serf x", "a `polity x` b", "a`polity x", "`", "a\\"]
+)
+def test_a_hint_never_alters_a_role_name(role):
+    def hint(prefix):
+        word = shell_word(role)
+        return f"{role} isn't free: run `{prefix}polity pause {word} && {prefix}polity recall {word}`"
+
+    with cli.get_command(None, "who").make_context("who", [role, "--namespace", "b"]):
+        assert with_same_location(hint("")) == hint("POLITY_NAMESPACE=b ")
 
 
 def test_json_before_the_command_reaches_the_command():

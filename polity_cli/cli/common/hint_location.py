@@ -7,7 +7,10 @@ import click
 from polity_cli.config.paths import expanded
 from polity_cli.consensus.shell import shell_line
 
-_COMMAND_START = re.compile(r"(?:`|&& )(?=(polity|serf) [a-z])")
+_QUOTED = r"'[^']*'|\\."
+"""A part of a word that `consensus/shell.py` has quoted."""
+_COMMAND_LINE = rf"(?<![^\s(])`(?:{_QUOTED}|[^`'\\])*`(?!\w)"
+_COMMAND_START = rf"{_QUOTED}|(?:`|&& )(?=(polity|serf) [a-z])"
 _VARIABLES = {
     "rpc_addr": "SERF_RPC_ADDR",
     "rpc_auth_file": "POLITY_RPC_AUTH_FILE",
@@ -22,14 +25,17 @@ def with_same_location(hint: str) -> str:
 
     They are written as environment variables, because not every command has the options. For the same
     reason, "--rpc-addr or SERF_RPC_ADDR" becomes just the variable for a command that lacks the option.
+
+    A role name may itself look like a command, so quoted words and the user's own arguments are skipped.
     """
     context = click.get_current_context(silent=True)
     if context is None:
         return hint
     prefixes = {"polity": "", "serf": ""}
+    rewordings = {}
     for name, variable in _VARIABLES.items():
         if name not in context.params:
-            hint = hint.replace(f"--{name.replace('_', '-')} or {variable}", variable)
+            rewordings[f"--{name.replace('_', '-')} or {variable}"] = variable
         elif value := context.params[name]:
             quoted = shell_line([expanded(value)])
             prefixes["polity"] += f"{variable}={quoted} "
@@ -37,4 +43,14 @@ def with_same_location(hint: str) -> str:
                 prefixes["serf"] += f"{variable}={quoted} "
             elif name == "rpc_auth_file":
                 prefixes["serf"] += f"SERF_RPC_AUTH=$(cat <{quoted}) "
-    return _COMMAND_START.sub(lambda start: start[0] + prefixes[start[1]], hint)
+
+    def adapt(part: re.Match[str]) -> str:
+        if part["line"]:
+            return re.sub(_COMMAND_START, lambda start: start[0] + prefixes.get(start[1], ""), part[0])
+        return rewordings.get(part[0], part[0])
+
+    lookalikes = [
+        value for value in context.params.values() if isinstance(value, str) and re.search(r"`\w+ ", value)
+    ]
+    parts = [*map(re.escape, [*lookalikes, *rewordings]), f"(?P<line>{_COMMAND_LINE})"]
+    return re.sub("|".join(parts), adapt, hint)

@@ -5,6 +5,7 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, Seconds, expand_home_option
+from polity_cli.cli.common.quoted_command import suggesting_shell
 from polity_cli.cli.common.terminal import say
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import GuardBusy, TermRefused
@@ -123,7 +124,8 @@ def guard(
             return invocation.report(_show(state))
         try:
             if command:
-                return guard_module.run(state, term, role, command, wait_s=wait_s, on_wait=say)
+                with suggesting_shell(command):
+                    return guard_module.run(state, term, role, command, wait_s=wait_s, on_wait=say)
             answer = _check(state, term, role, wait_s)
         except TermRefused as error:
             error.exit_code = conflict_exit_code

@@ -20,8 +20,10 @@ from polity_cli.cli.common.options import (
     seconds_option,
     with_options,
 )
+from polity_cli.cli.common.quoted_command import suggesting_shell
 from polity_cli.cli.runs import execution as run_command
 from polity_cli.cli.runs import report as run_report
+from polity_cli.cli.runs.lock_habits import equivalent_run
 from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.errors import BadInput
@@ -36,6 +38,22 @@ class RunCommand(Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         return super().parse_args(ctx, _insert_separator(args, self.get_params(ctx)))
+
+
+class LockCommand(RunCommand):
+    """A command that answers the options of other lock tools with its own equivalent."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, list(args))  # click consumes the list
+        except click.NoSuchOption:
+            line = equivalent_run(self, args)
+            if line is None:
+                raise
+            raise BadInput(
+                "`polity run` does not accept the options of flock or consul lock",
+                hint=f"use `{line}`. polity waits for a busy lock only with --wait or --wait-for",
+            ) from None
 
 
 def _insert_separator(args: list[str], params: Iterable[click.Parameter]) -> list[str]:
@@ -76,7 +94,7 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
 
 
 @click.command(
-    cls=RunCommand,
+    cls=LockCommand,
     short_help="Run a command on only one node at a time.",
     exits=(2, 3, 5, 6, 7, 8, 122, 123, 124, 125, 126, 127, 130),
     meanings={
@@ -286,7 +304,8 @@ def run(
             linger_s=_linger_s(linger, slot),
         )
         job = with_attempts(job, retries, retry_delay, rerun, start_within)
-        run_command.check(job, options)
+        with suggesting_shell(argv):
+            run_command.check(job, options)
         if no_new_privileges:
             renounce(argv[0])
     terminal.never_wait_for_stderr()
