@@ -22,7 +22,7 @@ from polity_cli.run.reasons import LEFT_HELD
 from polity_cli.run.run_locks import RunLock, RunRecord, orphans
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger, occurrence
-from polity_cli.system.processes import of_environment
+from polity_cli.system.processes import of_environment, variable_of
 from polity_cli.system.stop import Stop
 
 _CHECK_INTERVAL_S = 1.0
@@ -133,9 +133,26 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
         _recall(session, record, deadline)
         has_ended = _is_ended_block(session, record, deadline)
     if _can_search_for_command(lock, record):  # never for a block
-        has_ended = not of_environment(f"POLITY_ROLE={record.role}", f"POLITY_NODE={session.node}")
+        has_ended = not _may_have_processes(session, record, deadline)
     lock.clear()
     return record.term if has_ended else 0
+
+
+def _may_have_processes(session: Session, record: RunRecord, deadline: Deadline) -> bool:
+    """Return whether any process on this node may still be working under the record's role.
+
+    Processes from earlier terms, such as a server that --leave-running has spared, do not count if the killed
+    run had recorded a lease. It did that only after it had waited for all earlier commands (`handover.py`).
+    """
+    pids = of_environment(f"POLITY_ROLE={record.role}", f"POLITY_NODE={session.node}")
+    if not pids:
+        return False
+    terms = [variable_of(pid, "POLITY_TERM") or "" for pid in pids]
+    if all(term.isdecimal() and int(term) < record.term for term in terms):
+        with suppress(NotFounded):
+            leases = session.leases(record.role, deadline=deadline)
+            return not any((lease.node, lease.term) == (session.node, record.term) for lease in leases)
+    return True
 
 
 def _can_search_for_command(lock: RunLock, record: RunRecord) -> bool:

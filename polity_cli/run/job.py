@@ -165,6 +165,8 @@ class Job(NamedTuple):
     """The preferred node of a service, which is first among its standbys."""
     linger_s: float = 0.0
     """How long background processes may keep running under the role after the command exits."""
+    leaves_running: bool = False
+    """Whether background processes are spared if the command exits by itself."""
 
     @property
     def plain_slot(self) -> str:

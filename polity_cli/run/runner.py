@@ -17,7 +17,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import TOO_OLD, HolderOrder
 from polity_cli.run.job import Job
 from polity_cli.run.process.checker import Checker
-from polity_cli.run.process.command import KILL_TAKES_S, exit_code_of
+from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S, KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
 from polity_cli.run.process.watchdog import POLL_S, WatchdogEvent, WatchdogOrder, cannot_kill_message
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
@@ -50,11 +50,6 @@ _WATCHDOG_LATE_SHARE = 0.05
 """The same limit as a fraction of the lease. With clock drift, the shortest leases have only 10% to spare."""
 _WATCHDOG_READS_S = 1.0
 """How long the watchdog may take to read `stop` on a busy machine. The kill grace starts after that."""
-_EXIT_AFTER_SIGNAL_S = 5.0
-"""HUP and QUIT count as stop requests only if the command exits within this time.
-
-Servers reload on HUP, and Java dumps its threads on QUIT.
-"""
 _SIGNALS = (*STOP_SIGNALS, signal.SIGUSR1, signal.SIGUSR2)
 """These signals are passed on to the command."""
 
@@ -355,11 +350,16 @@ class Runner:
             )
             return
         self._has_detached = is_service(job)
+        advice = "Run servers in the foreground, for example `nginx -g 'daemon off;'`"
+        if job.leaves_running:
+            advice = "--leave-running does not apply to a command that was killed or stopped"
+        elif not self._has_detached:
+            advice += ", or add --leave-running if they should keep running without the lock"
         logger.warning(
-            "%s exited but left background processes, which polity is stopping: %s. Run servers in the "
-            "foreground, for example `nginx -g 'daemon off;'`",
+            "%s exited but left background processes, which polity is stopping: %s. %s",
             job.argv[0],
             names,
+            advice,
         )
 
     def _ended_with(self, code: int) -> Ended:
@@ -376,7 +376,7 @@ class Runner:
             return ended._replace(unhealthy=self._holder.unhealthy)
         if self._is_ending:
             return ended._replace(code=TIMED_OUT_CODE, timed_out_s=self._held.job.max_runtime_s)
-        exited_after_signal = boottime_s() < self._unclear_signal_s + _EXIT_AFTER_SIGNAL_S
+        exited_after_signal = boottime_s() < self._unclear_signal_s + EXIT_AFTER_SIGNAL_S
         if exited_after_signal and not self._stopped_by and not self._holder.lost:
             return ended._replace(stopped_by=self._unclear_signal)
         return ended

@@ -133,6 +133,15 @@ def of_environment(*entries: str) -> list[int]:
     return pids
 
 
+def variable_of(pid: int, name: str) -> str | None:
+    """Return an environment variable with which a process was started, or None if it cannot be read."""
+    with suppress(OSError), open(f"/proc/{pid}/environ", "rb") as file:
+        for entry in os.fsdecode(file.read()).split("\0"):
+            if entry.startswith(f"{name}="):
+                return entry.partition("=")[2]
+    return None
+
+
 def signal_all(pids: Iterable[int], number: int) -> None:
     """Signal each process, skipping processes that are gone or that this user may not signal."""
     for pid in pids:

@@ -168,7 +168,7 @@ def test_a_stop_signal_is_recorded_even_if_the_command_is_already_being_stopped(
 def test_a_crash_long_after_a_reload_is_not_treated_as_a_stop(
     tmp_path: Path, monkeypatch, soon_s, stopped_by
 ) -> None:
-    monkeypatch.setattr(runner_module, "_EXIT_AFTER_SIGNAL_S", soon_s)
+    monkeypatch.setattr(runner_module, "EXIT_AFTER_SIGNAL_S", soon_s)
     signal.signal(signal.SIGHUP, signal.SIG_DFL)  # nohup(1) may have started the tests
     command = shell(f"trap 'exit 1' HUP; kill -HUP {os.getpid()}; while :; do sleep 0.02; done")
     assert run(make_runner(tmp_path, *command)) == Ended(1, stopped_by=stopped_by)

@@ -31,6 +31,7 @@ from polity_cli.run.job import LINGER_S, Bounds, Job
 from polity_cli.run.process.privileges import renounce
 from polity_cli.run.slots.attempts import MAX_JOB_RETRIES, check_id_for_attempts
 from polity_cli.run.slots.cron import slot_of
+from polity_cli.run.use import is_service
 
 
 class RunCommand(Command):
@@ -212,6 +213,12 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     help="With a slot: how long background processes may keep running after CMD exits. If polity has to "
     "stop them, `polity status` shows a warning. With 0, they are stopped immediately, without a warning.",
 )
+@click.option(
+    "--leave-running",
+    is_flag=True,
+    help="If CMD exits by itself, leave its background processes running without ROLE, for example a server "
+    "that an init script has started. Not for slots or services.",
+)
 @health_options("CMD", "and exit with status 123")
 @click.option(
     "--no-new-privileges",
@@ -248,6 +255,7 @@ def run(
     kill_grace: float,
     max_runtime: float | None,
     linger: float,
+    leave_running: bool,
     health_cmd: str | None,
     health_interval: float,
     health_timeout: float,
@@ -302,7 +310,10 @@ def run(
             max_runtime_s=max_runtime or inf,
             seats=seats,
             linger_s=_linger_s(linger, slot),
+            leaves_running=leave_running,
         )
+        if leave_running:
+            _check_leave_running(job)
         job = with_attempts(job, retries, retry_delay, rerun, start_within)
         with suggesting_shell(argv):
             run_command.check(job, options)
@@ -364,9 +375,25 @@ def _linger_s(linger: float, slot: str) -> float:
     if click.get_current_context().get_parameter_source("linger") is not ParameterSource.DEFAULT:
         raise BadInput(
             "--linger needs --slot or --slot-id",
-            hint="omit --linger, and make CMD wait for the processes that it starts",
+            hint="omit --linger, and make CMD wait for the processes that it starts, or use --leave-running",
         )
     return 0.0
+
+
+def _check_leave_running(job: Job) -> None:
+    """Raise BadInput unless the job is a plain lock."""
+    if job.slot:
+        raise BadInput(
+            "--leave-running cannot be used with --slot or --slot-id",
+            hint="use --linger DURATION to give a job's background processes time to finish",
+        )
+    if is_service(job):
+        raise BadInput(
+            "--leave-running cannot be used for a service (--wait with --lease or --take-over), because the "
+            "server would start on every node",
+            hint="for failover, omit --leave-running and run the server in the foreground. For a rolling "
+            "restart, replace --wait with a time limit, such as --wait-for 1h",
+        )
 
 
 def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:

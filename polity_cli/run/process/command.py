@@ -16,6 +16,11 @@ KILL_TAKES_S = 1.0
 
 A process that survives longer belongs to another user, or is blocked in disk I/O.
 """
+EXIT_AFTER_SIGNAL_S = 5.0
+"""HUP and QUIT count as stop requests only if the command exits within this time.
+
+Servers reload on HUP, and Java dumps its threads on QUIT.
+"""
 
 
 class RunningCommand:
@@ -51,6 +56,21 @@ class RunningCommand:
         """Return the signal that killed the first process, or None if it is running or has exited."""
         result = os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         return None if result is None or result.si_code == os.CLD_EXITED else result.si_status
+
+    def has_exited_by_itself(self) -> bool:
+        """Return whether the first process has exited without being killed or asked to stop."""
+        if (
+            not self.has_ended()
+            or self.killed_by()
+            or {signal.SIGINT, self._stop_signal} & self.sent_s.keys()
+        ):
+            return False
+        unclear_s = max(self.sent_s.get(number, -inf) for number in (signal.SIGHUP, signal.SIGQUIT))
+        return boottime_s() >= unclear_s + EXIT_AFTER_SIGNAL_S
+
+    def disown(self) -> None:
+        """Let the command's remaining processes outlive this process."""
+        self._parent_death.disarm()
 
     def running(self) -> list[int]:
         """Return all processes of the command that still run."""

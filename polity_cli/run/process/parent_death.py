@@ -40,6 +40,11 @@ class ParentDeathSignal:
             fcntl.fcntl(self._group_end, fcntl.F_SETSIG, signal.SIGKILL)
             fcntl.fcntl(self._group_end, fcntl.F_SETFL, os.O_ASYNC)
 
+    def disarm(self) -> None:
+        """Spare the group. Reading the message without accepting its descriptor closes the group's end."""
+        if self._group_end is not None:
+            self._parent_end.recv(1)
+
     def close_parents_copy(self) -> None:
         """Close the parent's copy of the group's end after the fork, so that only the message holds it."""
         if self._group_end is not None:

@@ -23,7 +23,8 @@
     done             ────►                         the watchdog may exit
 
 Wherever the command would get TERM, it gets the job's stop signal. Background processes of a job's command
-may keep running for `linger_s` after it exits, under the same deadline and the same orders.
+may keep running for `linger_s` after it exits, under the same deadline and the same orders. With
+`leaves_running`, those of a command that exits by itself are no longer supervised at all.
 
 The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
 was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command at once, and
@@ -107,6 +108,8 @@ class Assignment(NamedTuple):
     lock_name: str = ""
     linger_s: float = 0.0
     """How long background processes may keep running after the command exits, while the role is held."""
+    leaves_running: bool = False
+    """Whether background processes are spared if the command exits by itself."""
 
     def release_command(self, term: str) -> list[str]:
         """Return the command line that releases the role if the runner has died."""
@@ -182,7 +185,7 @@ class _CommandWatchdog:
             self._follow_orders()
 
     def _supervise(self) -> int | None:
-        """Return the command's status once all of its processes have ended; None if it cannot be started."""
+        """Return the command's status once no process needs the role; None if it cannot be started."""
         command = self._start()
         if command is None:
             return None
@@ -191,11 +194,14 @@ class _CommandWatchdog:
         if number := fatal_terminal_signal(command, got_terminal=self._has_lent_terminal):
             self._report(WatchdogEvent.TERMINAL, number)
             self._end(command, report_leftovers=False)
+        elif self._assignment.leaves_running and not self._must_stop and command.has_exited_by_itself():
+            command.disown()
         elif ended_by_itself and self._assignment.linger_s:
             self._let_children_finish(command)
             self._end(command, report_leftovers=False)
         else:
             self._end(command, report_leftovers=ended_by_itself)
+        pass_terminal(command.pid, self._runner_group)
         return command.reap()
 
     def _may_start(self) -> bool:
@@ -292,7 +298,6 @@ class _CommandWatchdog:
                 command.send_stop_signal(self._assignment.kill_grace_s)
                 was_signalled = True
             self._wait_for_end(command, delay_s)
-        pass_terminal(command.pid, self._runner_group)
 
     def _kill(self, command: RunningCommand, running: list[int], search_s: float) -> None:
         """Send SIGKILL until none of the command's processes are left, and report any that survive."""

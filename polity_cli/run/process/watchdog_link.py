@@ -111,4 +111,5 @@ def assignment_of(job: Job, node: str, lock: RunLock) -> watchdog.Assignment:
         stop_signal=job.stop_signal,
         lock_name=lock.name,
         linger_s=job.linger_s,
+        leaves_running=job.leaves_running,
     )
