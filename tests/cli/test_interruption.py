@@ -35,6 +35,7 @@ def test_a_signal_during_the_connection_stops_the_command_at_once(
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
+            start_new_session=True,  # without the terminal of the tests
         )
         peer, _ = server.accept()
         with peer:

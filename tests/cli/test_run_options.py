@@ -34,6 +34,11 @@ def test_failover_is_the_default_with_a_lease_or_a_slot(job_of, words, takes_ove
     assert job_of(words).takes_over is takes_over
 
 
+@pytest.mark.parametrize("words", ["--wait --max 3", "--wait-for 1h --take-over", "--lease 20"])
+def test_any_lock_may_leave_processes_running(job_of, words):
+    assert job_of(f"--leave-running {words}").leaves_running
+
+
 def test_limits_and_signals_are_accepted_in_common_notations(job_of):
     job = job_of("--lease 1m --wait-for 10m --stop-signal sigint")
     assert (job.bounds, job.wait, job.wait_for_s, job.stop_signal) == (
@@ -51,6 +56,10 @@ def test_limits_and_signals_are_accepted_in_common_notations(job_of):
         ("--lease 2.5", "whole seconds"),
         ("--lease 0", "not in the range"),
         ("--lease 3 --grace 30", "--lease and --grace cannot be used together"),
+        ("--leave-running --slot-id 7", "cannot be used with --slot"),
+        ("--leave-running --slot @daily", "cannot be used with --slot"),
+        ("--leave-running --wait --lease 3", "would start on every node"),
+        ("--leave-running --wait --take-over --max 2", "would start on every node"),
         ("--wait-for 0", "above 0"),
         ("--stop-signal HALT", "is not a signal"),
         ("--stop-signal STOP", "does not terminate a command"),

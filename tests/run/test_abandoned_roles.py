@@ -100,6 +100,28 @@ def test_an_earlier_command_has_ended_only_if_root_finds_none_of_its_processes(l
     assert ended_up_to() == 0
 
 
+@pytest.mark.parametrize(
+    ("process_term", "leased_term", "ended_up_to"),
+    [(5, 7, 7), (7, 7, 0), (5, 5, 0)],
+    ids=["spared earlier", "of the killed run", "which the killed run was waiting for"],
+)
+def test_a_process_delays_the_next_run_only_if_it_may_hold_the_role(
+    simulated, lock, tmp_path, process_term, leased_term, ended_up_to
+):
+    demand("only root reads the variables of all processes" if os.geteuid() else None)
+    role = tmp_path.name
+    session = simulated(3).session("n1")
+    session.elect(role)
+    session.renew(role, leased_term, 60, deadline=Deadline(5.0))
+    lock.write(role, 7)
+    variables = {"POLITY_ROLE": role, "POLITY_NODE": "n1", "POLITY_TERM": str(process_term)}
+    with subprocess.Popen(
+        ["/bin/sh", "-c", "echo; read x"], env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as process:
+        process.stdout.readline()
+        assert clear(session, lock, Deadline(5.0)) == ended_up_to
+
+
 @pytest.mark.parametrize("free_in", ["this polity", "another polity", "none yet"])
 def test_a_dead_hold_is_released_only_if_it_had_finished_waiting_for_its_predecessors(simulated, free_in):
     cluster = simulated(3)

@@ -4,6 +4,58 @@ from __future__ import annotations
 
 import errno
 import os
+import select
+import signal
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+
+from polity_cli.devcluster import wait_for
+from polity_cli.system.processes import of_environment, signal_all
+
+CTRL_C, CTRL_Z, CTRL_BACKSLASH = "\x03", "\x1a", "\x1c"
+TIMEOUT_S = 60
+
+
+class LoginShell:
+    """An interactive shell on a terminal of its own, with default signals however the tests were started."""
+
+    def __init__(self, shell: str, folder: Path, env: Mapping[str, str]) -> None:
+        ours, theirs = os.openpty()
+        self._terminal = os.fdopen(ours, "r+b", buffering=0)
+        self._mark = f"LOGIN_SHELL_IN={folder}"
+        self.screen = ""
+        options = ["--norc", "--noediting"] if shell == "bash" else []
+        self._shell = subprocess.Popen(
+            ["setsid", "--ctty", "env", "--default-signal", self._mark, shell, *options, "-i"],
+            env={**env, "HISTFILE": os.devnull},
+            cwd=folder,
+            stdin=theirs,
+            stdout=theirs,
+            stderr=theirs,
+        )
+        os.close(theirs)
+        self.type("ulimit -c 0\n")
+
+    def type(self, text: str) -> None:
+        self._terminal.write(text.encode())
+
+    def see(self, text: str) -> None:
+        while text not in self.screen:
+            assert select.select([self._terminal], [], [], TIMEOUT_S)[0], self.screen
+            self.screen += self._terminal.read(4096).decode()
+
+    def hang_up(self) -> None:
+        self._terminal.close()
+
+    def wait_until_idle(self) -> None:
+        """Wait until all processes that the shell has started are gone."""
+        wait_for(lambda: set(of_environment(self._mark)) <= {self._shell.pid}, TIMEOUT_S, "all jobs to end")
+
+    def close(self) -> None:
+        signal_all(of_environment(self._mark), signal.SIGKILL)
+        self.hang_up()
+        self._shell.wait()
 
 
 def read_to_end(terminal: int) -> bytes:

@@ -45,7 +45,7 @@ assert stop.wait(10) and stop.number == signal.SIGINT
 os.kill(os.getpid(), signal.SIGTERM)
 time.sleep(10)
 """
-    done = subprocess.run([sys.executable, "-c", program], timeout=60, check=False)
+    done = subprocess.run([sys.executable, "-c", program], timeout=60, start_new_session=True)
     assert done.returncode == 128 + signal.SIGTERM
 
 

@@ -38,13 +38,9 @@ def fatal_terminal_signal(command: RunningCommand, *, got_terminal: bool) -> int
     The sender of a signal is unknown to a parent. So, as in a shell, kill(1) looks the same as the key.
     """
     number = command.killed_by()
-    if number in command.sent_s:
-        return None
-    if number in (signal.SIGINT, signal.SIGQUIT) and foreground_group() == command.pid:
-        return number
-    if number == signal.SIGHUP and got_terminal and foreground_group() is None:
-        return number
-    return None
+    is_key = number in (signal.SIGINT, signal.SIGQUIT) and foreground_group() == command.pid
+    is_hang_up = number == signal.SIGHUP and got_terminal and foreground_group() is None
+    return number if (is_key or is_hang_up) and number not in command.sent_s else None
 
 
 def pass_terminal(owner: int, group: int) -> bool:

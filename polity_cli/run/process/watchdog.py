@@ -242,7 +242,8 @@ class _CommandWatchdog:
                 self._report(WatchdogEvent.STOPPING)
                 return
             command.reap_orphans()
-            self._has_lent_terminal |= continue_if_stopped(command.pid, self._runner_group)
+            if continue_if_stopped(command.pid, self._runner_group):
+                self._has_lent_terminal = True
             delay_s = POLL_S if command.exit_pidfd is None else _CHECK_STOPPED_S
             self._follow_orders(command, min(left_s, delay_s), command.exit_pidfd)
 
