@@ -47,7 +47,7 @@ from polity_cli.shutdown.coordinator import ShutdownCoordinator
 from polity_cli.system import reload_socket, systemd, systemd_signals
 from polity_cli.system.log import log_to_stderr, logger, set_level
 from polity_cli.system.shortage import end_on_shortage
-from polity_cli.system.signals import on_stop_signal
+from polity_cli.system.signals import SERVICE_STOP_SIGNALS, handle_stop_signals, on_stop_signal
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.agent_lock import AgentLock
@@ -563,8 +563,7 @@ def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False
     agent.run()
     if not agent.is_terminated:
         # From here on, a stop signal kills the process, and SIGHUP stays pending for the restarted agent.
-        for number in (signal.SIGINT, signal.SIGTERM):
-            signal.signal(number, signal.SIG_DFL)
+        handle_stop_signals(signal.SIG_DFL, SERVICE_STOP_SIGNALS)
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
         time.sleep(_SIGNAL_DELAY_S)
     if not agent.is_terminated:
