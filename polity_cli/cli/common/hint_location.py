@@ -9,7 +9,7 @@ from polity_cli.consensus.shell import shell_line
 
 _QUOTED = r"'[^']*'|\\."
 """A part of a word that `consensus/shell.py` has quoted."""
-_COMMAND_LINE = rf"(?<![^\s(])`(?:{_QUOTED}|[^`'\\])*`(?!\w)"
+_COMMAND_LINE = rf"(?<![^\s(])`(?![\s'])(?:{_QUOTED}|[^`'\\])*`(?!\w)"
 _COMMAND_START = rf"{_QUOTED}|(?:`|&& )(?=(polity|serf) [a-z])"
 _VARIABLES = {
     "rpc_addr": "SERF_RPC_ADDR",
