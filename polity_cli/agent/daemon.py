@@ -26,6 +26,7 @@ from polity_cli.errors import LedgerError, PolityError, SerfError, SerfUnreachab
 from polity_cli.jobs.inventory import added_jobs
 from polity_cli.jobs.output import output_topics
 from polity_cli.membership.bootstrapper import Bootstrapper
+from polity_cli.membership.log_copier import LogCopier
 from polity_cli.membership.maintainer import MembershipMaintainer
 from polity_cli.membership.member_watch import MemberChanges, MemberWatch
 from polity_cli.membership.record_follower import RecordFollower
@@ -112,6 +113,7 @@ class Agent:
         self._client = Client(settings, is_service=True)
         self._maintainer = MembershipMaintainer(settings, self._client, self._leaving, self._set_is_voter)
         self._voter_list_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
+        self._log_copier: LogCopier | None = None
         self._tag: OwnTag | None = None
         self._sets_voter_tag = sets_voter_tag
         self._expect = expect
@@ -317,6 +319,8 @@ class Agent:
                 self._electorate = entered_record(self._ledger)
                 self._voter_list = me.polity, me.epoch
                 self._bootstrapper.on_new_voter_list()
+                if self._log_copier is not None:
+                    self._log_copier.check_soon()
                 self._note_new_members()
 
     def _listed_voters(self) -> set[str] | None:
@@ -435,6 +439,8 @@ class Agent:
 
     def _start_threads(self, node: str) -> None:
         """Start the threads that talk to other nodes, and so need this node's name."""
+        self._log_copier = LogCopier(self._client, node, self._stopping)
+        start_thread("logs", self._log_copier.run)
         with self._reloading:
             self._components.restart_notifier(self._settings, node, lambda: self._is_voter)
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
@@ -462,6 +468,7 @@ class Agent:
         state_dir = self._settings.state_dir
         assert self._tag_keeper is not None
         assert self._affiliation is not None
+        assert self._log_copier is not None
         if not direct.enabled:
             self._tag_keeper.publish(None)
             return
@@ -492,6 +499,7 @@ class Agent:
                 self._components.notify_topics,
                 self._report_store.topics,
                 self._affiliation.topics,
+                self._log_copier.topics,
                 output_topics(self._settings),
                 departures,
             ),

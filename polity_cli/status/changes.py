@@ -18,6 +18,7 @@ from time import time
 from typing import NamedTuple
 
 from polity_cli.client import own_voter
+from polity_cli.client.log_copy import own_log_store
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import is_mark
 from polity_cli.consensus.history import HistoryEntry, merged, missing
@@ -98,6 +99,7 @@ class RecentChanges:
         self._services: Collection[str] = ()
         self._logs: dict[str, Sequence[HistoryEntry]] = {}
         self._clocks_agree = True
+        self._last_copy = ""
 
     def latest(self, role: str) -> HolderChange | None:
         """Return the change that started the current tenure of a role, or None if it is not known yet.
@@ -147,13 +149,22 @@ class RecentChanges:
         self._clocks_agree = clocks_agree
         for role in self._tenures.keys() - tenures.keys():
             self._forget(role)
+        has_new_copy = self._note_log_copy(session)
         for role, tenure in tenures.items():
-            if self._tenures.get(role) != tenure or (role in services and role not in former_services):
+            is_new_service = role in services and role not in former_services
+            if self._tenures.get(role) != tenure or is_new_service or has_new_copy:
                 self._read_ledger(session, role, tenure)
         if may_ask:
             self._ask_voters(session)
             self._check_leases(session, running)
         self._changes = {(change.role, change.term): change for change in self.newest()}
+
+    def _note_log_copy(self, session: Session) -> bool:
+        """Return whether this node's voter has copied the other voters' logs since the last update."""
+        before = self._last_copy
+        if store := own_log_store(session):
+            self._last_copy = store.last_copy()
+        return self._last_copy != before
 
     def _read_ledger(self, session: Session, role: str, tenure: Tenure) -> None:
         """Read a new tenure from this node's ledger, and note whether the other voters must fill a gap."""

@@ -34,6 +34,7 @@ def evaluate_job(
     late = _late_run_problem(facts, schedules, now_s, reports) if is_time_known else None
     state, problems = _state_and_problems(facts, schedules, late)
     job = _row(facts, state, schedules, now_s)
+    problems += _lost_result_warning(facts)
     problems += _stopped_children_warning(facts)
     problems += evaluate_placement(facts, reports)
     problems += evaluate_schedules(facts, schedules, now_s)
@@ -140,6 +141,17 @@ def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
     if has_timer:
         return f"{see_output}. To repeat it, use `polity job run`"
     return f"{see_output}. Repeat it with `polity run --rerun`"
+
+
+def _lost_result_warning(facts: RoleFacts) -> Iterator[Problem]:
+    """Warn if the voters do not know how the job's last run ended, since it may have failed."""
+    ended = _ended_runs(facts)
+    if not facts.use or not ended or ended[0].fate is not SlotOutcome.UNKNOWN:
+        return
+    text = f"{facts.role} (slot {ended[0].slot}) may not have finished: the voters no longer have its result"
+    repeat = "`polity job run`" if facts.origin == Origin.TIMER else "`polity run --rerun`"
+    hint = f"check the job's own output, and repeat it with {repeat} if needed. The next run clears this"
+    yield Problem(Level.WARNING, ProblemKind.UNKNOWN_RESULT, facts.role, text, hint)
 
 
 def _stopped_children_warning(facts: RoleFacts) -> Iterator[Problem]:

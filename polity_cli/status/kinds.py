@@ -44,6 +44,7 @@ class ProblemKind(StrEnum):
     OVERRUN = "overrun"
     FUTURE_SLOT = "future_slot"
     ONE_NODE = "one_node"
+    UNKNOWN_RESULT = "unknown_result"
     CHILDREN_ENDED = "children_ended"
     UNKNOWN_SCHEDULE = "unknown_schedule"
     APART = "apart"

@@ -3,6 +3,7 @@
 A file next to the ledger names the epoch of the last copy. If it is lost, the copy is only repeated.
 """
 
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -34,7 +35,10 @@ class LogStore:
     def __init__(self, ledger: Ledger, path: str) -> None:
         self._ledger = ledger
         self._path = path
-        self.save = ledger.add_history
+
+    def save(self, polity: bytes, logs: Mapping[str, Sequence[HistoryEntry]]) -> None:
+        """Add logs that were copied from the voters of the cluster with the ID `polity`."""
+        self._ledger.add_history(polity, logs)
 
     def page(self, after: str) -> LogPage:
         """Return the logs of the next roles after a name."""

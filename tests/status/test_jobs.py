@@ -105,3 +105,10 @@ def test_a_recorded_schedule_that_this_node_cannot_evaluate_is_not_reported_as_h
     work = evaluate([facts._replace(use=facts.use._replace(**odd))], NOW)
     assert (work.jobs[0].state, kinds(work)) == ("unknown", ["unknown_schedule"])
     assert cause in said(work)
+
+
+def test_a_job_whose_last_result_is_lost_gets_a_warning():
+    work = evaluate([job(SlotOutcome.UNKNOWN)], NOW)
+    assert (work.level, kinds(work)) == ("warning", ["unknown_result"])
+    assert "may not have finished" in said(work)
+    assert kinds(evaluate([job(SlotOutcome.UNKNOWN, use=None)], NOW)) == []

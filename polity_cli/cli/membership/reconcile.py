@@ -1,5 +1,6 @@
 """Implements the hidden command `polity voters tend`, which updates the voter list once."""
 
+from contextlib import suppress
 from functools import partial
 from time import monotonic, sleep
 
@@ -11,8 +12,9 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.terminal import log_to_terminal
 from polity_cli.client.gate import Caller, admitted
+from polity_cli.client.log_copy import copy_logs
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
-from polity_cli.errors import NotFounded
+from polity_cli.errors import NoQuorum, NotFounded
 from polity_cli.membership.reconcile import reconcile_until_settled
 from polity_cli.run.abandoned_roles import release_abandoned
 
@@ -26,7 +28,7 @@ def reconcile(options: Options) -> int:
     """Update the voter list once to match the cluster, as `polity agent` does regularly.
 
     polity-hook starts this command when it receives queries. The command also releases the roles of any
-    `polity run` processes that were killed on this node.
+    `polity run` processes that were killed on this node, and copies the roles' logs to a new voter.
     """
     with open_invocation("voters tend", options) as invocation:
         log_to_terminal(prefix="")
@@ -41,6 +43,9 @@ def reconcile(options: Options) -> int:
                 is_changed = reconcile_until_settled(
                     session, settings.reconcile, state_dir=settings.state_dir, wait=wait
                 )
+            if not session.has_agent:
+                with suppress(NoQuorum, OSError):  # the next check tries again
+                    copy_logs(session)
         except NotFounded:  # commands such as `polity doctor` query the hook even before bootstrapping
             is_changed = False
         return invocation.report(Answer({"outcome": "changed" if is_changed else "unchanged"}))
