@@ -38,13 +38,18 @@ def wait_for_log_copies(session: Session, deadline: Deadline) -> list[str]:
         electorate = session.electorate(deadline=deadline)
         asked = {entry.node for entry in electorate.goal.voters}.intersection(alive_nodes(session))
         body = {"epoch": electorate.epoch}
+        is_first_round = True
         while asked and deadline.left_s():
-            for node, answer in session.ask_agents(asked, LOGS_COPIED, body, deadline.within(ANSWER_S)):
+            answers = dict(session.ask_agents(asked, LOGS_COPIED, body, deadline.within(ANSWER_S)))
+            for node, answer in answers.items():
                 if answer.get("is_done") is False:
                     copying.add(node)
                 else:
                     copying.discard(node)
-            asked = set(copying)
+                    asked.discard(node)
+            if not is_first_round:  # a busy agent may drop a request
+                asked &= copying
+            is_first_round = False
             if asked and session.stop.wait(min(_POLL_S, deadline.left_s())):
                 break
     return sorted(copying)

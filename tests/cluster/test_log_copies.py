@@ -34,7 +34,7 @@ def test_the_log_survives_when_five_voters_leave_at_once(cluster):
     old = list(made.nodes)
     wait_for_agents(made)
     expected = make_history(old[0])
-    times = {(entry["term"], entry["at"]) for node in old for entry in log_of(node, "--cached")}
+    times = {(entry["term"], entry["seen"]) for node in old for entry in log_of(node, "--cached")}
     new = [made.add_node() for _ in range(3)]
     wait_for_agents(made, "[0-9a-f]{8}")
 
@@ -47,7 +47,7 @@ def test_the_log_survives_when_five_voters_leave_at_once(cluster):
     for node in new:
         log = log_of(node, "--cached")
         assert reasons(log) == reasons(expected)
-        assert {(entry["term"], entry["at"]) for entry in log} <= times
+        assert {(entry["term"], entry["seen"]) for entry in log} <= times
 
 
 def test_a_new_voter_copies_the_log_from_the_last_release(cluster, tmp_path):
