@@ -21,7 +21,7 @@ from polity_cli.client.follow import Follower, Sources
 from polity_cli.client.heartbeats import HeartbeatSender
 from polity_cli.client.lost_majority import explain_lost_majority
 from polity_cli.client.session import Session, save_end
-from polity_cli.client.silent_voter import explain_blocked_hook, explain_blocked_port
+from polity_cli.client.silent_voter import explain_handler
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.places import Place
@@ -178,9 +178,8 @@ class Client:
                 yield session
             except PolityError as error:
                 explain_lost_majority(session, error)
-                explain_blocked_hook(session, error)
                 if holding is None and not session.stop.is_set():  # a holder cannot afford the delay
-                    explain_blocked_port(session, error)
+                    explain_handler(session, error)
                 raise
             finally:
                 self._cache_session_state(session, is_holder=holding is not None)

@@ -13,44 +13,59 @@ _PROBE_S = 1.0
 
 It is enough for a direct connection. It is short, because the command has usually timed out already.
 """
-_EXPLANATION = (
-    "this is running inside a Serf event handler. Serf runs one handler at a time, so this node's hook "
+_IN_HANDLER = "this is running inside a Serf event handler"
+_NEEDS_DIRECT = f"{_IN_HANDLER}, where votes need direct connections, but"
+_BLOCKED_HOOK = (
+    f"{_IN_HANDLER}. Serf runs one handler at a time, so this node's hook "
     "cannot vote while Serf waits for that handler. Start `polity agent --vote` on each voter, or detach the "
     "work from the handler: `(polity elect ROLE && COMMAND) </dev/null >>~/polity.log 2>&1 &`"
 )
 
 
-def explain_blocked_hook(session: Session, error: PolityError) -> None:
-    """Add the cause and the fix to the hint, if `error` may come from a handler that blocks the hook."""
-    if not _lacks_votes_in_handler(error):
+def explain_handler(session: Session, error: PolityError) -> None:
+    """Add the cause and the fix to the hint, if a handler may have blocked votes. This can take a second."""
+    if not _lacks_votes_in_handler(error) or _IN_HANDLER in error.hint:
         return
-    if not _is_own_voter_silent(session) or _EXPLANATION in error.hint:
-        return
-    # An unknown outcome keeps its warning, because the hook still votes once the handler has exited.
-    error.hint = _EXPLANATION + (". Also, " + error.hint if isinstance(error, OutcomeUnknown) else "")
+    with suppress(SerfError):
+        if cause := _local_cause(session):
+            # An unknown outcome keeps its warning, because the votes continue once the handler has exited.
+            error.hint = f"{cause}. Also, {error.hint}" if isinstance(error, OutcomeUnknown) else cause
+        elif cause := _remote_cause(session):
+            error.hint = f"{cause}. Also, {error.hint}"
 
 
-def explain_blocked_port(session: Session, error: PolityError) -> None:
-    """In a handler, add to the hint which voters cannot be reached directly. This can take a second.
+def _local_cause(session: Session) -> str | None:
+    """Explain why this node's messages travel through Serf, if that is the problem."""
+    from polity_cli.transport.agent_lock import why_not_serving  # noqa: PLC0415 - would slow down elections
+
+    if not session.has_agent and (why := why_not_serving(session.serf, session.namespace, session.node)):
+        return f"{_NEEDS_DIRECT} {why}: {why.hint}"
+    return _BLOCKED_HOOK if _is_own_voter_silent(session) else None
+
+
+def _remote_cause(session: Session) -> str | None:
+    """Name the voters that cannot be reached directly.
 
     The votes do not show that, because some may have come through Serf before the other handlers started.
     """
-    if not _lacks_votes_in_handler(error) or _is_own_voter_silent(session) or "TCP port" in error.hint:
-        return
     from polity_cli.wire.report import REPORT  # noqa: PLC0415 - would slow down every election
 
-    with suppress(SerfError):
-        peers = peers_of(session.serf, session.namespace)
-        voters = {node.name for node in session.last_members if node.is_live_voter and node.name in peers}
-        voters.discard(session.node)
-        answers = dict(session.ask_agents(voters, REPORT, {"roles": []}, Deadline(_PROBE_S)))
-        if silent := sorted(voters - answers.keys()):
-            ports = " and ".join(sorted({str(peers[node].endpoint.port) for node in silent}))
-            error.hint = (
-                "this is running inside a Serf event handler, where votes need direct connections, but "
-                f"`polity agent` did not answer on {', '.join(silent)}. Check that it runs there, and open "
-                f"TCP port {ports} between the nodes. Also, {error.hint}"
-            )
+    peers = peers_of(session.serf, session.namespace)
+    voters = {node.name for node in session.last_members if node.is_live_voter} - {session.node}
+    listening = voters & peers.keys()
+    answers = dict(session.ask_agents(listening, REPORT, {"roles": []}, Deadline(_PROBE_S)))
+    if silent := sorted(listening - answers.keys()):
+        ports = " and ".join(sorted({str(peers[node].endpoint.port) for node in silent}))
+        return (
+            f"{_NEEDS_DIRECT} `polity agent` did not answer on {', '.join(silent)}. Check that it runs "
+            f"there, and open TCP port {ports} between the nodes"
+        )
+    if closed := sorted(voters - listening):
+        return (
+            f"{_NEEDS_DIRECT} they are not available on {', '.join(closed)}. They require `polity agent` and "
+            "`openssl`; run `polity doctor` there"
+        )
+    return None
 
 
 def explain_stopped_agent(session: Session, error: PolityError) -> None:

@@ -24,6 +24,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.process import ALL_ADDRESSES, bound_host
 from polity_cli.serf.types import Member
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.agent_lock import why_not_serving
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.endpoint import Endpoint, tag_name
 from polity_cli.transport.exchange.connection import PEER_ERRORS, connect_to_peer
@@ -141,6 +142,9 @@ def _unreachable_agent_finding(settings: Settings, serf: SerfClient, node: str, 
         return Finding(
             "direct", OK, "direct connections are disabled in [direct], so messages go through Serf"
         )
+    if cause := why_not_serving(serf, settings.namespace, node):
+        text = f"messages go through Serf, and elections in event handlers can fail, because {cause}"
+        return Finding("direct", WARN, text, cause.hint)
     tags = me.tags if (me := _member(serf, node)) else {}
     needs_agent = tags.get(settings.namespace) == VOTER_TAG and not has_handler(settings, serf)
     if not needs_agent and tag_name(settings.namespace) not in tags:

@@ -13,6 +13,7 @@ import hashlib
 import os
 import re
 import shlex
+import shutil
 import socket
 from contextlib import suppress
 from typing import NamedTuple
@@ -55,6 +56,7 @@ class _OtherAgent(NamedTuple):
     uid: int
     state_dir: str = ""
     is_stopping: bool | None = None
+    lacks_openssl: bool = False
 
 
 class AgentLock:
@@ -64,6 +66,7 @@ class AgentLock:
         self._stop = stop
         self._listener: socket.socket | None = None
         self._acquired_name = ""
+        self._lacks_openssl = shutil.which("openssl") is None
 
     def acquire(self, serf: SerfClient, settings: Settings, node: str) -> None:
         """Become the agent of `node`, unless this process already is.
@@ -136,7 +139,31 @@ class AgentLock:
                     return
                 continue
             with caller, suppress(OSError):
-                caller.sendall(encode({"state_dir": state_dir, "is_stopping": self._stop.is_set()}))
+                reply = {
+                    "state_dir": state_dir,
+                    "is_stopping": self._stop.is_set(),
+                    "lacks_openssl": self._lacks_openssl,
+                }
+                caller.sendall(encode(reply))
+
+
+def why_not_serving(serf: SerfClient, namespace: str, node: str) -> Unfit | None:
+    """Explain why a command cannot connect to this node's agent, or return None if no agent is running.
+
+    The lock is the only way to ask such an agent, whose PATH may differ from the caller's. Raises SerfError.
+    """
+    agent = _ask_owner(lock_name(namespace, _own_member(serf, node)))
+    if agent is None:
+        return None
+    if agent.lacks_openssl:
+        return Unfit(
+            "`polity agent` did not find the program `openssl`",
+            hint="install the package openssl on each node, and restart `polity agent`",
+        )
+    return Unfit(
+        "`polity agent` is running, but does not accept connections",
+        hint="see the agent's log, and check that the [direct] table does not disable them",
+    )
 
 
 def lock_name(namespace: str, member: Member) -> str:
@@ -159,8 +186,9 @@ def _ask_owner(name: str) -> _OtherAgent | None:
         connection.connect(name)
         owner = _OtherAgent(*credentials_of(connection))
         match decode(connection.recv(_MAX_REPLY_BYTES)):
-            case {"state_dir": str(state_dir), "is_stopping": bool(is_stopping)}:
-                owner = owner._replace(state_dir=state_dir, is_stopping=is_stopping)
+            case {"state_dir": str(state_dir), "is_stopping": bool(is_stopping), **newer}:
+                lacks_openssl = newer.get("lacks_openssl") is True
+                owner = _OtherAgent(owner.pid, owner.uid, state_dir, is_stopping, lacks_openssl)
     return owner
 
 

@@ -1,6 +1,7 @@
 """Commands inside Serf event handlers."""
 
 import re
+import sys
 
 import pytest
 
@@ -51,3 +52,22 @@ def test_an_election_in_a_handler_names_the_port_of_the_agents_that_do_not_answe
     monkeypatch.setenv("SERF_EVENT", "user")
     with Polity(rpc_addr=n1.rpc_addr, state_dir=n1.state_dir) as polity:
         assert f"TCP port {port} " in polity.run_election("other", timeout_s=2).exception().hint
+
+
+@pytest.mark.slow
+def test_doctor_and_an_election_in_a_handler_name_the_agents_missing_openssl(cluster, tmp_path):
+    output = tmp_path / "output"
+    handler = f"user:choose=(polity elect first --timeout 2; echo finished) >{output} 2>&1"
+    (node,) = cluster(
+        1,
+        voters="agent",
+        agent_command=("env", f"PATH={tmp_path}", sys.executable, "-m", "polity_cli", "agent"),
+        serf_config={"event_handlers": [handler]},
+    ).nodes
+    ok(ask(node, "found", "--expect", "1", "--wait", "--timeout", "60"))
+    with node.serf() as serf:
+        serf.event("choose", b"", coalesce=False)
+    wait_for(lambda: output.exists() and "finished" in output.read_text(), 90, "the handler to finish")
+    for text in (output.read_text(), node.polity("doctor").stdout):
+        assert text.count("install the package openssl") == 1, text
+        assert " start `polity agent" not in text.lower()

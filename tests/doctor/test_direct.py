@@ -29,6 +29,7 @@ def check(tmp_path, monkeypatch):
 
     def check(serf, handlers=(), table=None):
         client = serf.connect("n1")
+        client.members_filtered = lambda name: [member for member in client.members() if member.name == name]
         client.stats = lambda: {"event_handlers": handlers}
         settings = Settings("", None, str(tmp_path), "polity", None, direct=table)
         return list(direct.check_direct(settings, client, "n1"))[-1]
