@@ -11,8 +11,9 @@ import os
 import sys
 import threading
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
+from copy import copy
 from functools import partial
 from math import inf
 from types import TracebackType
@@ -31,6 +32,7 @@ from polity_cli.errors import (
     RoleLost,
 )
 from polity_cli.library.validity import Validity
+from polity_cli.library.wait_list import WaitList
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
@@ -63,7 +65,8 @@ holds.
 """
 
 _open_holds: "set[Hold]" = set()
-"""The holds in this process that are waiting for their role or holding it."""
+"""The holds in this process that are asking the voters for their role, or holding it."""
+_wait_lists: "weakref.WeakValueDictionary[Hashable, WaitList[Hold]]" = weakref.WeakValueDictionary()
 
 
 @checks_types
@@ -73,6 +76,8 @@ class Hold:
     The role can be lost, for example in a network partition, and the block must then stop. Use `wait`,
     `check`, `valid`, `lost` or `on_loss` to find out. An `async with` block is also cancelled. As long as the
     block stops in time, no other hold or `polity run` command for the role overlaps with it.
+
+    Any number of tasks or threads can wait for one role. They queue in memory, in order of arrival.
 
     Leaving the block releases the role. If the role was lost, it raises `RoleLost`, unless another exception
     is already propagating.
@@ -119,6 +124,8 @@ class Hold:
         """Whether the hold has been asked to end. Its thread or task may then wait for the role again."""
         self._has_cancelled = False
         self._earlier_cancellations = 0
+        self._wait_list: WaitList[Hold] = WaitList(job.seats)
+        self._has_thread = False
 
     @property
     def role(self) -> str:
@@ -265,7 +272,9 @@ class Hold:
             raise BadInput(
                 f"this hold of {self.role} has already been used", hint="call `hold` for each block"
             )
-        own = [hold for hold in list(_open_holds) if hold._key == self._key and hold._encloses_caller(task)]
+        # A blocking call also stops the queued tasks of its thread's event loop.
+        holds = _all_holds() if task is None else list(_open_holds)
+        own = [hold for hold in holds if hold._key == self._key and hold._encloses_caller(task)]
         if len(own) >= self._job.seats:
             raise Busy(
                 f"this {'thread' if task is None else 'task'} already holds {self.role}",
@@ -277,6 +286,10 @@ class Hold:
             if hold._key[:2] == self._key[:2] and hold._encloses_caller(task)
         ]
         self._run.is_nested = lambda: any(validity.may_work for validity in outer)
+        if (job := self._job).wait:
+            # A hold must not queue behind one that may be refused where it is not, as on a drained node.
+            kind = self._key, job.seats, job.slot, job.takes_over, job.is_service, bool(outer)
+            self._wait_list = _wait_lists.setdefault(kind, self._wait_list)
 
     def _encloses_caller(self, task: "asyncio.Task[object] | None") -> bool:
         """Return whether this hold encloses the calling thread or `task`, and cannot end while it waits."""
@@ -301,10 +314,21 @@ class Hold:
 
     def _acquire_timeouts_s(self) -> Iterator[float]:
         """Yield the successive timeouts for which the caller waits on the thread that acquires the role."""
-        limit_s = self._job.wait_for_s + OVERTIME_S
+        limit_s = self._job.wait_for_s
         yield limit_s if limit_s < threading.TIMEOUT_MAX else inf
-        if self._run.uses_hooks and self._run.why_waiting is None:
+        if self._has_thread or self._why_waiting() is None:
+            yield OVERTIME_S
+        if any(hold._run.uses_hooks for hold in self._wait_list.front) and self._why_waiting() is None:
             yield HOOKS_OVERTIME_S
+
+    def _why_waiting(self) -> PolityError | None:
+        """Return why the role is unavailable, if known. A queued hold relies on those ahead of it."""
+        if self._has_thread:
+            return self._run.why_waiting
+        for hold in self._wait_list.front:
+            if cause := hold._run.why_waiting:
+                return copy(cause)
+        return copy(self._wait_list.last_cause)
 
     def _enter(self) -> Self:
         try:
@@ -324,7 +348,7 @@ class Hold:
         """Abandon the wait if it has no result yet, and return the error. Another thread cleans up."""
         if self._decided.is_set():
             return None
-        why = self._run.why_waiting or NoQuorum(
+        why = self._why_waiting() or NoQuorum(
             f"the voters have not granted {self.role} within {self._job.wait_for_s:g} s",
             hint="wait longer, or see `polity doctor`",
         )
@@ -335,7 +359,30 @@ class Hold:
 
     def _begin(self, task: "asyncio.Task[object] | None") -> None:
         self._thread, self._task, self._pid = threading.current_thread(), task, os.getpid()
-        start_thread_atomically(f"polity hold {self.role}", self._acquire_in_background)
+        self._wait_list.waiters.append(self)
+        if self._frontend.stop.is_set():
+            self._fail_if_queued(self._aborted_error())
+        self._start_front()
+
+    def _start_front(self) -> None:
+        """Let the first holds of the wait list ask the voters. Concurrent and repeated calls are harmless."""
+        while due := [
+            hold for hold in self._wait_list.front if hold._decided.is_set() or not hold._has_thread
+        ]:
+            for hold in due:
+                if hold._decided.is_set():
+                    self._wait_list.discard(hold)
+                    continue
+                try:
+                    start_thread_atomically(f"polity hold {hold.role}", hold._acquire_in_background)
+                except RuntimeError as error:  # no more threads can be started
+                    hold._fail_if_queued(error)
+                hold._has_thread = True
+
+    def _fail_if_queued(self, error: BaseException) -> None:
+        if self._acquire_once.acquire(blocking=False):
+            self._error = error
+            self._decided.set()
 
     def _acquire_in_background(self) -> None:
         if not self._acquire_once.acquire(blocking=False):
@@ -345,7 +392,14 @@ class Hold:
             self._acquire()
         except BaseException as error:  # noqa: BLE001 - the caller raises it
             self._error = error
+        if self._held is None:
+            self._wait_list.last_cause = self._run.why_waiting
+        else:
+            self._wait_list.last_cause = Busy(
+                f"other tasks or threads of this process are using {self._job.role}", hint="wait longer"
+            )
         self._decided.set()
+        self._start_front()
 
     def _outcome(self) -> Self:
         """Return this hold if the role was acquired, or else raise the error."""
@@ -435,6 +489,8 @@ class Hold:
             if self._acquire_once.acquire(blocking=False):
                 self._decided.set()
             self._decided.wait()
+            self._wait_list.discard(self)
+            self._start_front()
             if self._held is not None:
                 self._release_role(self._held, code)
         finally:
@@ -493,10 +549,20 @@ class Hold:
 _CLOSED_REASON = "its Polity was closed"
 
 
+def _all_holds() -> set[Hold]:
+    """Return the open holds, and those that are queued in memory."""
+    queued: set[Hold] = set()
+    for reference in _wait_lists.valuerefs():  # unlike `values`, this is safe while other threads add lists
+        if (wait_list := reference()) is not None:
+            queued.update(wait_list.waiters)
+    return queued | _open_holds
+
+
 def notify_holds_of_close(closed: Stop) -> None:
     """Report a loss to all holds of the `Polity` that set `closed`, without releasing their roles."""
-    for hold in list(_open_holds):
+    for hold in _all_holds():
         if hold._closed is closed:
+            hold._fail_if_queued(hold._aborted_error())
             hold._validity.lose(_CLOSED_REASON)
 
 
@@ -511,8 +577,11 @@ def _kill_timer() -> KillTimer:
 
 
 def _drop_all_after_fork() -> None:
-    while _open_holds:
-        _open_holds.pop()._drop_after_fork()
+    holds = _all_holds()
+    _open_holds.clear()
+    _wait_lists.clear()
+    for hold in holds:
+        hold._drop_after_fork()
 
 
 if hasattr(os, "register_at_fork"):

@@ -3,8 +3,10 @@
 Needs Debian's package etcd-server.
 """
 
+import asyncio
 import multiprocessing
 import random
+import resource
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
@@ -18,6 +20,7 @@ from polity_cli import Polity, RoleLost
 from polity_cli.devcluster import DevCluster, wait_for
 from tests.bench.etcd import as_base64, etcd_servers
 from tests.bench.queue import hand_overs_s, run_on
+from tests.bench.voters import linked_voters
 
 _PROCESSES = 8
 _WARM_UP_S = 2.0
@@ -51,6 +54,32 @@ def measure_holds(report, rounds, seconds):
             report.at_most(
                 f"{what}: mean share, to the least", mean(ours) / max(min(ours), 0.1), 2, "x", detail
             )
+
+
+def measure_waiting_tasks(report, rounds):
+    """Compares the time that 1,000 and 100 tasks need to pass one lock, with the usual limit on files."""
+    times_s = {100: [], 1000: []}
+    with linked_voters() as cluster:
+        for count in [*times_s] * rounds:
+            with _process(_pass_one_lock, cluster["n1"], count) as (_, pipe):
+                times_s[count].append(pipe.recv())
+    report.ratio("1,000 tasks on one lock with 1,024 files, to 100 tasks", times_s[1000], times_s[100], 12)
+
+
+def _pass_one_lock(pipe, node, count):
+    async def task():
+        async with polity.hold("tasks"):
+            await asyncio.sleep(0)
+
+    async def burst():
+        await task()
+        started_s = time.monotonic()
+        await asyncio.gather(*(task() for _ in range(count)))
+        return time.monotonic() - started_s
+
+    resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
+    with _connect(node) as polity:
+        pipe.send(asyncio.run(burst()))
 
 
 def _connect(node):
