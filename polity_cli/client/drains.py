@@ -8,6 +8,7 @@ from math import inf
 from time import monotonic
 
 from polity_cli.client import own_voter, queries
+from polity_cli.client.explain import leaving_error
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
 from polity_cli.consensus import drain_marks
@@ -100,7 +101,9 @@ class DrainWatch:
     def check_not_leaving(self, session: Session) -> None:
         """Raise Drained after `polity leave`. An idle standby skips this, because it lists Serf's members."""
         self._may_be_leaving = True
-        session.check_not_leaving(session.node)
+        # `last_members` may be from before an election that took longer than the whole leave.
+        if any(node.name == session.node and node.is_leaving for node in session.members()):
+            raise leaving_error(session.node)
         self._may_be_leaving = False
 
     def check(self, session: Session, role: str, deadline: Deadline, *, must_ask: bool = False) -> None:

@@ -8,6 +8,7 @@ from polity_cli.consensus.shell import shell_option
 from polity_cli.consensus.shell import shell_word as shell_word
 from polity_cli.consensus.tenure import PAUSED, Tenure
 from polity_cli.errors import (
+    Drained,
     GuardFailed,
     LostElection,
     NoQuorum,
@@ -165,4 +166,12 @@ def slot_taken(role: str, tenure: Tenure) -> SlotTaken:
         f"{role} has already used the slot {tenure.slot} (term {tenure.term}{by})",
         hint="each slot runs only once, and never after a later one; no action is needed unless a clock or "
         "the slot is wrong",
+    )
+
+
+def leaving_error(node: str) -> Drained:
+    """Return the error for an attempt to give a role to a node that is leaving."""
+    return Drained(
+        f"{node} is leaving the cluster",
+        hint=f"`polity leave` was run on {node}; to undo that, restart the polity agent there",
     )

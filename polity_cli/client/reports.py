@@ -10,7 +10,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.disks import HUNG_S
-from polity_cli.transport.port import ANSWER_S
+from polity_cli.transport.port import ANSWER_S, Node
 from polity_cli.wire.report import CLEAR, REPORT, NodeReport, WorkReport
 
 NOW_S = 0.1
@@ -27,12 +27,12 @@ def read_reports(
     fresh_s: float | None = NOW_S,
     deadline: Deadline | None = None,
 ) -> dict[str, NodeReport]:
-    """Fetch reports from `nodes` (default: all live ones) about `roles` (default: all). Raises SerfError.
+    """Fetch reports from `nodes` (default: all active) about `roles` (default: all). Raises SerfError.
 
     Each node runs its self-checks, unless it has done so within `fresh_s` or that is None. Each `clock_at` is
     adjusted to the time at which this function returns.
     """
-    awaited = set(alive_nodes(session) if nodes is None else nodes)
+    awaited = set(active_nodes(session) if nodes is None else nodes)
     deadline = (deadline or Deadline(inf)).within(HUNG_S + ANSWER_S)
     began_s = monotonic()
     rounds = 0
@@ -61,6 +61,16 @@ def alive_nodes(session: Session) -> list[str]:
     return [node.name for node in session.members() if node.status == MemberStatus.ALIVE]
 
 
+def active_nodes(session: Session) -> list[str]:
+    """Return the live nodes that may have services or jobs."""
+    return [node.name for node in remaining_members(session) if node.status == MemberStatus.ALIVE]
+
+
+def remaining_members(session: Session) -> list[Node]:
+    """Return Serf's members, except for other nodes on which `polity leave` has succeeded."""
+    return [node for node in session.members() if not node.is_retired or node.name == session.node]
+
+
 def cluster_time(reports: Mapping[str, NodeReport], voters: Collection[str]) -> float:
     """Return the median of the voters' clocks as a Unix time, or the local time if there are no reports."""
     clocks = [report.clock_at for node, report in reports.items() if node in voters]
@@ -77,8 +87,8 @@ def clear_command(role: str, node: str) -> str:
 def clear_role(
     session: Session, role: str, nodes: Collection[str] | None = None, *, keeps_managed_service: bool = False
 ) -> dict[str, WorkReport]:
-    """Make these nodes (default: all live ones) clear their reports of a role, and return those reports."""
-    asked = alive_nodes(session) if nodes is None else nodes
+    """Make these nodes (default: all active) clear their reports of a role, and return those reports."""
+    asked = active_nodes(session) if nodes is None else nodes
     answers = session.ask_agents(
         asked, CLEAR, {"role": role, "keeps_tie": keeps_managed_service}, Deadline(ANSWER_S)
     )

@@ -13,6 +13,7 @@ from functools import partial
 from polity_cli.client import addresses, queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.connections import Connections, HolderTerms
+from polity_cli.client.explain import leaving_error
 from polity_cli.client.local import entered_record
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
@@ -43,7 +44,7 @@ from polity_cli.consensus.tenure import (
     usable_reason,
 )
 from polity_cli.consensus.work_locks import check_no_lock
-from polity_cli.errors import BadInput, Drained, LedgerError
+from polity_cli.errors import BadInput, LedgerError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.tags import change_tags
 from polity_cli.system.clock import Deadline
@@ -93,6 +94,7 @@ class Session:
         self.records = ElectorateRecords(voters, ledger, holding.electorate if holding else None)
         self.names = RoleNames(voters, self.records, ledger, self.node)
         self._changes_work_locks = False
+        self._ignores_leave = False
         self._network = connections.network
         self._network.serial_entries = voters.rollbacks.serial_entries
         self._network.choose_nodes = self.records.choose_nodes
@@ -156,10 +158,7 @@ class Session:
     def check_not_leaving(self, node: str) -> None:
         """Raise Drained if `polity leave` has been run on `node`, which then gets no roles."""
         if any(member.name == node and member.is_leaving for member in self.last_members or self.members()):
-            raise Drained(
-                f"{node} is leaving the cluster",
-                hint=f"`polity leave` was run on {node}; to undo that, restart the polity agent there",
-            )
+            raise leaving_error(node)
 
     def status_of(self, nodes: Collection[str]) -> dict[str, str]:
         """Return the status of those `nodes` that Serf knows.
@@ -237,6 +236,15 @@ class Session:
             yield
         finally:
             self._changes_work_locks = False
+
+    @contextmanager
+    def ignoring_leave(self) -> Iterator[None]:
+        """Let a leaving node win roles within this context. The caller checks whether it may use them."""
+        self._ignores_leave = True
+        try:
+            yield
+        finally:
+            self._ignores_leave = False
 
     def electorate(self, *, deadline: Deadline | None = None) -> Electorate:
         """Return the current voter list."""
@@ -580,7 +588,8 @@ class Session:
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         if order.purpose is not Purpose.QUERY and not self._changes_work_locks:
             check_no_lock(order.role)
-        if order.purpose in (Purpose.ELECT, Purpose.TRANSFER) and not is_reserved(order.role):
+        gives_role = order.purpose in (Purpose.ELECT, Purpose.TRANSFER) and not is_reserved(order.role)
+        if gives_role and not self._ignores_leave:
             self.check_not_leaving(order.to or order.node)
         if order.holder is not None:
             order = order._replace(holder=self._node_named(order.holder))

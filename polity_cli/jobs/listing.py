@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from polity_cli.client.reports import read_reports
+from polity_cli.client.reports import read_reports, remaining_members
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.uses import Kind
@@ -56,7 +56,7 @@ def list_jobs(session: Session, settings: Settings) -> JobListing:
     work_by_node = {node: report.work for node, report in read_reports(session).items()}
     if session.node not in work_by_node:
         work_by_node[session.node] = tuple(added_jobs(settings))
-    members = {member.name for member in session.members() if member.status != MemberStatus.LEFT}
+    members = {member.name for member in remaining_members(session) if member.status != MemberStatus.LEFT}
     all_work = [work for listed in work_by_node.values() for work in listed]
     variants = sorted(_variants_in(work_by_node).items())
     return JobListing(

@@ -16,7 +16,7 @@ from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.consensus.work_locks import is_lock
 from polity_cli.errors import NoQuorum, StillWorking
 from polity_cli.hints import WAIT_LONGER
-from polity_cli.maintenance.moved_services import MovedServices, undrain_hint
+from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.system.clock import Deadline
@@ -119,7 +119,7 @@ class LeavingCommands:
         if role not in self._services.startups:
             raise StillWorking(
                 f"{role} was stopped on {self._node}, and no standby has started it",
-                hint=f"see `polity status`. {undrain_hint(self._node)}",
+                hint=f"see `polity status`. {self._services.wording.undo_hint}",
             )
         self._services.fail(role, f"no standby has started {role}")
 

@@ -88,7 +88,7 @@ class Drain:
         evacuation = Evacuation(request, checks, services, self._dead_runs)
         retry_loop.until(evacuation.step)
         self.moved = evacuation.moved
-        self.doubts = list(dict.fromkeys([*checks.warnings, *evacuation.warnings, *services.doubts]))
+        self.doubts = evacuation.doubts
 
         if services.failure is not None:
             roll_back(retry_loop, self.node, admission.own_term, services.failure)

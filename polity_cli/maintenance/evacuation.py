@@ -19,7 +19,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import is_lock, lock_of
 from polity_cli.errors import StillWorking
-from polity_cli.hints import WAIT_LONGER, Hint
+from polity_cli.hints import Hint
 from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.maintenance.confirmation import StandbyConfirmation
 from polity_cli.maintenance.departures import LeavingCommands, ReleasedRole
@@ -68,10 +68,15 @@ class Evacuation:
         self._request = request
         self._node = request.node
         self._checks = checks
-        self._services = services
+        self.services = services
         self._dead_runs = dead_run_detector
         self._departures = LeavingCommands(request.node, services)
         self._confirmations: dict[str, StandbyConfirmation] = {}
+
+    @property
+    def doubts(self) -> list[str]:
+        """Warnings about objections that did not prevent a move, and results that could not be verified."""
+        return list(dict.fromkeys([*self._checks.warnings, *self.warnings, *self.services.doubts]))
 
     def step(self, session: Session, *, is_second_pass: bool = False) -> Obstacle | None:
         """Check the node and move one role. Return None if the node is empty or a service has failed.
@@ -80,15 +85,15 @@ class Evacuation:
         enough, because a command that exits during it may leave a nested run behind (`run/nesting.py`).
         """
         obstacle = self._departures.poll_departures(session)
-        if obstacle or self._services.failure:
+        if obstacle or self.services.failure:
             return obstacle
         tenures = session.holders(deadline=operation_deadline())
         held = self._update_held_roles(session, tenures)
         if not held and (obstacle := self._blocked_service_obstacle(session, tenures)):
             return obstacle
         if not is_second_pass:
-            obstacle = self._services.poll_startups(session, is_last=not held)
-            if obstacle or self._services.failure:
+            obstacle = self.services.poll_startups(session, is_last=not held)
+            if obstacle or self.services.failure:
                 return obstacle
         if held:
             return self._move_one(session, held, tenures)
@@ -96,15 +101,25 @@ class Evacuation:
             return obstacle
         if not is_second_pass:
             return self.step(session, is_second_pass=True)
+        return self._obstacle_to_shutdown(session, tenures)
+
+    def _obstacle_to_shutdown(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         return self._checks.obstacle_to_shutdown(session, tenures)
 
-    def _update_held_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
-        """Return the roles that must still leave the node. Raises PolityError if they cannot."""
+    def _check_not_undone(self, tenures: Mapping[str, Tenure]) -> None:
         if self._node not in drained_in(tenures):
             raise StillWorking(
                 f"{self._node} was undrained before the drain finished",
                 hint="`polity status` shows what is running there",
             )
+
+    def _must_finish(self, kind: Kind | None) -> bool:
+        """Return whether to wait for this kind of work, even if another node is waiting for its role."""
+        return kind is Kind.JOB
+
+    def _update_held_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
+        """Return the roles that must still leave the node. Raises PolityError if they cannot."""
+        self._check_not_undone(tenures)
         check_no_pin_on(session, self._node, tenures)
         held = {
             role: tenure
@@ -112,9 +127,9 @@ class Evacuation:
             if tenure.holder == self._node and (role, tenure.term) != self._request.kept
         }
         self._departures.note_held(held)
-        self._services.note_held(held)
+        self.services.note_held(held)
         if not self._request.force:
-            self._services.track_unplanned_moves(session, tenures, self._request.kept)
+            self.services.track_unplanned_moves(session, tenures, self._request.kept)
         return held
 
     def _blocked_service_obstacle(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
@@ -153,19 +168,13 @@ class Evacuation:
                 return Obstacle(f"{role} is moving off {self._node}")
         if not wait_reasons:
             return self._refuse_elected(session, elected)
-        return Obstacle(
-            f"{self._node} is drained, but {'; '.join(wait_reasons)}",
-            hint=WAIT_LONGER
-            + Hint(
-                ", or start a standby. --force stops whatever is still running",
-                for_library=", or start a standby. force=True stops whatever is still running",
-            ),
-        )
+        wording = self.services.wording
+        return Obstacle(f"{wording.state}, but {'; '.join(wait_reasons)}", wording.wait_hint)
 
     def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle | None:
         """Raise StillWorking for roles from `polity elect`, but only once the moved services are stable."""
-        obstacle = self._services.poll_startups(session, is_last=True)
-        if obstacle or self._services.failure:
+        obstacle = self.services.poll_startups(session, is_last=True)
+        if obstacle or self.services.failure:
             return obstacle
         raise StillWorking(
             f"{self._node} is drained, but still holds elected roles, which do not move automatically: "
@@ -190,7 +199,7 @@ class Evacuation:
             return self._recall(session, role, tenure, reason)
         if tenure.slot != tenure.after_slot:
             return f"is still running for the slot {tenure.slot}"
-        if kind is Kind.JOB:
+        if self._must_finish(kind):
             return "is still running"
         view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)
         if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):
@@ -201,7 +210,7 @@ class Evacuation:
         del self._confirmations[role]
         if kind is Kind.SERVICE:
             startup = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
-            self._services.startups[role] = startup
+            self.services.startups[role] = startup
         left_s = max(lease.left_s for lease in session.leases(role, deadline=operation_deadline()))
         return self._recall(session, role, tenure, reason, start_by=Deadline(left_s + 2 * FIRST_LEASE_S))
 

@@ -114,6 +114,8 @@ class Layout:
             return "that node is down"
         if node in self.view.drained:
             return "that node is drained; use `polity drain` to move its services"
+        if node in self.view.leaving:
+            return "that node is leaving; use `polity leave --drain` there to move its services"
         if not self.view.tenure(seat).is_leased:
             return "that node holds the role, but is not running the service"
         service_progress = progress(self.view, seat)

@@ -3,13 +3,17 @@
 The node announces that it is leaving in a Serf tag, and the ordinary policy (`membership/policy.py`) removes
 it from the voter list. Each change is planned for one list, so several nodes can leave at once.
 
-The *electorate* is the voter list.
+A process that has won a role reads that tag before it starts its work, from a member list that may be cached.
+The command reads the roles again after that cache has expired, so at least one of them sees the other.
 """
 
 from collections.abc import Mapping
 from contextlib import suppress
+from typing import NoReturn
 
+from polity_cli.client import leave_tags
 from polity_cli.client.electorate import reread_electorate
+from polity_cli.client.log_copy import wait_for_log_copies
 from polity_cli.client.session import Session
 from polity_cli.config.settings import FEWEST_VOTERS, Settings
 from polity_cli.consensus.drain_marks import roles_in
@@ -18,59 +22,118 @@ from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.consensus.work_locks import lock_of
-from polity_cli.errors import NotFounded, StillWorking, Unfit
+from polity_cli.errors import NotFounded, Pinned, StillWorking, Unfit
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.evacuation import elected_roles
+from polity_cli.maintenance.leave_drain import LeaveEvacuation
+from polity_cli.maintenance.moved_services import Failure
 from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, operation_deadline, tenure_or_raise
+from polity_cli.maintenance.rollback import move_back
 from polity_cli.membership.policy import can_shrink
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.membership.voters import answering_voters, carry_out
+from polity_cli.run.spread import services_in
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
-from polity_cli.transport.port import LEAVING
-from polity_cli.transport.spares import auto_tag
+from polity_cli.transport.direct import MEMBERS_CACHE_S
+from polity_cli.transport.port import Node
 
-_SETTLE_S = 3.0
+_SETTLE_S = MEMBERS_CACHE_S + 2.0
 """The time allowed for other processes to see the tag, and for a pending election or addition to finish."""
+_SPARE_WAIT_S = 60.0
+"""The longest wait for a spare, or for another node's turn, before the command does without them."""
+_LAST_CHANGE_S = 5.0
+"""The part of the timeout that is reserved for the change after that wait."""
 _REASON = "the node is leaving the cluster"
+_DRAIN_HINT = "run `polity leave --drain`, which moves the services and waits for the jobs and locks"
+
+
+class _MoveFailed(Exception):
+    """A service has not come up on any other node."""
+
+    def __init__(self, failure: Failure) -> None:
+        self.failure = failure
 
 
 class NodeRetirement:
-    """Retires the local node. Afterwards, `released` has the roles that it held."""
+    """Retires the local node. With `drain`, it also moves services, and waits for jobs and locks."""
 
-    def __init__(self, settings: Settings, deadline: Deadline) -> None:
+    def __init__(self, settings: Settings, deadline: Deadline, *, drain: bool = False) -> None:
         self.node = ""
         self.released: list[str] = []
+        """The elected roles that the node has released."""
         self.was_voter = False
+        self.has_jobs = False
+        """Whether the latest step found a job or a lock running on the node."""
+        self.evacuation: LeaveEvacuation | None = None
+        self._drain = drain
+        self._was_leaving = False
         self._settings = settings
         self._deadline = deadline
+        self._spare_deadline = Deadline(
+            min(_SPARE_WAIT_S, max(_SETTLE_S, deadline.left_s() - _LAST_CHANGE_S))
+        )
         self._settle_deadline = Deadline(_SETTLE_S)
 
     def run(self, retry_loop: RetryLoop) -> None:
         """Return when the node can be terminated. Raises StillWorking, Unfit and the errors of a query."""
         retry_loop.until(self._announce_leaving)
         self._settle_deadline = Deadline(_SETTLE_S)
-        retry_loop.until(self._give_up_roles_and_vote)
+        try:
+            retry_loop.until(self._give_up_roles_and_vote)
+        except _MoveFailed as error:
+            self._move_back(retry_loop, error.failure)
+        except Pinned as refusal:
+            if self._was_leaving:
+                raise
+            self._cancel(retry_loop)
+            raise Pinned(f"{self.node} is not leaving, because {refusal}", hint=refusal.hint) from None
 
     def _announce_leaving(self, session: Session) -> None:
         self.node = session.node
-        _check_replaceable(session)
+        local_node = next(node for node in session.members() if node.name == session.node)
+        _check_replaceable(local_node)
+        self._was_leaving = local_node.is_leaving
+        if self._drain:
+            self.evacuation = LeaveEvacuation(self.node)
         with suppress(NotFounded):
-            _, running = _held_roles(session, session.holders(deadline=operation_deadline()))
-            if running:
-                raise StillWorking(
-                    f"{self.node} cannot leave while it runs services, jobs or locks: {', '.join(running)}",
-                    hint="run `polity drain` first, then `polity leave`, and finally `polity undrain`",
-                )
+            self._check_work(session, local_node)
             self.was_voter = self._is_on_voter_list(session.electorate())
-        session.change_tags({auto_tag(session.namespace): LEAVING})
+        leave_tags.announce(session)
+
+    def _check_work(self, session: Session, local_node: Node) -> None:
+        """Raise StillWorking if the node runs something that this command would not get rid of."""
+        tenures = session.holders(deadline=operation_deadline())
+        if self.evacuation is not None:
+            self.evacuation.check_movable(session, tenures)
+            if local_node.is_leaving and not local_node.is_retired:
+                self.evacuation.services.track_moves_since(session, tenures, local_node.leaving_since)
+            return
+        _, running = _held_roles(session, tenures)
+        if running:
+            raise StillWorking(
+                f"{self.node} cannot leave while it runs services, jobs or locks: {', '.join(running)}",
+                hint=_DRAIN_HINT,
+            )
+
+    def _cancel(self, retry_loop: RetryLoop) -> None:
+        self.has_jobs = False
+        retry_loop.until(leave_tags.cancel)
+
+    def _move_back(self, retry_loop: RetryLoop, failure: Failure) -> NoReturn:
+        self._cancel(retry_loop)
+        outcome = move_back(retry_loop, self.node, failure)
+        raise StillWorking(
+            f"the leave of {self.node} was cancelled, because {failure.text}. {outcome}",
+            hint="run `polity status` to see what to fix on the standbys, and then run this command again",
+        )
 
     def _give_up_roles_and_vote(self, session: Session) -> Obstacle | None:
         if obstacle := self._release_all(session):
             return obstacle
-        # Older agents add every tagged node. The tag stays until now, so that new nodes find the voters
-        # instead of bootstrapping a second cluster.
-        session.change_tags({session.namespace: "", auto_tag(session.namespace): LEAVING})
+        if self.was_voter:
+            wait_for_log_copies(session, self._deadline)
+        leave_tags.retire(session)
         if session.stop.wait(self._settle_deadline.left_s()):
             return Obstacle(f"{self.node} is leaving")
         with suppress(NotFounded):
@@ -85,35 +148,62 @@ class NodeRetirement:
 
     def _release_all(self, session: Session) -> Obstacle | None:
         """Release the roles and the vote. Returns None once a quorum shows that the node has neither."""
+        leave_tags.keep_announced(session)
         try:
-            elected, running = _held_roles(session, session.holders(deadline=operation_deadline()))
+            tenures = session.holders(deadline=operation_deadline())
         except NotFounded:
             return None
         electorate = session.electorate()
+        work_obstacle = self._release_roles(session, tenures)
+        # The vote does not wait for the work, because the node may be terminated before a job ends.
+        vote_obstacle = self._hand_over_vote(session, electorate)
+        return work_obstacle or vote_obstacle
+
+    def _release_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+        elected, running = _held_roles(session, tenures)
+        self.has_jobs = bool(set(running) - services_in(tenures).keys())
         for role, tenure in elected.items():
             outcome = session.recall(role, term=tenure.term, reason=_REASON, deadline=operation_deadline())
             tenure_or_raise(session, Purpose.RECALL, role, outcome)
             if outcome.verdict is Verdict.RECALLED:
                 self.released.append(role)
+        if self.evacuation is not None:
+            obstacle = self.evacuation.step(session)
+            if failure := self.evacuation.services.failure:
+                raise _MoveFailed(failure)
+            return obstacle
         if running:
-            return Obstacle(f"{self.node} has just started to run {', '.join(running)}", "run `polity drain`")
+            return Obstacle(f"{self.node} has just started to run {', '.join(running)}", _DRAIN_HINT)
+        return None
+
+    def _hand_over_vote(self, session: Session, electorate: Electorate) -> Obstacle | None:
         if not self._is_on_voter_list(electorate):
             return None
         self.was_voter = True
-        if self._deadline.left_s() and not self._settle_deadline.left_s():
-            self._change_voters(session)
-        return self._why_still_listed(electorate)
+        if not self._settle_deadline.left_s() and self._change_voters(session):
+            electorate = reread_electorate(session)
+        return self._why_still_listed(electorate) if self._is_on_voter_list(electorate) else None
 
-    def _change_voters(self, session: Session) -> None:
-        """Make the change in this process, since the agents may be stopped, older or configured not to."""
+    def _change_voters(self, session: Session) -> bool:
+        """Make the change in this process, since the agents may be stopped, older or configured not to.
+
+        Returns True if the voter list was changed.
+        """
+        if not self._deadline.left_s():
+            return False
 
         def wait(seconds: float) -> bool:
-            is_over = session.stop.wait(seconds) or not self._deadline.left_s()
+            is_over = session.stop.wait(seconds) or not self._spare_deadline.left_s()
             return is_over or not self._is_on_voter_list(reread_electorate(session))
 
         settings = self._settings
-        reconcile(
-            session, settings.reconcile, state_dir=settings.state_dir, wait=wait, deadline=self._deadline
+        return reconcile(
+            session,
+            settings.reconcile,
+            state_dir=settings.state_dir,
+            wait=wait,
+            deadline=self._deadline,
+            may_shrink_to_one=not self._spare_deadline.left_s(),
         )
 
     def _is_on_voter_list(self, electorate: Electorate) -> bool:
@@ -134,9 +224,8 @@ class NodeRetirement:
         )
 
 
-def _check_replaceable(session: Session) -> None:
+def _check_replaceable(local_node: Node) -> None:
     """Raise Unfit unless this node got its vote from `polity agent --vote`, and so may be replaced."""
-    local_node = next(node for node in session.members() if node.name == session.node)
     if local_node.auto:
         return
     procedure = f'follow "Retiring a node" in {manual_page("operations/nodes.md")}'

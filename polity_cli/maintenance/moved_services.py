@@ -11,14 +11,13 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise, takewhile
 from typing import NamedTuple
 
-from polity_cli.client.explain import shell_word
 from polity_cli.client.session import TENURES, Session
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes
-from polity_cli.maintenance.node_checks import MUST_STAY_UP
 from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline
+from polity_cli.maintenance.wording import EvacuationWording, drain_wording
 from polity_cli.run.reasons import NOT_STARTED, Cause, ending_of
 from polity_cli.run.spread import services_in
 from polity_cli.system.clock import Deadline
@@ -43,18 +42,11 @@ class Failure(NamedTuple):
     was_settled: bool
 
 
-def undrain_hint(node: str) -> str:
-    """Return the hint for a drain that stays in force although a service is not up."""
-    return (
-        f"If the maintenance of {node} can wait, run `polity undrain {shell_word(node)}` so that the "
-        "service can move back"
-    )
-
-
 class MovedServices:
     """The services that have left `node`. `failure` is set once one of them will not come up."""
 
-    def __init__(self, node: str) -> None:
+    def __init__(self, node: str, wording: EvacuationWording | None = None) -> None:
+        self.wording = wording or drain_wording(node)
         self.startups: dict[str, TargetStartup] = {}
         self.failure: Failure | None = None
         self._node = node
@@ -104,8 +96,8 @@ class MovedServices:
                 self.fail(seat, f"{seat} did not come up on another node: {startup.failure}")
                 return None
             if is_last or not startup.is_up:
-                text = f"{self._node} {MUST_STAY_UP}: {obstacle.text}"
-                return Obstacle(text, obstacle.hint + f". {undrain_hint(self._node)}")
+                text = f"{self.wording.state}, but must stay up: {obstacle.text}"
+                return Obstacle(text, obstacle.hint + f". {self.wording.undo_hint}")
         return None
 
     def track_earlier_moves(self, session: Session) -> None:
@@ -113,6 +105,10 @@ class MovedServices:
         tenures = session.holders(deadline=operation_deadline())
         marks = session.tenures(mark_of(self._node), deadline=operation_deadline())
         drained_at = min((mark.at for mark in takewhile(lambda mark: mark.holder, marks)), default=0)
+        self.track_moves_since(session, tenures, drained_at)
+
+    def track_moves_since(self, session: Session, tenures: Mapping[str, Tenure], drained_at: int) -> None:
+        """Track the services that have left the node since it stopped taking work, at this Unix time."""
         for seat, tenure in services_in(tenures).items():
             if tenure.holder == self._node:
                 continue
@@ -185,7 +181,7 @@ class MovedServices:
         view = read_view(session, [seat], depth=Depth.STANDBYS, registers=tenures)
         # A standby whose last start failed is still in the queue, and will get another try.
         candidates = {*view.places(seat), *(entry.holder for entry in log if entry.holder)}
-        candidates -= view.drained.keys()
+        candidates -= {*view.drained, *view.leaving}
         self.startups[seat] = TargetStartup(seat, log[-1].term, candidates, reporting_nodes(view, seat))
         was_paused = any(entry.holder == PAUSED for entry in log)
         if len(log) < 2 or was_paused or any(end.at - run.at > _SETTLED_S for end, run in pairwise(log)):

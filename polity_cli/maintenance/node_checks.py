@@ -84,9 +84,12 @@ class NodeChecks:
         check_quorum_without_node(session, self._node, MUST_STAY_UP)
         if obstacle := self._needed_for_quorum(session, tenures, MUST_STAY_UP):
             return obstacle
-        # A mirror may have become degraded during the drain.
+        return self.needed_for_data(session, tenures, MUST_STAY_UP)
+
+    def needed_for_data(self, session: Session, tenures: Mapping[str, Tenure], state: str) -> Obstacle | None:
+        """Return an obstacle while the node has the only up-to-date replica of a mirror."""
         view = read_view(session, [], target=self._node, registers=tenures)
-        return self._apply_policy(session, view, MUST_STAY_UP)
+        return self._apply_policy(session, view, state)
 
     def _needed_for_quorum(
         self, session: Session, tenures: Mapping[str, Tenure], state: str
@@ -138,7 +141,7 @@ class NodeChecks:
     def _why_moving_here(self, session: Session, view: View, role: str, seat: str) -> str:
         """Return why a seat may be moving to this node, worded to follow its name, or an empty string."""
         tenure = view.tenure(seat)
-        drained = view.drained.keys() - {self._node}
+        drained = {*view.drained, *view.leaving} - {self._node, *view.retired}
         are_moves_expected = bool(drained) or self._was_needed_as_standby
         if tenure.holder == self._node:
             is_starting = are_moves_expected and self._is_just_won(session, seat, tenure)

@@ -231,7 +231,7 @@ def objections_to_node(case: Case, node: str) -> list[Objection]:
     work = case.supervisors[node]
     is_in_term = work.phase in (Phase.STARTING, Phase.UP, Phase.STOPPING) and work.seat == seat
     is_rejoining = work.phase in (Phase.STANDBY, Phase.STOPPING) and node not in view.places(seat)
-    if (is_in_term or is_rejoining) and node not in view.drained:
+    if (is_in_term or is_rejoining) and view.takes_work(node):
         return []
     return target_objections(view, seat, node)
 

@@ -1,6 +1,7 @@
 """Turns the objections of `view/objections.py` into the errors and warnings that commands report."""
 
 from polity_cli.client.drains import drained
+from polity_cli.client.explain import leaving_error
 from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.hints import Hint
@@ -31,7 +32,7 @@ def refusal(session: Session, view: View, seat: str, objection: Objection) -> Po
             seat, pins.pin_in(session, seat, view.lock(seat), operation_deadline()) or pins.Pin(node)
         )
     if objection.concern is Concern.TARGET_DRAINED:
-        return drained(node)
+        return drained(node) if node in view.drained else leaving_error(node)
     if objection.concern is Concern.TARGET_ABSENT:
         return BadInput(
             f"{objection.text}, so nothing was transferred",

@@ -13,8 +13,9 @@ from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.errors import StillWorking
 from polity_cli.maintenance.arrival import MoveBack
-from polity_cli.maintenance.moved_services import Failure, undrain_hint
+from polity_cli.maintenance.moved_services import Failure
 from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline, tenure_or_raise
+from polity_cli.maintenance.wording import drain_wording
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 
@@ -22,13 +23,19 @@ from polity_cli.system.clock import Deadline
 def roll_back(retry_loop: RetryLoop, node: str, mark_term: int, failure: Failure) -> NoReturn:
     """Undrain the node if that is safe, wait for the service, and raise StillWorking with the result."""
     retry_loop.until(partial(_undrain_if_safe, node, mark_term, failure))
-    move_back = MoveBack(failure.arrival, node)
-    with suppress(StillWorking):
-        retry_loop.until(move_back.look)
+    outcome = move_back(retry_loop, node, failure)
     raise StillWorking(
-        f"{node} is not drained, because {failure.text}. {move_back.outcome}",
+        f"{node} is not drained, because {failure.text}. {outcome}",
         hint="run `polity status` to see what to fix on the standbys, and then drain again",
     )
+
+
+def move_back(retry_loop: RetryLoop, node: str, failure: Failure) -> str:
+    """Bring a failed service back to `node`, and return a sentence that says whether it is up again."""
+    move = MoveBack(failure.arrival, node)
+    with suppress(StillWorking):
+        retry_loop.until(move.look)
+    return move.outcome
 
 
 def _undrain_if_safe(node: str, mark_term: int, failure: Failure, session: Session) -> None:
@@ -42,7 +49,7 @@ def _undrain_if_safe(node: str, mark_term: int, failure: Failure, session: Sessi
         raise StillWorking(
             f"{node} is drained, but {failure.text}",
             hint=f"before you shut down {node}, check that the service is up on another node: "
-            f"see `polity status`. {undrain_hint(node)}",
+            f"see `polity status`. {drain_wording(node).undo_hint}",
         )
 
 

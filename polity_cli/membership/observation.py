@@ -115,7 +115,8 @@ def _with_reports(session: Session, facts: VoterFacts, deadline: Deadline) -> Vo
     """Add what the agents report about themselves, which is more recent than their tags."""
     if not facts.replaceable:
         return facts
-    reports = read_reports(session, facts.candidates, roles=(), deadline=deadline)
+    staying = set(facts.candidates) - facts.leaving  # The others may be terminated at any moment.
+    reports = read_reports(session, staying, roles=(), deadline=deadline)
     spares = facts.replaceable - nodes_of(facts.voters)
     unusable = {node for node, report in reports.items() if report.disk_fault or report.shutdown} & spares
     candidates = [node for node in facts.candidates if node not in unusable]

@@ -11,7 +11,7 @@ from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 from polity_cli.transport.endpoint import tag_name
 from polity_cli.transport.port import LEAVING
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
-from polity_cli.transport.spares import NO_CLUSTER, auto_tag, cluster_label, zone_tag
+from polity_cli.transport.spares import NO_CLUSTER, auto_tag, cluster_label, leave_time_tag, zone_tag
 from polity_cli.voter.ledger import ledger_path
 
 
@@ -19,8 +19,8 @@ class VoterTags:
     """Tracks the voter tag, and the tag that marks a node as replaceable (`transport/spares.py`).
 
     `may_vote` is the agent's option --vote. `polity leave` sets the second tag to LEAVING. The agent then
-    keeps that value until it exits, even if Serf restarts. `expect` is the option --expect, which a third tag
-    shows until the node belongs to a cluster.
+    keeps that value until it exits or the command cancels the leave, even if Serf restarts. `expect` is
+    the option --expect, which a third tag shows until the node belongs to a cluster.
     """
 
     def __init__(self, settings: Settings, node: str, *, may_vote: bool, expect: int = 0) -> None:
@@ -47,6 +47,8 @@ class VoterTags:
         """
         wanted = self._wanted_tags(tags) if self._may_vote else self._leftover_deletions(tags)
         wanted |= self._wanted_expect_tag(tags)
+        if not self.is_leaving:
+            wanted[leave_time_tag(self._settings.namespace)] = ""
         if wanted.get(self._auto_tag) and not self.is_leaving and self._excess_bytes(tags, wanted):
             # The shorter value fitted before the bootstrap. It only costs a spare more messages.
             wanted[self._auto_tag] = NO_CLUSTER
@@ -74,6 +76,8 @@ class VoterTags:
             )
         if tags.get(self._auto_tag) != LEAVING:
             self._has_cleared_leaving = True
+            if self._auto_tag in tags:  # A Serf restart drops the tag, but a cancelled leave replaces it.
+                self.is_leaving = self._has_withdrawn = False
         elif self._has_cleared_leaving:
             self.is_leaving = True
 

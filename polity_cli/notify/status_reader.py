@@ -82,9 +82,9 @@ class StatusReader:
             return self._no_status(str(view.error))
         if view.error is not None:  # two clusters have met, but the status of this node's own is available
             split = Problem(Level.ERROR, IncidentKind.NO_STATUS, None, str(view.error), view.error.hint)
-            down_nodes = work.down_nodes  # not a field of the tuple, so `_replace` drops it
+            attributes = vars(work)  # `_replace` keeps only the fields of the tuple
             work = work._replace(problems=[split, *work.problems])
-            work.down_nodes = down_nodes
+            vars(work).update(attributes)
         return StatusSnapshot(
             work,
             take_overs=list(take_overs(view.facts, view.changes)),

@@ -358,7 +358,8 @@ class Run:
         try:
             seat = self._waiter.choose_seat(session, self.job, priority, check_node)
             if seat:
-                self._drain.check_not_leaving(session)
+                if not self._is_step_of_running_work(session, Deadline(self.job.query_timeout_s)):
+                    self._drain.check_not_leaving(session)
                 self._check_no_shutdown(ask_systemd=self.why_waiting is not None)
         except NotFit as error:
             self._leave_as_unfit(session, error)
@@ -391,9 +392,11 @@ class Run:
 
     def _check_undrained(self, session: Session, deadline: Deadline, *, must_ask: bool) -> None:
         """Raise Drained, unless this run is nested in work that the drain is waiting for (`nesting.py`)."""
-        if not is_service(self.job) and (self.is_nested() or is_inside_run(session, deadline)):
-            return
-        self._drain.check(session, self._role, deadline, must_ask=must_ask)
+        if not self._is_step_of_running_work(session, deadline):
+            self._drain.check(session, self._role, deadline, must_ask=must_ask)
+
+    def _is_step_of_running_work(self, session: Session, deadline: Deadline) -> bool:
+        return not is_service(self.job) and (self.is_nested() or is_inside_run(session, deadline))
 
     def _leave_as_unfit(self, session: Session, error: NotFit) -> None:
         """Leave the queue, and tell the agent and the voters why."""
@@ -429,7 +432,8 @@ class Run:
         ended_up_to = abandoned_roles.clear(session, lock, Deadline(job.timeout_s))
         self._ended_up_to[job.role] = max(self._ended_up_to[job.role], ended_up_to)
         try:
-            tenure = self._candidacy.win(session, job, lock)
+            with session.ignoring_leave():
+                tenure = self._candidacy.win(session, job, lock)
         except LostElection:
             if self._candidacy.winning_tenure is not None and not job.wait:  # a waiter does this itself
                 record_use_if_held_permanently(session, job, self._candidacy.winning_tenure)

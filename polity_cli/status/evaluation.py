@@ -17,7 +17,14 @@ from polity_cli.status.evidence import with_view
 from polity_cli.status.holder_problems import row_of, stuck_holders
 from polity_cli.status.job_problems import evaluate_job
 from polity_cli.status.lease_problems import evaluate_leases
-from polity_cli.status.maintenance_problems import long_drains, long_pauses, maintenance_rows, pauses_of
+from polity_cli.status.maintenance_problems import (
+    leaving_rows,
+    long_drains,
+    long_leaves,
+    long_pauses,
+    maintenance_rows,
+    pauses_of,
+)
 from polity_cli.status.mirror_problems import with_mirror
 from polity_cli.status.node_problems import (
     VoterHealth,
@@ -68,6 +75,7 @@ def evaluate(
         problems += evaluate_voters(voters)
     problems += find_setup_problems(reports)
     problems += long_drains(drains, now_s)
+    problems += long_leaves(view, now_s)
     problems += long_pauses(pauses, now_s)
     work = Work(
         problems=sorted(problems, key=lambda problem: problem.level is not Level.ERROR),
@@ -79,6 +87,7 @@ def evaluate(
         paused=maintenance_rows(pauses),
     )
     work.down_nodes = down_nodes(view, voters)
+    work.leaving = leaving_rows(view)
     return work
 
 

@@ -16,7 +16,9 @@ def with_view(roles: Iterable[RoleFacts], view: View) -> Iterator[RoleFacts]:
     by_role: dict[str, list[Reported]] = defaultdict(list)
     for node, report in view.reports.items():
         for work in report.work:
-            by_role[work.role].append(Reported(node, work, why_unfit(report, work), node in view.drained))
+            by_role[work.role].append(
+                Reported(node, work, why_unfit(report, work), not view.takes_work(node))
+            )
     for facts in roles:
         yield _add_standbys(_add_reports(facts, by_role.pop(facts.role, [])), view)
     for role, reported in sorted(by_role.items()):

@@ -56,6 +56,9 @@ def miss_by_service(
         return Miss(
             cause, "run the same `polity job add` command on all nodes, and set the same time zone on them"
         )
+    if node in facts.view.leaving:
+        hint = f"move {service}, or restart the polity agent on {node} to undo the leave. {manual_run_hint}"
+        return Miss(f"{where}, which is leaving the cluster", hint)
     if job_report.is_drained:
         return Miss(f"{where}, which is drained", f"move {service}, or undrain {node}. {manual_run_hint}")
     if job_report.why_unfit:

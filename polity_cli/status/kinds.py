@@ -77,6 +77,7 @@ class ProblemKind(StrEnum):
     NO_WRITES = "no_writes"
     STALE_NODE = "stale_node"
 
-    # Drains and pauses: `maintenance_problems.py`
+    # Drains, leaves and pauses: `maintenance_problems.py`
     LONG_DRAIN = "long_drain"
+    LONG_LEAVE = "long_leave"
     LONG_PAUSE = "long_pause"

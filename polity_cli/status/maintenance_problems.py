@@ -1,4 +1,4 @@
-"""Lists drained nodes and paused roles, and warns about those that seem to have been forgotten.
+"""Lists drained and leaving nodes and paused roles, and warns about those that seem forgotten.
 
 A drain is stored as a reserved role, so both are passed as `SeatFacts`, keyed by node or role name.
 """
@@ -10,6 +10,10 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import FORGOTTEN_H, Level, Maintenance, Problem, RoleFacts, SeatFacts
 from polity_cli.system.clock import utc
+from polity_cli.view.view import View
+
+LONG_LEAVE_S = 180
+"""Three times the default timeout of `polity leave`. A node is normally terminated right after it."""
 
 
 def pauses_of(roles: Iterable[RoleFacts]) -> dict[str, SeatFacts]:
@@ -30,6 +34,35 @@ def maintenance_rows(seats: Mapping[str, SeatFacts]) -> list[Maintenance]:
         else:
             rows.append(Maintenance(name, "", None))
     return rows
+
+
+def leaving_rows(view: View) -> list[Maintenance]:
+    return [
+        Maintenance(
+            node, "ready to be terminated" if node in view.retired else "", utc(since) if since else None
+        )
+        for node, since in sorted(view.leaving.items())
+    ]
+
+
+def long_leaves(view: View, now_s: float) -> Iterator[Problem]:
+    """Warn about nodes that still run long after `polity leave`, and at once if no other node remains.
+
+    A leave of unknown age counts as old.
+    """
+    are_all_leaving = all(node in view.leaving for node in view.alive)
+    for node, since in sorted(view.leaving.items()):
+        if are_all_leaving:
+            text = f"{node} is leaving the cluster like every other node, so no election or job can succeed"
+        elif abs(now_s - since) >= LONG_LEAVE_S:
+            text = (
+                f"{node} is still running after `polity leave`, but wins no elections and takes no new work"
+            )
+        else:
+            continue
+        finish = "terminate the node" if node in view.retired else "run `polity leave --drain` there"
+        hint = f"to undo the leave, restart the polity agent on {node}. To complete it, {finish}"
+        yield Problem(Level.WARNING, ProblemKind.LONG_LEAVE, None, text, hint, node)
 
 
 def long_drains(drains: Mapping[str, SeatFacts], now_s: float) -> Iterator[Problem]:

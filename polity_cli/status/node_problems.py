@@ -37,6 +37,7 @@ def down_nodes(view: View, voters: VoterHealth | None) -> list[str]:
     if its Serf agent is not.
     """
     down = {node for node, status in view.members.items() if status == MemberStatus.FAILED}
+    down.difference_update(view.retired)
     if voters is not None:
         down.update(node for node in voters.silent if node not in view.alive)
     return sorted(down - view.reports.keys())

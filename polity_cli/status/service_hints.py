@@ -15,6 +15,7 @@ from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.tenure import PAUSED
 from polity_cli.run.reasons import Cause, cannot_run, ending_of
 from polity_cli.status.work import RoleFacts, SeatFacts, few
+from polity_cli.view.standbys import standbys
 from polity_cli.wire.report import Origin, Phase, WorkReport
 
 _UNIT_FAILURE = re.compile(r"(\S+) (?:has ended|did not start): ")
@@ -104,6 +105,9 @@ def why_none_waits(facts: RoleFacts) -> str:
     """Return why the service has no standby, or "" if no potential standby is known."""
     if facts.drained:
         return f"{', '.join(facts.drained)} cannot take over while drained"
+    others = standbys(facts.view, facts.role).keys() - facts.view.holders_of(facts.role)
+    if leaving := sorted(others & facts.view.leaving.keys()):
+        return f"{', '.join(leaving)} cannot take over after `polity leave`"
     for node, work, *_ in facts.reported:
         units = [resource for resource in work.members if resource.endswith(".service")]
         if work.phase == Phase.STOPPED and units:

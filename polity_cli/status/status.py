@@ -265,7 +265,7 @@ def _nodes(
     known = {
         node.name: node.status
         for node in session.members()
-        if node.status != MemberStatus.LEFT or node.name in voters
+        if node.name in {*voters, session.node} or not (node.status == MemberStatus.LEFT or node.is_retired)
     }
     statuses = dict.fromkeys(voters, "unknown") | known
     return [

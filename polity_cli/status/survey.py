@@ -25,6 +25,7 @@ from polity_cli.status.idle import IdleCause, IdleRoles
 from polity_cli.status.node_problems import VoterHealth, is_clock_right
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline
+from polity_cli.view.queues import read_member_view
 from polity_cli.view.reader import read_view
 from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
@@ -111,7 +112,7 @@ class StatusSurvey:
         if may_ask:
             # A run may not know yet that its node is drained.
             self.waiting = {
-                seat: [node for node in view.places(seat) if node not in view.drained] if places else []
+                seat: [node for node in view.places(seat) if view.takes_work(node)] if places else []
                 for seat, places in view.queues.items()
             }
             idle = self._find_idle(session, roles)
@@ -136,7 +137,7 @@ class StatusSurvey:
 
     def _read_view(self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool) -> View:
         if not may_ask:
-            return View(listed, {member.name: member.status for member in session.members()}, self.reports)
+            return read_member_view(session)._replace(registers=listed, reports=self.reports)
         deadline = Deadline(_ONE_SHOT_TIMEOUT_S if self._is_once else _QUEUES_TIMEOUT_S)
         return read_view(
             session, registers=listed, reports=self.reports, is_for_display=True, deadline=deadline

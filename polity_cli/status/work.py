@@ -39,6 +39,7 @@ class Reported(NamedTuple):
     work: WorkReport
     why_unfit: str = ""
     is_drained: bool = False
+    """Whether the node is drained or leaving."""
 
 
 class SeatFacts(NamedTuple):
@@ -304,7 +305,7 @@ class ScheduledJob(_ScheduledJobFields):
 
 
 class Maintenance(NamedTuple):
-    """A drained node, a paused role or a pinned service.
+    """A drained or leaving node, a paused role or a pinned service.
 
     Attributes:
         name (str): The name of the node or role.
@@ -339,6 +340,7 @@ class Work(_WorkFields):
         drained (Sequence[Maintenance]): The drained nodes.
         paused (Sequence[Maintenance]): The paused roles.
         down_nodes (Sequence[str]): The nodes that have failed in Serf, and the voters that have left it.
+        leaving (Sequence[Maintenance]): The running nodes on which `polity leave` was run.
 
     Example:
         ```python
@@ -350,6 +352,7 @@ class Work(_WorkFields):
     """
 
     down_nodes: Sequence[str] = ()
+    leaving: Sequence[Maintenance] = ()
 
     @property
     def pinned(self) -> list[Maintenance]:
@@ -404,6 +407,7 @@ class Work(_WorkFields):
             "paused": [pause.name for pause in self.paused],
             "pinned": [pin.name for pin in self.pinned],
             "drained": [drain.name for drain in self.drained],
+            "leaving": [node.name for node in self.leaving],
         }
         for state, names in names_by_state.items():
             if names:
@@ -425,6 +429,7 @@ class Work(_WorkFields):
             "held": [held.data() for held in self.held],
             "vacant": list(self.vacant),
             "drained": [drain._asdict() for drain in self.drained],
+            "leaving": [node._asdict() for node in self.leaving],
             "paused": [pause._asdict() for pause in self.paused],
             "pinned": [pin._asdict() for pin in self.pinned],
         }

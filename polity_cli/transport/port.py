@@ -41,6 +41,10 @@ class Node(NamedTuple):
     expects: int = 0
     auto: str = ""
     zone: str = ""
+    is_retired: bool = False
+    """Whether `polity leave` has succeeded on the node, so that it has neither work nor a vote."""
+    leaving_since: int = 0
+    """The Unix time at which the node began to leave, or 0 if that is unknown."""
 
     @property
     def may_be_spare(self) -> bool:

@@ -17,10 +17,12 @@ from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Done, Member, QueryRecord, Response, StreamClosed, StreamOverflow
 from polity_cli.system import locks
 from polity_cli.transport.announcements import HAS_AGENT, Announcement
-from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
-from polity_cli.transport.spares import auto_tag, zone_tag
+from polity_cli.transport.port import GOSSIP_TICK_S, LEAVING, Node, Received
+from polity_cli.transport.spares import auto_tag, leave_time_tag, zone_tag
 from polity_cli.wire import codec
 
+_TIME_DIGITS = 10
+"""The length of a Unix time. A longer number in a tag may not be a valid date."""
 VOTER_TAG = "voter"
 
 # Serf forgets a query after this time and drops later answers. Hooks on a busy machine may need many seconds.
@@ -211,6 +213,8 @@ class SerfNetwork:
 
 def node_of(member: Member, namespace: str) -> Node:
     """Interpret the tags of a Serf member."""
+    is_leaving = member.tags.get(auto_tag(namespace)) == LEAVING
+    since = member.tags.get(leave_time_tag(namespace), "") if is_leaving else ""
     return Node(
         member.name,
         member.status,
@@ -219,6 +223,8 @@ def node_of(member: Member, namespace: str) -> Node:
         _parse_count(member.tags.get(expect_tag(namespace), "")),
         member.tags.get(auto_tag(namespace), ""),
         member.tags.get(zone_tag(namespace), ""),
+        is_retired=is_leaving and namespace not in member.tags,
+        leaving_since=int(since) if since.isdecimal() and len(since) <= _TIME_DIGITS else 0,
     )
 
 

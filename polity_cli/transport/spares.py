@@ -27,6 +27,11 @@ def zone_tag(namespace: str) -> str:
     return f"{namespace}-zone"
 
 
+def leave_time_tag(namespace: str) -> str:
+    """Return the name of the tag with the time at which a node began to leave. It is set only if it fits."""
+    return f"{namespace}-leave"
+
+
 def cluster_label(electorate: Electorate | None) -> str:
     """Return the tag's value for a node with this voter list. It is short, because Serf limits tags."""
     return NO_CLUSTER if electorate is None else electorate.polity.hex()[:8]

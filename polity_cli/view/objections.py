@@ -25,6 +25,7 @@ class Concern(Enum):
     OUT_OF_SYNC = auto()
     """DRBD has found blocks that differ between the two replicas."""
     TARGET_DRAINED = auto()
+    """The target is drained or leaving."""
     TARGET_ABSENT = auto()
     """Nothing on the target waits for the role."""
     TARGET_UNFIT = auto()
@@ -106,6 +107,8 @@ def _eligibility_objections(view: View, seat: str, target: str) -> Iterator[Obje
     has_withdrawn = any(work.has_withdrawn for work in view.work(seat).get(target, ()))
     if target in view.drained:
         yield Objection(Concern.TARGET_DRAINED, target, f"{target} is drained", "it is drained")
+    elif target in view.leaving:
+        yield Objection(Concern.TARGET_DRAINED, target, f"{target} is leaving the cluster", "it is leaving")
     elif eligibility.is_unfit and disk_fault:
         yield Objection(Concern.TARGET_UNFIT, target, f"{target} cannot write to disk", disk_fault)
     elif eligibility.is_unfit and (eligibility.place is None or has_withdrawn):

@@ -21,6 +21,7 @@ from polity_cli.consensus.places import KEY_LENGTH, Place, in_serving_order, is_
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.reasons import DRAINED, STILL_HERE
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.view.view import StandbyNote, View
@@ -35,13 +36,19 @@ _LIST_TIMEOUT_S = 1.0
 
 def read_queue_view(session: Session, seat: str, deadline: Deadline) -> View:
     """Read a view that has only the queue of a seat. Raises SerfError."""
-    view = View(members=read_members(session))
+    view = read_member_view(session)
     return view._replace(queues=read_queues(session, view.names_of(seat), deadline))
 
 
-def read_members(session: Session) -> dict[str, str]:
-    """Return the Serf status of each node, which is needed to ignore the queue entries of dead nodes."""
-    return {member.name: member.status for member in session.members()}
+def read_member_view(session: Session) -> View:
+    """Read a view that has only what Serf shows about the nodes. Raises SerfError."""
+    members = session.members()
+    alive = [node for node in members if node.status == MemberStatus.ALIVE]
+    return View(
+        members={node.name: node.status for node in members},
+        leaving={node.name: node.leaving_since for node in alive if node.is_leaving},
+        retired={node.name for node in members if node.is_retired},
+    )
 
 
 def read_queues(session: Session, roles: Iterable[str], deadline: Deadline) -> dict[str, Sequence[Place]]:
@@ -103,7 +110,7 @@ def with_missed_places(
 def _reports_confirm_queue(view: View, seat: str, *, is_for_display: bool) -> bool:
     queued = view.places(seat)
     for node, runs in view.work(seat).items():
-        is_missing = node not in queued and node not in view.drained
+        is_missing = node not in queued and view.takes_work(node)
         if is_missing and any(work.phase == Phase.STANDBY for work in runs):
             return False
     # Any node that sends no report could be a standby. Monitoring only needs to know that there is one.

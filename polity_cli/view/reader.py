@@ -14,13 +14,13 @@ from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.uses import active_records
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
-from polity_cli.consensus.drain_marks import mark_of, roles_in
+from polity_cli.consensus.drain_marks import is_mark, mark_of, roles_in
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline
-from polity_cli.view.queues import read_members, with_all_queues, with_missed_places, with_queues
+from polity_cli.view.queues import read_member_view, with_all_queues, with_missed_places, with_queues
 from polity_cli.view.view import View
 from polity_cli.wire.report import NodeReport
 
@@ -76,7 +76,7 @@ def read_view(
     lacks_jobs = registers is None and seats is not None and depth is Depth.OBJECTIONS
     if registers is None:
         registers = _read_registers(session, seats, depth, target, deadline)
-    view = View(registers, read_members(session))
+    view = read_member_view(session)._replace(registers=registers)
 
     if depth >= Depth.STANDBYS and seats is None:
         view = with_all_queues(session, view, deadline.within(DEFAULT_TIMEOUT_S))
@@ -84,6 +84,9 @@ def read_view(
         view = with_queues(session, view, seats, deadline)
 
     asked = view.alive if seats is None or all_nodes else _nodes_involved(view, seats, target)
+    if view.retired:
+        holders = {tenure.holder for name, tenure in registers.items() if not is_mark(name)}
+        asked = [node for node in asked if node not in view.retired or node in holders]
     if reports is None:
         roles = _roles_to_report(view, seats, depth)
         reports = read_reports(session, asked, roles=roles, fresh_s=fresh_s, deadline=deadline)

@@ -28,6 +28,8 @@ class Eligibility(Enum):
     """A check fails on the node, its last start failed, or it has a disk or configuration error."""
     DRAINED = "drained"
     """The node will stand by again once it is undrained."""
+    LEAVING = "leaving"
+    """`polity leave` has been run on the node."""
     WITHDRAWN = "withdrawn"
     """The node reports that it does not wait for this seat, whatever the queue says."""
     NOT_QUEUED = "not_queued"
@@ -109,8 +111,12 @@ def _eligibility(
         why = _reported_problem(view.reports[node], runs)
     if note is not None and not note.is_drained:
         why = why or note.why
+    if why and _is_stray(note, runs):
+        return Eligibility.STRAY, why
+    if node in view.leaving:
+        return Eligibility.LEAVING, "it is leaving the cluster"
     if why:
-        return Eligibility.STRAY if _is_stray(note, runs) else Eligibility.UNFIT, why
+        return Eligibility.UNFIT, why
 
     if is_holder:
         return Eligibility.WITHDRAWN, "it already holds the role"

@@ -47,6 +47,10 @@ class _ViewFields(NamedTuple):
     """The seats whose work lock still names a previous holder, although its lease has expired."""
     renewed: Collection[str] = ()
     """Seats whose holder is known to have a current lease. Other seats may have one too."""
+    leaving: Mapping[str, int] = {}
+    """The live nodes on which `polity leave` has been run, each with its `Node.leaving_since`."""
+    retired: Collection[str] = ()
+    """The nodes on which `polity leave` has succeeded, whether or not they are still running."""
 
 
 class View(_ViewFields):
@@ -66,6 +70,10 @@ class View(_ViewFields):
     def uses(self) -> Mapping[str, RoleUse]:
         """What each role is recorded to be: a service, a job or a lock."""
         return uses_in(self.registers)
+
+    def takes_work(self, node: str) -> bool:
+        """Return whether a node is neither drained nor leaving."""
+        return node not in self.drained and node not in self.leaving
 
     def tenure(self, seat: str) -> Tenure:
         return self.registers.get(seat, VACANT)

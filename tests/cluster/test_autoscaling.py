@@ -88,7 +88,7 @@ def test_the_last_three_voters_wait_for_a_spare_before_they_leave(group, tmp_pat
     with running(n2, "lock", "--", "sh", "-c", f"echo $$ >{tmp_path}/pid; exec sleep 600"):
         pid_in(tmp_path / "pid")
         busy = ask(n2, "leave")
-        assert (busy.code, "polity drain" in busy.data["hint"]) == (NO, True), busy
+        assert (busy.code, "polity leave --drain" in busy.data["hint"]) == (NO, True), busy
     ok(ask(n2, "elect", "other"))
 
     ok(ask(n3, "drain"))

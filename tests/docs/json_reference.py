@@ -150,6 +150,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _more("held", "[service]", "other roles with a holder"),
         _more("vacant", "[text]", "the remaining roles"),
         Key("drained", "[maintenance]", "the drained nodes"),
+        Key("leaving", "[maintenance]", "the running nodes on which `polity leave` was run"),
         Key("paused", "[maintenance]", "the paused roles"),
         Key("pinned", "[maintenance]", "the pinned services"),
     ),
@@ -175,7 +176,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("bytes", "count", "the size of the whole output, if shown"),
     ),
     "maintenance": (
-        Key("name", "text", "the drained node, or the paused or pinned role"),
+        Key("name", "text", "the drained or leaving node, or the paused or pinned role"),
         Key("reason", "text", "the text of `--reason`"),
         Key("since", "text?", "the start time, by the voters' clocks"),
     ),
@@ -441,10 +442,16 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("warnings", "[text]", "problems that prevent `polity agent` from sending notifications"),
     ),
     "leave": (
-        Key("outcome", "left"),
-        Key("node", "text", "the node that has left"),
+        Key(
+            "outcome",
+            "left|waiting_for_jobs",
+            "`waiting_for_jobs`: `--drain` ended while a job or lock was running",
+        ),
+        Key("node", "text", "the node that is leaving"),
         Key("released", "[text]", "the elected roles that it released"),
-        Key("was_voter", "yes/no", "whether it gave up a vote"),
+        Key("moved", "[text]", "the services that `--drain` moved"),
+        Key("warnings", "[text]", "results of `--drain` that could not be verified"),
+        Key("was_voter", "yes/no", "whether it had a vote"),
         _SECONDS,
     ),
     "undrain": (

@@ -8,7 +8,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.terminal import printable
-from polity_cli.client.reports import alive_nodes, clear_role
+from polity_cli.client.reports import active_nodes, alive_nodes, clear_role
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.tenure import check_role
@@ -39,7 +39,7 @@ def clear(role: str, node: str | None, options: Options) -> int:
     check_role(role)
     with open_invocation("clear", options) as invocation:
         session = invocation.connect()
-        nodes = sorted(alive_nodes(session))
+        nodes = sorted(active_nodes(session) if node is None else alive_nodes(session))
         if node is not None:
             if (node := known_as(node, nodes)) not in nodes:
                 raise BadInput(

@@ -85,9 +85,15 @@ def _problems(work: Work, limit: int | None) -> list[str]:
 
 
 def _maintenance_rows(work: Work) -> list[_Row]:
+    by_state = {
+        "drained": work.drained,
+        "leaving": work.leaving,
+        "paused": work.paused,
+        "pinned": work.pinned,
+    }
     return [
         (name, state, _format_local_time(datetime.fromisoformat(since)) if since else "-", reason or "-")
-        for state, entries in (("drained", work.drained), ("paused", work.paused), ("pinned", work.pinned))
+        for state, entries in by_state.items()
         for name, reason, since in entries
     ]
 

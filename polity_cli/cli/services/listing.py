@@ -14,7 +14,7 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.terminal import columns, printable
 from polity_cli.client.drains import is_drained, seems_drained
-from polity_cli.client.reports import read_reports
+from polity_cli.client.reports import read_reports, remaining_members
 from polity_cli.client.session import Session
 from polity_cli.client.work_locks import blocking_node
 from polity_cli.consensus.uses import Kind
@@ -59,7 +59,7 @@ def list_services(options: Options) -> int:
         session = invocation.connect()
         reports = read_reports(session, deadline=invocation.deadline)
         entries = _entries(reports, session.node)
-        members = [member.name for member in session.members() if member.status != MemberStatus.LEFT]
+        members = [member.name for member in remaining_members(session) if member.status != MemberStatus.LEFT]
         silent = sorted(node for node in members if node not in reports)
         rows = [_row(entry, _note(session, entry, invocation.deadline)) for entry in entries]
         lines = (

@@ -429,7 +429,7 @@ function render() {
   const more = problems.length - FIRST_PROBLEMS;
   const rest = { level: "warning", text: `and ${more} more`, hint: "`polity status --all` lists them" };
   show("problems", [...problems.slice(0, FIRST_PROBLEMS), ...(more > 0 ? [rest] : [])], problemItem);
-  const planned = ["drained", "paused", "pinned"].flatMap((what) => (state.work?.[what] ?? []).map((one) => [what, one]));
+  const planned = ["drained", "leaving", "paused", "pinned"].flatMap((what) => (state.work?.[what] ?? []).map((one) => [what, one]));
   show("maintenance", isOld ? [] : planned, maintenanceItem);
   $("state").classList.toggle("trouble", isOld || state.work?.level === "error");
   $("electorate").classList.toggle("old", isUnreachable);

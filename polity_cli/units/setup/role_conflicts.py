@@ -8,7 +8,7 @@ import os
 from collections.abc import Collection, Iterator, Mapping
 
 from polity_cli.client import uses
-from polity_cli.client.reports import read_reports
+from polity_cli.client.reports import read_reports, remaining_members
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_option, shell_word
 from polity_cli.consensus.uses import Kind
@@ -57,7 +57,7 @@ def check(session: Session, service: ManagedService, definition: Definition, dea
     if difference := describe_different_ids(role, {**services.get(role, {}), session.node: own}):
         warnings.append(f"{difference}. To fix this, {SAME_IDS_HINT}")
     # A node that has left may only be rebooting.
-    silent = {node.name for node in session.members()} - {session.node, *reports}
+    silent = {node.name for node in remaining_members(session)} - {session.node, *reports}
     if silent:
         warnings.append(
             f"{', '.join(sorted(silent))} sent no status report. Make sure that no role other than {role} "
