@@ -53,32 +53,32 @@ def wait_until_ready(node):
 
 def test_spares_get_no_messages_until_one_replaces_a_failed_voter(group):
     made = group(7)
-    n1, n2, *_, n6, n7 = made.nodes
-    wait_for_voters(n7, "n1 n2 n3 n4 n5")
+    n1, n2, *_, n5, _, n7 = made.nodes
+    wait_for_voters(n7, "n1 n2 n3 n4 n6")
     listed = ask(n7, "voters").data
-    assert (listed["spares"], listed["hint"]) == (["n6", "n7"], "")
+    assert (listed["spares"], listed["hint"]) == (["n5", "n7"], "")
     exchange = n7.polity("elect", "other", "--verbose").stderr
     assert "n2" in exchange or "n3" in exchange
-    assert "n6" not in exchange
+    assert "n5" not in exchange
     checked = ask(n7, "doctor")
     ok(checked)
     assert "n7 is a spare" in str(checked.data)
     assert ask(n1, "status").data["work"]["level"] == "ok"
     assert ask(n1, "voters", "sync").data["outcome"] == "unchanged"
 
-    n6.kill_voter()
+    n5.kill_voter()
     n2.kill()
-    wait_for_voters(n1, "n1 n3 n4 n5 n7")
+    wait_for_voters(n1, "n1 n3 n4 n6 n7")
     n2.start()
-    wait_for_voters(n2, "n1 n3 n4 n5 n7")
+    wait_for_voters(n2, "n1 n3 n4 n6 n7")
     wait_for_agents(made)
     ok(ask(n1, "voters", "add", "n2"))
     assert len(voters_of(n1)) == 6
     assert ask(n7, "elect", "unheard-of").data["round_trips"] > 1, "a new voter reads before it stands"
 
-    with n6.popen("agent"), n6.serf() as serf:
+    with n5.popen("agent"), n5.serf() as serf:
         wait_for(
-            lambda: "polity" not in tags_of(serf, "n6"), TIMEOUT_S, "the spare to withdraw without --vote"
+            lambda: "polity" not in tags_of(serf, "n5"), TIMEOUT_S, "the spare to withdraw without --vote"
         )
 
 
@@ -183,13 +183,14 @@ def test_a_node_that_was_down_finds_a_completely_new_set_of_voters(group, tmp_pa
     (tmp_path / "polity.toml").write_text("[voters]\nmax_voters = 3")
     made = group(7, env={"POLITY_TEND": "20", "POLITY_CONFIG": str(tmp_path / "polity.toml")})
     n7 = made["n7"]
-    wait_for_voters(n7, "n1 n2 n3")
+    wait_for_voters(n7, "n1 n2 n4")
     n7.kill()
-    for node, answer in zip(made.nodes, ask_all(made.nodes[:3], "leave"), strict=False):
+    voters = [made["n1"], made["n2"], made["n4"]]
+    for node, answer in zip(voters, ask_all(voters, "leave"), strict=True):
         ok(answer)
         node.kill()
     n7.start()
-    wait_for_voters(n7, "n4 n5 n6")
+    wait_for_voters(n7, "n3 n5 n6")
     ok(ask(n7, "elect", "report"))
 
 

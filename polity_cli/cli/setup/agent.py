@@ -1,12 +1,14 @@
 """Implements `polity agent`, which starts the daemon, or checks or reloads its configuration."""
 
 import os
+from functools import partial
 
 import click
 
 from polity_cli.agent.daemon import serve
 from polity_cli.cli.common.options import Command, Location, with_location
 from polity_cli.client.starting_agents import MIN_VOTERS
+from polity_cli.config.settings import load
 from polity_cli.errors import BadInput
 from polity_cli.system import reload_socket
 from polity_cli.system.signals import kill_children_on_fatal_signals
@@ -27,6 +29,12 @@ from polity_cli.wire.electorate_codec import MAX_VOTERS
     help="With --vote: bootstrap a new cluster as soon as N such agents are up, and never with fewer. N must "
     "be at least 3, and more than half of the nodes that start together.",
 )
+@click.option(
+    "--zone",
+    metavar="NAME",
+    help="This node's availability zone or rack. The agents spread the votes so that the quorum survives the "
+    "loss of a zone. Overrides POLITY_ZONE and the setting zone.",
+)
 @click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
 @click.option(
     "--reload",
@@ -34,7 +42,9 @@ from polity_cli.wire.electorate_codec import MAX_VOTERS
     help="Reload the running agent and wait for the result. For ExecReload= in its systemd unit.",
 )
 @with_location
-def agent(vote: bool, expect: int | None, check: bool, reload: bool, location: Location) -> int:
+def agent(
+    vote: bool, expect: int | None, zone: str | None, check: bool, reload: bool, location: Location
+) -> int:
     """Run polity's daemon in the foreground, until SIGTERM or SIGINT stops it with exit code 0.
 
     To add leader election to a running Serf cluster, start `polity agent --vote` on at least three nodes. It
@@ -55,14 +65,15 @@ def agent(vote: bool, expect: int | None, check: bool, reload: bool, location: L
     """
     if expect is not None:
         _check_expect(expect, vote)
+    load_settings = partial(load, zone=zone, **location._asdict())
     if check:
-        location.settings()
+        load_settings()
     elif reload:
-        location.settings()
+        load_settings()
         reload_socket.request(_main_pid())
     else:
         kill_children_on_fatal_signals()
-        serve(location.settings, sets_voter_tag=vote, expect=expect or 0)
+        serve(load_settings, sets_voter_tag=vote, expect=expect or 0)
     return 0
 
 
