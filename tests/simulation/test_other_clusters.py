@@ -5,6 +5,7 @@ import pytest
 from tests.simulation.other_clusters import SCENARIOS, SEEDS, simulate
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_the_invariants_hold(scenario):
     for seed in SEEDS:
