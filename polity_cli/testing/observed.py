@@ -110,6 +110,9 @@ class _FakeBroadcaster:
         self.start = self.check_cluster_ids = _ignore
         self._blocks = blocks
 
+    def conflicts(self, mine: bytes, cluster_id_by_node: object) -> dict[str, bytes]:
+        return {}
+
     def alive(self, voters: Collection[Enrolled]) -> frozenset[bytes]:
         return frozenset(voter.voter for voter in voters)
 
