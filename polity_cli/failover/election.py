@@ -13,6 +13,7 @@ from polity_cli.client.drains import drained, is_drained
 from polity_cli.client.explain import gone_word
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
+from polity_cli.client.sightings import has_won_within
 from polity_cli.consensus.history import HOLDER_GONE
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.tenure import Tenure
@@ -31,6 +32,11 @@ SERF_DOWN_S = 45.0
 
 A holder cannot run an election without Serf. The time is longer than a restart of Serf, and shorter than the
 interval of a cron job.
+"""
+SAME_RUN_S = 10.0
+"""How long before this election a win of the holder counts as a sign of life.
+
+One run of a cron job starts on all nodes within this time. A win in the previous run does not count.
 """
 
 
@@ -56,6 +62,7 @@ class TakeOverElection:
         self._reason = f"{HOLDER_GONE} for {SETTLE_S:g} s" + (f": {reason}" if reason else "")
         self._quorum_func = quorum_func
         self._absences = _AbsenceTimer(session)
+        self._started_s = boottime_s()
 
     def run(self, role: str, *, deadline: Deadline, retry: bool = False) -> Outcome:
         """Return the outcome of the election, in which a failover counts as WON.
@@ -75,6 +82,14 @@ class TakeOverElection:
             if protection := _why_protected(self._session, name, old, deadline):
                 self.refusal = f"the role was not taken over, because {protection}; see `polity status`"
                 return outcome
+            if is_drained(self._session, self._session.node, deadline, role=name, retry=retry):
+                raise drained(self._session.node)
+            if self._has_just_won(old, deadline):  # last, because a later win goes unnoticed
+                self.refusal = (
+                    f"the role was not taken over, because {old.holder} has just won an election. If it has "
+                    "returned with a new address, Serf shows it as alive again within about a minute"
+                )
+                return outcome
             outcome = self._replace(name, old, deadline, retry)
             if outcome.verdict not in (Verdict.GUARD, Verdict.VACANT):
                 return outcome
@@ -92,10 +107,13 @@ class TakeOverElection:
         self._session.stop.wait(min(turn_s, deadline.left_s() / 2))
         return self._absences.stays_away(old.holder, 0.0, deadline)
 
+    def _has_just_won(self, old: Tenure, deadline: Deadline) -> bool:
+        assert old.holder is not None
+        seconds = SAME_RUN_S + boottime_s() - self._started_s
+        return has_won_within(self._session, old.holder, seconds, deadline.within(deadline.left_s() / 2))
+
     def _replace(self, role: str, old: Tenure, deadline: Deadline, retry: bool) -> Outcome:
         session = self._session
-        if is_drained(session, session.node, deadline, role=role, retry=retry):
-            raise drained(session.node)
         outcome = session.transfer(
             role,
             session.node,

@@ -4,6 +4,7 @@ from collections.abc import Collection, Mapping
 
 from polity_cli.client.drains import list_drained
 from polity_cli.client.session import Session
+from polity_cli.client.sightings import unreachable_voters
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.membership.policy import failures_tolerated
 from polity_cli.membership.voters import VoterList
@@ -35,7 +36,10 @@ def why_not_ready(
 
 
 def check_readiness(session: Session, voter_list: VoterList, deadline: Deadline) -> str:
-    """Like `why_not_ready`, for the voters in `voter_list`. Raises PolityError."""
+    """Like `why_not_ready`, for the voters in `voter_list`, which must also reach one another.
+
+    Raises PolityError.
+    """
     electorate = voter_list.electorate
     leaving = {node.name for node in session.members() if node.is_leaving}
     if reason := why_not_ready(electorate, voter_list.dependable, leaving):
@@ -44,4 +48,8 @@ def check_readiness(session: Session, voter_list: VoterList, deadline: Deadline)
     drained = list_drained(session, deadline)
     if session.electorate().epoch != electorate.epoch:
         return _CHANGING
-    return why_not_ready(electorate, voter_list.dependable, leaving, drained)
+    if reason := why_not_ready(electorate, voter_list.dependable, leaving, drained):
+        return reason
+    staying = {entry.node for entry in electorate.voters}.intersection(voter_list.dependable)
+    unreachable = unreachable_voters(session, staying.difference(leaving, drained))
+    return "; ".join(f"{node} cannot reach {', '.join(nodes)}" for node, nodes in sorted(unreachable.items()))

@@ -41,6 +41,7 @@ from polity_cli.transport.access import AgentAddress, Handshake
 from polity_cli.transport.announcements import Announcement
 from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
 from polity_cli.transport.serf_fallback import SerfFallback
+from polity_cli.transport.sightings import WON
 from polity_cli.wire import codec
 from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES, frame, take_frame
@@ -579,6 +580,11 @@ class DirectNetwork:
             self._link.ask(codec.encode(news), None)
         elif not own_agent_unavailable.is_set():
             self._by_serf.announce(news)
+
+    def report_win(self) -> None:
+        """Have the agent tell the voters that this node has won an election. Does not wait for them."""
+        if self._link.is_open:
+            self._link.ask(WON, None)
 
     @property
     def last_members(self) -> tuple[Node, ...]:

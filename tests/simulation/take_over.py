@@ -41,7 +41,7 @@ ROLE = "report"
 CANDIDATES = "n2", "n3", "n4", "n5"
 
 
-class _ProcessPort(SimPort):
+class ProcessPort(SimPort):
     """Lets the other processes run while its own process waits for replies."""
 
     waiting = None
@@ -63,7 +63,7 @@ class _ProcessStop(Stop):
         return False
 
 
-class _TakeOverRace:
+class TakeOverRace:
     def __init__(self, cluster, rng):
         self.cluster = cluster
         self.rng = rng
@@ -166,8 +166,8 @@ def simulate(seed):
         cluster = SessionCluster(5, patch, folder)
         cluster.found(5, MAJORITY)
         patch.setattr(election, "boottime_s", cluster.clock)
-        patch.setattr(Client.dialer, "network", lambda _, serf, agent: _ProcessPort(cluster, serf.node))
-        race = _TakeOverRace(cluster, rng)
+        patch.setattr(Client.dialer, "network", lambda _, serf, agent: ProcessPort(cluster, serf.node))
+        race = TakeOverRace(cluster, rng)
         race.run_together(("n1", 0, lambda session: session.elect(ROLE)))
         if seed in SERF_OUTAGES:
             _stop_only_serf(race, patch)

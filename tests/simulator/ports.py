@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from polity_cli.consensus.messages import Announce, Query
 from polity_cli.transport.direct import DirectNetwork
 from polity_cli.transport.port import Node, Received
+from polity_cli.transport.sightings import WON
 from polity_cli.wire import codec
 from tests.simulator.faults import Caller, Parcel, Route, Way
 
@@ -108,6 +109,9 @@ class SimPort:
         self._net.broadcast(self._caller, Way.NEWS, self._asked, codec.encode(news))
         self._asked += 1
 
+    def report_win(self) -> None:
+        pass
+
     def members(self) -> tuple[Node, ...]:
         self.last_members = self._net.members()
         return self.last_members
@@ -142,7 +146,7 @@ class SimLink:
     def ask(self, data: bytes, nodes: list[str] | None) -> int:
         """Have the agent pass a message on. It knows at once which voters it cannot reach at present."""
         self._asked += 1
-        if not self.is_open:
+        if not self.is_open or data == WON:
             return self._asked
         if nodes is None:
             self._net.broadcast(self._caller, Way.NEWS, self._asked, data)

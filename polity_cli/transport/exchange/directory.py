@@ -42,6 +42,8 @@ class ClusterView(NamedTuple):
     """The `unlinked` nodes that are not on the voter list, such as a new one whose agent is starting."""
     wants_events: bool = False
     """Whether a live node has the tag that asks for announcements as Serf events."""
+    addresses: Mapping[str, str] = {}
+    """The `Node.address` of each member that is alive or leaving."""
 
 
 class Directory:
@@ -121,6 +123,11 @@ class Directory:
             retired=frozenset(node for node in left if labels[node]),
             unlisted=frozenset(unlinked and unlinked.difference(self._listed_voters() or unlinked)),
             wants_events=any(events_tag(self._namespace) in member.tags for member in alive.values()),
+            addresses={
+                member.name: f"{member.addr}:{member.port}"
+                for member in members
+                if member.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)
+            },
         )
 
     def _non_voters(self, agents: set[str], tagged: set[str], labels: Mapping[str, str]) -> frozenset[str]:

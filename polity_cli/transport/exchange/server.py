@@ -18,7 +18,8 @@ overdue (`silence.py`). A *question* is a request outside the consensus protocol
 import asyncio
 import secrets
 import socket
-from collections.abc import Callable, Collection, Mapping
+from collections import ChainMap
+from collections.abc import Callable, Collection, MutableMapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from functools import partial
 from io import FileIO
@@ -43,6 +44,7 @@ from polity_cli.transport.exchange.answering import BatchVoter, VoterThread, is_
 from polity_cli.transport.exchange.connection import MessageStream
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.exchange.dispatcher import TopicDispatcher
+from polity_cli.transport.exchange.greetings import Greeter
 from polity_cli.transport.exchange.link import Link
 from polity_cli.transport.exchange.listener import listen_locally, listen_shared
 from polity_cli.transport.exchange.local_port import LocalPort
@@ -53,6 +55,7 @@ from polity_cli.transport.exchange.tls import SECRET_BYTES, client_context
 from polity_cli.transport.lending import OPEN_RUN_FILE, SAVE_END
 from polity_cli.transport.news import SUBSCRIBE, Subscribers
 from polity_cli.transport.questions import QUESTION, Body, Topic, decode, encode
+from polity_cli.transport.sightings import WON
 from polity_cli.wire.codec import is_about_many, is_announcement, is_kind
 from polity_cli.wire.fields import pack
 from polity_cli.wire.report import TELL
@@ -136,7 +139,7 @@ class Exchange:
         on_link_lost: Callable[[], None] = lambda: None,
         lender: RunFileProvider | None = None,
         answer_heartbeat: Callable[[bytes], bytes] = lambda message: b"",
-        topics: Mapping[str, Topic] | None = None,
+        topics: MutableMapping[str, Topic] | None = None,
         open_report_channel: Callable[[], AbstractContextManager[_ReportHandler]] = lambda: nullcontext(
             lambda *_: None
         ),
@@ -183,7 +186,8 @@ class Exchange:
         """The endpoints that a Serf key change may have excluded, and the time of that change."""
         self._tasks = asyncio.TaskGroup()
         self._new_link = partial(Link, context=client_context(), tasks=self._tasks, on_lost=on_link_lost)
-        self._dispatcher = TopicDispatcher(topics or {}, self._tasks)
+        self._greeter = Greeter(node, self._voter_links)
+        self._dispatcher = TopicDispatcher(ChainMap(self._greeter.topics, topics or {}), self._tasks)
         self._reachability = Reachability(self._links, partial(probe_node, connect, namespace), self._tasks)
         self._router = AnnouncementRouter(node, self._links, self._reachability, self._send_event)
         self._loop = EventLoop()
@@ -348,6 +352,7 @@ class Exchange:
         if self._node not in view.non_voters:
             for link in self._voter_links().values():
                 link.open()  # so that no message waits for a handshake
+        self._greeter.update(view.addresses, is_voter=self._node not in view.non_voters)
 
     def _update_heartbeat_links(self) -> None:
         for node, link in list(self._heartbeat_links.items()):
@@ -439,7 +444,9 @@ class Exchange:
 
     def _announce(self, message: bytes) -> None:
         """Deliver the announcement of a local process to this node and to all others."""
-        if announcement := decode_announcement(message):
+        if message == WON:
+            self._greeter.report_win()
+        elif announcement := decode_announcement(message):
             self._router.announce(announcement, message)
             self._answer(message, lambda answer: None)
 
