@@ -28,6 +28,7 @@ from polity_cli.consensus.places import Place
 from polity_cli.consensus.rollback import ROLLED_BACK, Source
 from polity_cli.errors import LedgerError, NoQuorum, PolityError, SerfError, TwoPolities
 from polity_cli.serf.client import SerfClient
+from polity_cli.system.greenlets import refuse_eventlet
 from polity_cli.system.stop import Stop
 from polity_cli.transport.serf_fallback import is_lost
 from polity_cli.voter.ledger import Ledger
@@ -170,6 +171,7 @@ class Client:
         `stop` ends an operation as if it had timed out. `limit_s` limits each call to Serf. `watch` gets the
         progress of operations.
         """
+        refuse_eventlet()  # a pooled connection may predate the patching
         connections = self._borrow(limit_s, holding)
         is_healthy = False
         try:

@@ -52,6 +52,7 @@ from polity_cli.errors import (
 from polity_cli.hints import Hint
 from polity_cli.serf.codec import Decoder, check_text, encode, parse_header
 from polity_cli.serf.listener import check_listener
+from polity_cli.system.greenlets import refuse_eventlet
 
 R = TypeVar("R")
 
@@ -158,6 +159,7 @@ class Connection:
     """
 
     def __init__(self, addr: str, *, connect_timeout_s: float, timeout_s: float, buffer_records: int) -> None:
+        refuse_eventlet()
         self.addr = addr
         self.timeout_s = timeout_s
         self.buffer_records = buffer_records

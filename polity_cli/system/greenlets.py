@@ -10,8 +10,19 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+from polity_cli.errors import BadConfiguration
+
 _running: set[Any] = set()
 _inherited: list[Any] = []
+
+
+def refuse_eventlet() -> None:
+    """Raise BadConfiguration if eventlet has removed `select.poll`, which every connection needs."""
+    if "eventlet" in sys.modules and not hasattr(select, "poll"):
+        raise BadConfiguration(
+            "polity does not work with eventlet's monkey patching",
+            hint="use gevent, threads or asyncio instead",
+        )
 
 
 def native_poll() -> "select.poll":

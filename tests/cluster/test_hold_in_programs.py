@@ -375,3 +375,20 @@ def test_a_role_that_is_no_longer_used_leaves_no_file(nodes, polities, role):
             assert path(role).exists()
         wait_for(lambda: not path(role).exists(), 30, "the file to go")
         assert path(role + "2").exists()
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_under_eventlet_the_error_names_it(nodes, role, is_late):
+    demand(None if find_spec("eventlet") else "eventlet is not installed")
+    patch = "import eventlet; eventlet.monkey_patch()\n"
+    body = """
+from polity_cli import PolityError
+for call in (polity.hold(role).acquire, lambda: polity.run_election(role).result(), polity.status):
+    try:
+        call()
+    except PolityError as error:
+        print("eventlet" in str(error))
+"""
+    if is_late:
+        patch, body = "", f"polity.query_role(role)\n{patch}{body}"
+    assert output(nodes["n1"], role, body, first=patch) == ["True"] * 3
