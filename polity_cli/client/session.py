@@ -608,7 +608,11 @@ class Session:
         order = order._replace(role=role, reason=usable_reason(order.reason))
         if order.purpose is Purpose.ELECT:
             self.names.check_new(role, deadline)
-        return self._run_exactly(order, deadline, quorum_func)
+        outcome = self._run_exactly(order, deadline, quorum_func)
+        is_win = outcome.verdict in (Verdict.WON, Verdict.HELD, Verdict.TRANSFERRED)
+        if is_win and outcome.tenure and outcome.tenure.holder == self.node and not outcome.tenure.is_leased:
+            self._network.report_win()  # for `--take-over`, which never takes a leased role
+        return outcome
 
     def _run_exactly(
         self, order: Order, deadline: Deadline, quorum_func: Callable[[int], int] | None = None
