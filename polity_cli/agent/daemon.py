@@ -30,6 +30,7 @@ from polity_cli.membership.log_copier import LogCopier
 from polity_cli.membership.maintainer import MembershipMaintainer
 from polity_cli.membership.member_watch import MemberChanges, MemberWatch
 from polity_cli.membership.record_follower import RecordFollower
+from polity_cli.membership.recovery.follower import RescueFollower
 from polity_cli.membership.tag_keeper import TagKeeper
 from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.reports.affiliation import AffiliationReporter
@@ -119,6 +120,7 @@ class Agent:
         self._expect = expect
         self._bootstrapper = Bootstrapper(self._client, self._leaving, may_bootstrap=expect > 0)
         self._affiliation: AffiliationReporter | None = None
+        self._rescue_follower: RescueFollower | None = None
         self._tag_keeper: TagKeeper | None = None
         self._voter_list = NO_POLITY, 0
         """The cluster ID and the epoch in the ledger, when the agent last looked."""
@@ -333,6 +335,7 @@ class Agent:
         if self._node in changes.nodes:
             self._note_new_members()
         elif voters & changes.nodes or any(map(self._has_voter_tag, changes.records)):
+            self._check_for_rescue()
             self._maintainer.on_new_members()
         if not self._is_voter and voters & changes.joined:
             self._voter_list_follower.fetch_soon()
@@ -350,7 +353,12 @@ class Agent:
         ):
             self._announced_list = announcement.polity, announcement.epoch
 
+    def _check_for_rescue(self) -> None:
+        if self._rescue_follower is not None:
+            self._rescue_follower.check_soon()
+
     def _note_new_members(self) -> None:
+        self._check_for_rescue()
         self._maintainer.on_new_members()
         self._bootstrapper.on_new_members()
         if self._tag_keeper is not None:
@@ -408,6 +416,8 @@ class Agent:
         self._affiliation = AffiliationReporter(
             self._client, node, self._report_store, lambda: voter_tags.is_replaceable
         )
+        self._rescue_follower = RescueFollower(self._client, node, self._affiliation.current)
+        start_thread("rescue", self._rescue_follower.run, self._stopping)
         self._tag_keeper = TagKeeper(
             partial(self._connect_as, node), voter_tags, self._settings.namespace, node
         )
@@ -468,6 +478,7 @@ class Agent:
         state_dir = self._settings.state_dir
         assert self._tag_keeper is not None
         assert self._affiliation is not None
+        assert self._rescue_follower is not None
         assert self._log_copier is not None
         if not direct.enabled:
             self._tag_keeper.publish(None)
@@ -499,6 +510,7 @@ class Agent:
                 self._components.notify_topics,
                 self._report_store.topics,
                 self._affiliation.topics,
+                self._rescue_follower.topics,
                 self._log_copier.topics,
                 output_topics(self._settings),
                 departures,

@@ -1,13 +1,38 @@
 """Points to the recovery procedure when retrying is unlikely to restore the quorum."""
 
+from collections.abc import Collection
+
 from polity_cli.client.session import Session
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.transport.port import Node
+from polity_cli.voter.replaceable import ReplaceableVoters
 
 _RECOVERY = (
     "retrying will not help unless they return with their ledgers (records of votes). If they are gone for "
-    "good, follow the recovery procedure in `polity voters rescue --help`"
+    "good,"
 )
+MANUAL_RESCUE = "see `polity voters rescue --help`"
+
+
+def replaceable_in(members: Collection[Node], remembered: Collection[str]) -> set[str]:
+    """Return the replaceable nodes. A node's current tags take precedence over what is `remembered`."""
+    permanent = {node.name for node in members if node.votes and not node.auto}
+    return (set(remembered) - permanent) | {node.name for node in members if node.auto}
+
+
+def rescue_advice(session: Session, electorate: Electorate) -> str:
+    """Return what to do if most of these voters are permanently lost. This sends no messages."""
+    state_dir = session.connections.settings.state_dir
+    remembered = ReplaceableVoters(state_dir, session.namespace, session.node).read()
+    replaceable = replaceable_in(session.last_members, remembered)
+    if any(entry.node not in replaceable for entry in electorate.voters):
+        return MANUAL_RESCUE
+    return (
+        "run `polity voters rescue --i-know-that-decisions-may-be-lost` on any one node (never during a "
+        "partition, where it would cause a split brain)"
+    )
 
 
 def explain_lost_majority(session: Session, error: PolityError) -> None:
@@ -37,6 +62,6 @@ def explain_lost_majority(session: Session, error: PolityError) -> None:
     if electorate.is_quorum({entry.voter for entry in electorate.voters if entry not in lost}):
         return
     causes = ", ".join(f"{entry.node} {cause}" for entry, cause in lost.items())
-    advice = f"too many voters are gone ({causes}), so {_RECOVERY}"
+    advice = f"too many voters are gone ({causes}), so {_RECOVERY} {rescue_advice(session, electorate)}"
     # An unknown outcome keeps its warning, because the operation can still take effect if they return.
     error.hint = advice + (". Also, " + error.hint if isinstance(error, OutcomeUnknown) else "")

@@ -159,7 +159,7 @@ class RoleNames:
 
         Such a name is valid, so an election does not fail for it.
         """
-        if self._ledger is None or won.term != 1:
+        if self._ledger is None or not won.vacancy_before().is_initial:
             return ""
         name = composed(role)
         with suppress(LedgerError):  # the note is optional, and the election is already won

@@ -37,6 +37,9 @@ Coordinators maintain it as follows:
 - The only trace of a deleted role may be the horizon of the voter that deleted it. So a change passes the
   horizon on to a quorum of the new voters (`NextHorizon`), and the role's terms continue above it.
 
+A rescue also creates a horizon, for the roles that no survivor knows (`rescue.py`). The invariant holds from
+the start, because the only voter has that horizon, and has decided all other roles above it.
+
 What users can notice:
 
 - After the first membership change, the first election for an unused name takes two round trips.
@@ -52,10 +55,7 @@ from typing import NamedTuple
 from polity_cli.consensus.ballot import ID_BYTES, ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register, State
-from polity_cli.consensus.tenure import VACANT, Tenure
-
-NO_CLAIM = bytes(ID_BYTES)
-"""The claim of the vacancy at the horizon, which no operation made."""
+from polity_cli.consensus.tenure import NO_CLAIM, VACANT, Tenure
 
 
 def at(number: int, term: int) -> Ballot:

@@ -1,8 +1,9 @@
-"""Rebuilds a cluster from one surviving voter, after the majority of its voters is permanently lost.
+"""Rebuilds a cluster on one surviving node, after the majority of its voters is permanently lost.
 
 Without a majority there is never a quorum again, and a membership change also needs a quorum of the
 old voters. Only an operator can know that the lost voters will not return. So a rescue is not a step of the
-protocol. It is a bootstrap by one voter, which takes over what its ledger holds of the old cluster.
+protocol. It is a bootstrap by one voter, which takes over what its ledger holds of the old cluster. If all
+voters were replaceable, it merges in the registers of the other survivors (`succession.py`).
 
 Decisions that only the lost voters knew may be lost, because this voter need not have been in the last
 quorum. But terms must still grow, and the two clusters must be distinguishable:
@@ -24,7 +25,9 @@ quorum. But terms must still grow, and the two clusters must be distinguishable:
   above every term of the old cluster. So the next holder fences off any holder that is unknown here, and
   everything that the old cluster does if it returns.
 - A role without any trace in this ledger would still start at term 1. An operator who knows of such a role
-  names it, and the role becomes vacant in a term that is high enough.
+  names it, and the role becomes vacant in a term that is high enough. Replaceable voters may leave only
+  spares behind, which know few roles or none. Their new cluster therefore gets a horizon (`horizon.py`) at
+  its floor (`term_floor.py`), and every unknown role starts from there.
 
 Ballots need no such care, because ballots of the old cluster mean nothing in the new cluster. They grow
 nevertheless, so that they stay comparable.
@@ -41,9 +44,14 @@ from polity_cli.consensus.machine import Codec, Randomness
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import ELECTORATE, Tenure, forgetting_claim
+from polity_cli.consensus.term_floor import cluster_id_with, floor_of
 
 TERM_JUMP = 1_000_000
 """A role that changes hands every minute needs almost a year for this many terms."""
+RESCUE_RULE = QuorumPercentage(0.5, 1)
+"""The quorum rule of a rescued cluster, under which a single voter can decide."""
+_HORIZON_ROUND = 1
+"""A new horizon lies above the fast votes for term 1, which are in round 0, and below all other ballots."""
 
 CONFIRMED = "confirmed"
 ACCEPTED = "accepted"
@@ -75,47 +83,85 @@ def newest(register: Register) -> tuple[Tenure, str]:
     return register.tenure, ACCEPTED
 
 
+def merged(ledgers: Iterable[Mapping[str, Register]]) -> dict[str, Register]:
+    """Return each role's newest register in these ledgers, and a membership register with their horizon."""
+    result: dict[str, Register] = {}
+    for registers in ledgers:
+        for role, register in registers.items():
+            result[role] = _merge(role, result[role], register) if role in result else register
+    return result
+
+
+def _merge(role: str, one: Register, other: Register) -> Register:
+    promised = max(one.promised, other.promised)
+    if role == ELECTORATE:
+        common = horizon.merged(horizon.accepted(one), horizon.accepted(other))
+        return Register(promised, confirmed_ballot=common)
+    # At one fast ballot, voters may have accepted different tenures. A confirmed one is the winner.
+    newer = max(one, other, key=lambda r: (max(r.accepted, r.confirmed_ballot), r.confirmed_ballot))
+    if not role.startswith(uses.PREFIX):
+        # If the ledgers are from different clusters, the later ballot need not have the higher term.
+        term = max(_highest_term(one), _highest_term(other))
+        newer = newer._replace(tenure=newer.tenure._replace(term=term))
+    return newer._replace(promised=promised)
+
+
+def _highest_term(register: Register) -> int:
+    return max(register.tenure.term, register.confirmed.term)
+
+
+def successor_id(registers: Mapping[str, Register], floor: int, jump: int, rng: Randomness) -> bytes:
+    """Return a cluster ID whose floor is at least `jump` above the old `floor` and all known terms."""
+    terms = [_highest_term(register) for role, register in registers.items() if role != ELECTORATE]
+    known = horizon.accepted(registers.get(ELECTORATE, Register()))
+    return cluster_id_with(max(floor, horizon.term_of(known), *terms) + jump, rng.id())
+
+
 def rescue(
     registers: Mapping[str, Register],
     node: str,
     *,
     also: Iterable[str] = (),
     jump: int = TERM_JUMP,
+    floor: int = 0,
+    polity: bytes | None = None,
     rng: Randomness,
     codec: Codec,
 ) -> Rescue:
     """Return the ledger of a new cluster whose only voter is on `node`.
 
-    It contains the roles in `registers` and `also`.
+    It contains the roles in `registers` and `also`. Terms below the old cluster's `floor` jump from there.
+    With a `polity` from `successor_id`, the terms of all other roles jump too.
     """
-    voter, polity, claim, proposer = (rng.id() for _ in range(4))
-    electorate = first_record(polity, [Enrolled(voter, node)], QuorumPercentage(0.5, 1))
+    voter, random_id, claim, proposer = (rng.id() for _ in range(4))
+    electorate = first_record(polity or random_id, [Enrolled(voter, node)], RESCUE_RULE)
     data = codec.encode_record(electorate)
     digest = codec.digest(data)
     rounds = [b.round for r in registers.values() for b in (r.promised, r.confirmed_ballot)]
-    ballot = Ballot(max(rng.round_floor(), *rounds, 0) + 1, proposer)
+    ballot = Ballot(max(rng.round_floor(), *rounds, _HORIZON_ROUND) + 1, proposer)
     known = horizon.accepted(registers.get(ELECTORATE, Register()))
     roles = {role: horizon.applied(None, known, known) for role in also} | {
         role: register for role, register in registers.items() if role != ELECTORATE
     }
     decided = {
-        role: _decided(role, register, ballot, claim, jump) for role, register in sorted(roles.items())
+        role: _decided(role, register, ballot, claim, floor, jump) for role, register in sorted(roles.items())
     }
     # The same register as after a normal bootstrap.
     founded = Register(ballot, ballot, Tenure(electorate.epoch, digest.hex(), claim))
-    if known != ZERO:  # the terms of forgotten roles jump too
-        above = horizon.at(known.round, horizon.term_of(known) + jump + jump % 2)
+    if polity or known != ZERO:  # the terms of unknown and forgotten roles jump too
+        term = floor_of(polity) if polity else horizon.term_of(known) + jump + jump % 2
+        above = horizon.at(max(known.round, _HORIZON_ROUND), term)
         founded = founded._replace(confirmed_ballot=above, confirmed=horizon.vacancy(above))
-    identity = VoterIdentity(voter, polity, electorate.epoch, digest)
+    identity = VoterIdentity(voter, electorate.polity, electorate.epoch, digest)
     return Rescue(identity, electorate, data, ((ELECTORATE, founded), *decided.items()))
 
 
-def _decided(role: str, register: Register, ballot: Ballot, claim: bytes, jump: int) -> Register:
+def _decided(role: str, register: Register, ballot: Ballot, claim: bytes, floor: int, jump: int) -> Register:
     """Return a register with the newest known tenure decided at `ballot`, at least `jump` terms later."""
     tenure, _ = newest(register)
     if role.startswith(uses.PREFIX):  # a higher term would make the record a role
         return Register(ballot, ballot, tenure, ballot, tenure)
-    term = max(register.tenure.term, register.confirmed.term) + jump
+    term = max(_highest_term(register), floor) + jump
     # Terms are even for vacancies, and odd for holders.
     term += term % 2 if tenure.is_vacant else 1 - term % 2
     after = b"" if tenure.is_vacant else claim

@@ -13,10 +13,9 @@ from typing import NamedTuple
 from polity_cli.consensus.acceptor import is_no
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.messages import Accept, Prepare, Register, RoleList, RoleQuery, Stand, State
 from polity_cli.consensus.recovery import recover
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import NO_CLAIM, Tenure
 
 States = Mapping[bytes, State]
 

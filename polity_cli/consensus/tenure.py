@@ -27,6 +27,8 @@ ELECTORATE = ""
 
 FORGOTTEN = bytes(4)
 """The prefix of the claim in the vacancy of a forgotten role."""
+NO_CLAIM = bytes(ID_BYTES)
+"""The claim of the vacancy at a horizon (`horizon.py`), which no operation made."""
 LEASED = b"\xa7run"
 """The claim prefix of a tenure that expires with its lease, as for `polity run` without --keep."""
 PINNED = b"\xa7pin"
@@ -111,6 +113,11 @@ class Tenure(NamedTuple):
     def is_unused(self) -> bool:
         """True if no node has held the role since it was forgotten, or ever."""
         return self.is_forgotten or not self.term
+
+    @property
+    def is_initial(self) -> bool:
+        """True for the vacancy in which every new role starts. After a rescue, its term can be above 0."""
+        return not self.term or self.claim == NO_CLAIM
 
     def filled_by(self, node: str, claim: bytes, slot: str = NO_SLOT) -> "Tenure":
         """Return the tenure in which `node` fills this vacancy, optionally for a slot."""

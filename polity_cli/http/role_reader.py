@@ -140,7 +140,7 @@ class RoleReader:
         """Read the missing start dates of these tenures, for as long as no other client waits."""
         deadline = Deadline(_START_TIME_TIMEOUT_S)
         for role, (name, tenure) in tenures.items():
-            if tenure.term and self.dates.get(role, (0, None))[0] != tenure.term:
+            if not tenure.is_initial and self.dates.get(role, (0, None))[0] != tenure.term:
                 if date := await self.voters.ask(_query_start_time, name, tenure, deadline):
                     self.dates[role] = date
                 is_awaited = ReadPriority.OWN in self._wanted.values()

@@ -65,7 +65,7 @@ class UnknownNames:
         if listed is None or listed_s < answer[0]:
             return answer
         name_and_tenure = listed.find(role)
-        return listed_s, name_and_tenure is None or name_and_tenure[1].term > 0
+        return listed_s, name_and_tenure is None or not name_and_tenure[1].is_initial
 
     async def _ask(self, roles: set[str]) -> bool:
         """Ask for the list of all roles, or else about one role. Return False if the cache has them all."""
@@ -89,4 +89,4 @@ def _query(quorum: Quorum, role: str, may_list: bool) -> ListedTenures | tuple[f
     """Return the list of all roles, or else when the voters were asked about `role` and whether it exists."""
     if may_list and quorum.is_listing_quicker(_MAX_LIST_COST) and (listed := quorum.all_roles()):
         return listed
-    return boottime_s(), quorum.role(role)[1].term > 0
+    return boottime_s(), not quorum.role(role)[1].is_initial

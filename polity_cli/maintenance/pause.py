@@ -255,7 +255,7 @@ def _active_resource_obstacle(session: Session, seat: str) -> Obstacle | None:
     lock = session.tenure_of(lock_of(seat), deadline=operation_deadline())
     if node := node_with_work(session, lock_of(seat), lock, operation_deadline()):
         return blocked(seat, node)
-    if not lock.term:  # The role has never belonged to a managed service.
+    if lock.is_initial:  # The role has never belonged to a managed service.
         return None
     return first_obstacle(blocked(role, node) for role, node in strays(session, [seat], operation_deadline()))
 

@@ -78,7 +78,7 @@ def advice_on_voters(voter_list: VoterList) -> str:
     if replaced:
         remedy = "run `polity voters sync` to add the node again"
         if quorum_margin < 0:
-            remedy = "and too few voters remain for a quorum, see `polity voters rescue --help`"
+            remedy = f"and too few voters remain for a quorum, {voter_list.rescue_advice}"
         parts.append(
             f"{', '.join(replaced)}: the ledger has been replaced, so its vote does not count. If the "
             f"original was moved, move it back; if it is lost, {remedy}. Never restore a ledger from a "
@@ -94,15 +94,14 @@ def advice_on_voters(voter_list: VoterList) -> str:
             f"{', '.join(silent)}: alive in Serf, but polity does not answer. Run `polity doctor` there."
         )
     if gone and quorum_margin <= 0:
-        parts.append(_advice_on_gone(gone, has_quorum=quorum_margin == 0))
+        remedy = voter_list.rescue_advice if quorum_margin < 0 else "use `polity voters remove`"
+        parts.append(_advice_on_gone(gone, remedy))
     return " ".join(parts) or advice(voter_list.electorate)
 
 
-def _advice_on_gone(nodes: list[str], *, has_quorum: bool) -> str:
+def _advice_on_gone(nodes: list[str], remedy: str) -> str:
     if len(nodes) == 1:
         start = f"{nodes[0]} does not answer. Start it again, or if it is permanently down,"
     else:
         start = f"{', '.join(nodes)} do not answer. Start them again, or if they are permanently down,"
-    if has_quorum:
-        return f"{start} use `polity voters remove`."
-    return f"{start} see `polity voters rescue --help`."
+    return f"{start} {remedy}."

@@ -18,7 +18,7 @@ from polity_cli.consensus.drain_marks import is_reserved
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import LedgerError, NoQuorum, Unfit
-from polity_cli.membership.rescue import reports_on
+from polity_cli.membership.rescue import archive_before_following, reports_on
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
@@ -58,6 +58,12 @@ class ArchivedFiles(NamedTuple):
 
     ledger: str
     roles: str
+
+
+def archive_if_followed(session: Session) -> str | None:
+    """Return the path of the old ledger if this node has joined a rescued cluster by itself."""
+    me = own_voter.identity(session)
+    return None if me is None else archive_before_following(session.file_of("ledger"), me.polity)
 
 
 def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
@@ -138,12 +144,14 @@ def rows(inventory: Inventory) -> list[dict[str, object]]:
 def _roles(session: Session, deadline: Deadline, *, ask: bool) -> tuple[RoleState, ...]:
     """Return all roles that ever had a holder, from this node's ledger and, with `ask`, from a quorum."""
     cached = own_voter.tenures(session)
-    roles = {role: RoleState(role, tenure, "ledger") for role, tenure in cached.items() if tenure.term}
+    roles = {
+        role: RoleState(role, tenure, "ledger") for role, tenure in cached.items() if not tenure.is_initial
+    }
     try:
         for role in session.roles(deadline=deadline) if ask else ():
             tenure = session.tenure_of(role, deadline=deadline)
             roles.pop(role, None)
-            if tenure.term and not is_reserved(role):
+            if not tenure.is_initial and not is_reserved(role):
                 roles[role] = RoleState(role, tenure, "quorum")
     except NoQuorum:
         pass  # other nodes have left already, so only this node's ledger knows the rest

@@ -1,4 +1,4 @@
-"""Implements `polity voters rescue`, which rebuilds a cluster from a single voter's ledger.
+"""Rewrites the ledger of the node that runs `polity voters rescue`, or of a node that follows it.
 
 `consensus/rescue.py` explains why, and computes the new contents. This module applies them under the ledger's
 write lock, before any other process can see them:
@@ -16,18 +16,19 @@ there. Unlike any other ledger backup, this copy may therefore be restored, whic
 safe only if no other voter has been added since, and no resource has seen a term from the new cluster.
 """
 
+import glob
 import json
 import os
 import pwd
 import socket
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
 from time import gmtime, strftime
 from typing import NamedTuple
 
 from polity_cli.client.broadcast import SystemRandomness
-from polity_cli.client.local import known_roles
 from polity_cli.consensus import rescue as rules
+from polity_cli.consensus import uses
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.drain_marks import is_reserved
 from polity_cli.consensus.electorate import Electorate
@@ -36,6 +37,7 @@ from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.names import composed, forms_of
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import ELECTORATE, check_role
+from polity_cli.consensus.term_floor import floor_of
 from polity_cli.errors import BadInput, LedgerError, PolityError, Unfit
 from polity_cli.system import files
 from polity_cli.voter.backup import copy_ledger
@@ -44,6 +46,7 @@ from polity_cli.voter.ledger_files import check_not_remote, ledgers_in, stored_n
 from polity_cli.wire import electorate_codec
 
 _TIMESTAMP_FORMAT = "%Y%m%dT%H%M%SZ"
+_FOLLOWED = ".before-following-"
 
 
 class LatestTenure(NamedTuple):
@@ -70,6 +73,21 @@ class LedgerContent(NamedTuple):
     roles: tuple[LatestTenure, ...]
 
 
+class Inheritance(NamedTuple):
+    """What a rescue has agreed with the other survivors, and has learned from them."""
+
+    polity: bytes
+    """The ID of the new cluster."""
+    old: Electorate
+    floor: int
+    registers: Mapping[str, Register]
+    leased_s: int
+    sources: tuple[str, ...]
+    """The nodes whose ledgers were read."""
+    left_out: tuple[str, ...]
+    """The live nodes that could not be reserved, and so may not follow by themselves."""
+
+
 class Rescued(NamedTuple):
     """A ledger before and after a rescue.
 
@@ -80,6 +98,12 @@ class Rescued(NamedTuple):
     after: LedgerContent
     kept: str
     record: str
+    inheritance: Inheritance | None = None
+
+    @property
+    def sources(self) -> list[str]:
+        """The nodes whose ledgers were used."""
+        return list(self.inheritance.sources) if self.inheritance else [self.after.node]
 
     def changes(self) -> list[tuple[LatestTenure, int]]:
         """Return each role's new tenure and its old term, or 0 if it had none.
@@ -116,6 +140,11 @@ def find_ledger(state_dir: str, namespace: str, node: str | None) -> tuple[str, 
     return stored_node_name(path), path
 
 
+def check_exists(path: str, node: str) -> None:
+    """Raise Unfit unless `node` has a usable ledger at this path."""
+    _open(path, node).close()
+
+
 def show(path: str, node: str) -> LedgerContent:
     """Read a ledger. Raises Unfit if there is none, or if it belongs to no cluster."""
     with closing(_open(path, node)) as ledger, ledger.transaction(ELECTORATE):
@@ -129,40 +158,49 @@ def carry_out(
     also: Iterable[str] = (),
     jump: int = rules.TERM_JUMP,
     rng: Randomness | None = None,
+    inheritance: Inheritance | None = None,
+    check: Callable[[], None] = lambda: None,
 ) -> Rescued:
-    """Make the voter of this ledger the only voter of a new cluster. Raises Unfit and BadInput."""
+    """Make this ledger's node the only voter of a new cluster. Raises Unfit and BadInput.
+
+    Without an `inheritance`, the node must be a voter. `check` is called under the ledger's write lock, and
+    may raise an error to prevent the rescue.
+    """
     also = [check_role(role) for role in also]
+    rng = rng or SystemRandomness()
     with closing(_open(path, node)) as ledger, ledger.transaction(ELECTORATE) as transaction:
-        before = _read_content(ledger, node)
-        if before.electorate.node_of(before.me.voter) != node:
-            voters = ", ".join(e.node for e in before.electorate.voters)
-            raise Unfit(
-                f"{node} is not one of the voters ({voters}), so its ledger may be far out of date",
-                hint="run the rescue on a voter; use `polity voters rescue --show` on each to compare "
-                "their ledgers",
-            )
-        if [e.voter for e in before.electorate.voters] == [before.me.voter]:
-            raise Unfit(
-                f"{node} is already the only voter, so no rescue is needed",
-                hint="to add voters, use `polity voters add`",
-            )
+        check()
         now = gmtime()
-        registers = _registers(ledger)
+        registers = all_registers(ledger)
+        if inheritance is None:
+            before = _read_content(ledger, node)
+            _check_may_rescue_alone(before)
+            floor = floor_of(before.me.polity)
+            polity = rules.successor_id(registers, floor, jump, rng) if floor else None
+        else:
+            registers = rules.merged([registers, inheritance.registers])
+            me = transaction.me._replace(polity=inheritance.old.polity, epoch=inheritance.old.epoch)
+            before = LedgerContent(path, node, me, inheritance.old, _latest_tenures(registers))
+            floor = inheritance.floor
+            polity = inheritance.polity
         new = rules.rescue(
             registers,
             node,
             # Skip roles that the ledger already has under another form of their name.
             also=[composed(role) for role in also if not forms_of(role, registers)],
             jump=jump,
-            rng=rng or SystemRandomness(),
+            floor=floor,
+            polity=polity,
+            rng=rng,
             codec=electorate_codec,
         )
         suffix = f"rescue-{strftime(_TIMESTAMP_FORMAT, now)}-{new.me.polity.hex()}"
         kept, record = f"{path}.before-{suffix}", f"{path.removesuffix('.ledger')}.{suffix}.json"
         try:
             copy_ledger(path, kept)
-            transaction.reset_to(new.me, new.record, dict(new.registers))
-            rescued = Rescued(before, _read_content(ledger, node), kept, record)
+            leased_s = inheritance.leased_s if inheritance else 0
+            transaction.reset_to(new.me, new.record, dict(new.registers), leased_s=leased_s)
+            rescued = Rescued(before, _read_content(ledger, node), kept, record, inheritance)
             _write(record, _report(rescued, strftime("%Y-%m-%dT%H:%M:%SZ", now)))
         except PolityError:
             # The ledger stays in use and the copy gets out of date, so it must never be restored.
@@ -170,6 +208,50 @@ def carry_out(
                 os.unlink(kept)
             raise
         return rescued
+
+
+def _check_may_rescue_alone(content: LedgerContent) -> None:
+    node = content.node
+    if content.electorate.node_of(content.me.voter) != node:
+        voters = ", ".join(e.node for e in content.electorate.voters)
+        raise Unfit(
+            f"{node} is not one of the voters ({voters}), so its ledger may be far out of date",
+            hint="run the rescue on a voter; use `polity voters rescue --show` on each to compare "
+            "their ledgers. Other nodes can run it only if all voters are known to have used `polity agent "
+            "--vote`",
+        )
+    if [e.voter for e in content.electorate.voters] == [content.me.voter]:
+        raise Unfit(
+            f"{node} is already the only voter, so no rescue is needed",
+            hint="to add voters, use `polity voters add`",
+        )
+
+
+def follow(ledger: Ledger, voter: bytes, successor: Electorate, rng: Randomness) -> str | None:
+    """Archive the ledger, and reset it for a new voter of the rescued cluster. Raises LedgerError.
+
+    Returns the archive's path, or None if the ledger no longer belongs to `voter`. The ledger is never
+    without a cluster, so it can neither take part in a bootstrap nor fetch the old voter list again.
+    """
+    record = electorate_codec.encode_record(successor)
+    identity = VoterIdentity(rng.id(), successor.polity, successor.epoch, electorate_codec.digest(record))
+    kept = f"{ledger.path}{_FOLLOWED}{strftime(_TIMESTAMP_FORMAT, gmtime())}-{successor.polity.hex()}"
+    with ledger.transaction(ELECTORATE) as transaction:
+        if transaction.me.voter != voter:
+            return None
+        try:
+            copy_ledger(ledger.path, kept)
+            transaction.reset_to(identity, record, {})
+        except PolityError:
+            with suppress(OSError):  # or each retry would leave another file on a full disk
+                os.unlink(kept)
+            raise
+    return kept
+
+
+def archive_before_following(path: str, polity: bytes) -> str | None:
+    """Return the old ledger that `follow` archived when it joined this cluster, if that is still there."""
+    return max(glob.glob(f"{glob.escape(path)}{_FOLLOWED}*-{polity.hex()}"), default=None)
 
 
 def reports_on(path: str, polity: bytes) -> list[tuple[str, dict[str, object]]]:
@@ -212,7 +294,8 @@ def _open(path: str, node: str) -> Ledger:
     return ledger
 
 
-def _registers(ledger: Ledger) -> dict[str, Register]:
+def all_registers(ledger: Ledger) -> dict[str, Register]:
+    """Return the membership register, and the registers of all roles."""
     return {role: ledger.register(role) for role in (ELECTORATE, *ledger.roles(limit=-1))}
 
 
@@ -230,20 +313,21 @@ def _read_content(ledger: Ledger, node: str) -> LedgerContent:
             f"the ledger {ledger.path} is damaged: its voter list is missing",
             hint="run the rescue on another voter",
         )
-    roles = []
-    # List drains and work locks too. They survive a rescue, and would otherwise keep the only remaining node
-    # idle with no explanation.
-    reserved_roles = [
-        role
-        for role in ledger.roles(limit=-1)
-        if is_reserved(role) and rules.newest(ledger.register(role))[0].holder
-    ]
-    for role in (*known_roles(ledger), *reserved_roles):
-        register = ledger.register(role)
+    roles = _latest_tenures(all_registers(ledger))
+    return LedgerContent(ledger.path, node, me, electorate_codec.decode_record(data), roles)
+
+
+def _latest_tenures(registers: Mapping[str, Register]) -> tuple[LatestTenure, ...]:
+    rows = []
+    for role in sorted(registers.keys() - {ELECTORATE}, key=lambda role: (is_reserved(role), role.encode())):
+        register = registers[role]
         tenure, known = rules.newest(register)
-        ballots = str(register.accepted), str(register.promised)
-        roles.append(LatestTenure(role, tenure.holder, tenure.term, known, *ballots))
-    return LedgerContent(ledger.path, node, me, electorate_codec.decode_record(data), tuple(roles))
+        # List drains and work locks too. They survive a rescue, and would otherwise keep the only remaining
+        # node idle with no explanation.
+        if tenure.holder or not (is_reserved(role) or role.startswith(uses.PREFIX)):
+            ballots = str(register.accepted), str(register.promised)
+            rows.append(LatestTenure(role, tenure.holder, tenure.term, known, *ballots))
+    return tuple(rows)
 
 
 def _report(rescued: Rescued, when: str) -> dict[str, object]:
@@ -262,6 +346,7 @@ def _report(rescued: Rescued, when: str) -> dict[str, object]:
         "old_epoch": before.me.epoch,
         "old_voters": [{"node": e.node, "voter": e.voter.hex()} for e in before.electorate.voters],
         "kept": rescued.kept,
+        "sources": rescued.sources,
         "roles": [
             {"role": row.role, "holder": row.holder, "term": row.term, "old_term": term, "known": row.known}
             for row, term in rescued.changes()

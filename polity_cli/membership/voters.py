@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.client.electorate import newest_electorate, rolled_back_voters
+from polity_cli.client.lost_majority import MANUAL_RESCUE, rescue_advice
 from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
@@ -73,6 +74,7 @@ class VoterList(NamedTuple):
     stale: tuple[str, ...] = ()
     """The nodes of another cluster that are ignored (`client/stale_nodes.py`)."""
     zones: Mapping[str, str] = {}
+    rescue_advice: str = MANUAL_RESCUE
 
     @property
     def quorum_margin(self) -> int:
@@ -190,6 +192,7 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
         tuple(spares),
         tuple(sorted(stale)),
         zones,
+        rescue_advice(session, electorate),
     )
 
 

@@ -413,7 +413,7 @@ class Waiter:
         if not is_checked_service or seat.paused_until_s is not None:
             return False
         vacancy = seat.tenure
-        if vacancy is None or not vacancy.is_vacant or not vacancy.term:
+        if vacancy is None or not vacancy.is_vacant or vacancy.is_initial:
             return False
         with self.admitted(session, Caller.OTHER):
             delay = restart_delay_for(session, job, seat.role, vacancy)

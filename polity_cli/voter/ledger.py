@@ -451,12 +451,15 @@ class Transaction:
         register_table.save(self._db, {self._role: self.register}, {self._role: register}, reason)
         self.register = register
 
-    def reset_to(self, identity: VoterIdentity, record: bytes, registers: Mapping[str, Register]) -> None:
+    def reset_to(
+        self, identity: VoterIdentity, record: bytes, registers: Mapping[str, Register], *, leased_s: int = 0
+    ) -> None:
         """Reset the ledger to the voter `identity`, the voter list `record` (if any) and these registers.
 
         The stored serials of other voters are kept, because they do not depend on this voter's identity.
+        The next holder of any role waits for this ledger's leases, and at least for `leased_s`.
         """
-        leases.anonymize(self._db)  # first, since it needs the registers to see which roles were released
+        leases.anonymize(self._db, leased_s)  # first, since only the registers show which roles were released
         self._db.execute("DELETE FROM register")
         self._db.execute("DELETE FROM page")
         self._db.execute("DELETE FROM past")
@@ -470,9 +473,9 @@ class Transaction:
         for page, data in enumerate(parts):
             self.save_page(identity.digest, page, len(parts), data)
         self.held = frozenset({identity.digest} if parts else ())
+        self.register = registers.get(self._role, Register())  # or `enter` would save the old horizon
         self.enter(identity)
         register_table.save(self._db, {}, registers)
-        self.register = registers.get(self._role, Register())
 
     def save_page(self, digest: bytes, page: int, pages: int, data: bytes) -> bool:
         """Save a page of a voter list, and return whether the list is complete."""

@@ -267,6 +267,9 @@ def _read_roles(session: Session, roles: frozenset[str] | None, last_term: LastT
         yield Reading(cluster_id, "", 0, None)
     for role, tenure in tenures.items():
         last = last_term(cluster_id, role)
+        if tenure.is_initial and last is None:
+            yield Reading(cluster_id, role, 0, None)
+            continue
         if tenure.is_forgotten and not (last or 0) % 2:
             continue  # an even term is a vacancy: the role was already vacant before it was forgotten
         if last is not None and last < tenure.term - 1:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 import subprocess
 import sys
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -143,15 +143,19 @@ def test_after_a_rescue_other_survivors_can_join(cluster: ClusterFactory) -> Non
 
 
 @pytest.fixture
-def rescue_command(five: Five) -> Callable[..., subprocess.CompletedProcess[str]]:
+def rescue_command(five: Five):
+    no_serf = socket.socket()
+    no_serf.bind(("127.0.0.1", 0))
     clean = {k: v for k, v in os.environ.items() if not k.startswith(("SERF_", "POLITY_"))}
     env = clean | {"POLITY_CONFIG": os.devnull, "POLITY_STATE_DIR": str(five.state)}
+    env["SERF_RPC_ADDR"] = f"127.0.0.1:{no_serf.getsockname()[1]}"
 
     def command(*words: str) -> subprocess.CompletedProcess[str]:
         argv = [sys.executable, "-m", "polity_cli", "voters", "rescue", *words]
         return subprocess.run(argv, env=env, capture_output=True, text=True, timeout=60, check=False)
 
-    return command
+    with no_serf:
+        yield command
 
 
 def answer(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:

@@ -624,6 +624,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("old_polity", "text?", "the previous cluster ID; null with `--show`"),
         Key("kept", "text?", "the path of the saved ledger; null with `--show`"),
         Key("record", "text?", "the path of the record of the rescue; null with `--show`"),
+        Key("sources", "[text]", "the nodes whose ledgers were read"),
+        Key("left_out", "[text]", "the live nodes that could not take part in a rescue of `--vote` nodes"),
     ),
     "service add": (
         Key(

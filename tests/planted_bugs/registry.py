@@ -59,6 +59,7 @@ def all_bugs() -> dict[str, Bug]:
         "log_copies",
         "outside_work",
         "running_work",
+        "rescues",
         "mirrors",
         "managed_services",
         "members",

@@ -11,7 +11,7 @@ from polity_cli.cli.common.results import sentence
 from polity_cli.cli.common.terminal import printable
 from polity_cli.client.local import open_ledger
 from polity_cli.consensus.work_locks import LOST_LOCKS
-from polity_cli.errors import BadInput
+from polity_cli.errors import BadInput, PolityError
 from polity_cli.membership import dissolve as dissolution
 from polity_cli.membership.dissolve import Inventory, rows
 
@@ -35,20 +35,37 @@ def dissolve(yes: bool, options: Options) -> int:
     With --yes, it saves a list of the roles and a copy of the ledger, and resets this node so that it belongs
     to no cluster. No restart is needed. Run it on each node of the cluster that you are giving up, and then
     run `polity voters sync` on a node of the cluster that you are keeping.
+
+    On a node that has joined a rescued cluster by itself, the command changes nothing.
     """
     with open_invocation("dissolve", options) as invocation:
         session = invocation.connect()
         session.suppress_hook_checks()
-        inventory = dissolution.take_inventory(session, deadline=invocation.deadline)
-        kept = error = None
-        if inventory is None:
+        inventory = kept = error = None
+        try:
+            if not dissolution.archive_if_followed(session):
+                inventory = dissolution.take_inventory(session, deadline=invocation.deadline)
+            # The agent may follow a rescue at any moment, so the inventory may be that of the new cluster.
+            if yes and inventory is not None and not dissolution.archive_if_followed(session):
+                state_dir = invocation.settings.state_dir
+                with closing(open_ledger(state_dir, session.namespace, session.node)) as ledger:
+                    kept = dissolution.leave(ledger, session.node, inventory)
+        except PolityError:
+            if not dissolution.archive_if_followed(session):
+                raise
+        if kept is None and (archive := dissolution.archive_if_followed(session)):
+            inventory = None
+            outcome = "nothing_to_do"
+            text = f"{session.node} has already joined the rescued cluster, so nothing was changed"
+            hint = f"To give up that cluster too, first move the old ledger {archive} to another directory."
+        elif inventory is None:
             outcome = "nothing_to_do"
             text = f"{session.node} does not belong to any polity cluster"
             hint = (
                 "When all nodes have left the old cluster, run `polity voters sync` on a node of the "
                 "cluster that you are keeping."
             )
-        elif not yes:
+        elif kept is None:
             outcome = "planned"
             text = _describe(inventory)
             hint = f"{_consequences(inventory)}. {LOST_LOCKS}"
@@ -56,10 +73,6 @@ def dissolve(yes: bool, options: Options) -> int:
                 "nothing was changed: leaving the cluster cannot be undone, so it needs --yes", hint=hint
             )
         else:
-            with closing(
-                open_ledger(invocation.settings.state_dir, session.namespace, session.node)
-            ) as ledger:
-                kept = dissolution.leave(ledger, session.node, inventory)
             outcome = "dissolved"
             hint = _next_steps(session.node, inventory)
             text = (

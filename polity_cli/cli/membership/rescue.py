@@ -1,23 +1,33 @@
-"""Implements `polity voters rescue`, which rebuilds a cluster from one surviving voter."""
+"""Implements `polity voters rescue`, which rebuilds a cluster on one surviving node."""
+
+from contextlib import suppress
 
 import click
 
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.electorate_text import counted
-from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
-from polity_cli.cli.common.terminal import printable
+from polity_cli.cli.common.terminal import printable, say
+from polity_cli.client.broadcast import SystemRandomness
+from polity_cli.client.local import voter_nodes
+from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.rescue import TERM_JUMP
+from polity_cli.consensus.term_floor import floor_of
 from polity_cli.consensus.work_locks import LOST_LOCKS
-from polity_cli.errors import BadInput
+from polity_cli.errors import BadInput, SerfError, Unfit
 from polity_cli.membership import rescue as rescuing
-from polity_cli.membership.rescue import LatestTenure, LedgerContent, Rescued
+from polity_cli.membership.recovery.coordinator import TIMEOUT_S, RescueCoordinator
+from polity_cli.membership.recovery.notes import NoteStore
+from polity_cli.membership.recovery.survey import Surveyor
+from polity_cli.membership.rescue import Inheritance, LatestTenure, LedgerContent, Rescued
+from polity_cli.system.clock import Deadline
 
 _CONFIRM_FLAG = "--i-know-that-decisions-may-be-lost"
 
 
-@click.command(cls=Command, exits=(2, 8), example="polity voters rescue --show")
+@click.command(cls=Command, exits=(2, 7, 8, 130), example="polity voters rescue --show")
 @click.option(
     "--show",
     is_flag=True,
@@ -44,7 +54,7 @@ _CONFIRM_FLAG = "--i-know-that-decisions-may-be-lost"
     "--node", metavar="NAME", help="Use the ledger of this node, if the state directory contains several."
 )
 @json_option
-@with_location(needs_agent=False)
+@with_location
 def rescue(
     show: bool,
     confirmed: bool,
@@ -56,13 +66,18 @@ def rescue(
 ) -> int:
     """Rebuild the cluster from this node after a majority of the voters is PERMANENTLY lost.
 
-    This is a last resort. The node becomes the only voter of a new cluster, using only its own ledger, so any
-    decisions that it missed are lost. It keeps the roles that it knows, with much higher terms. The old
-    ledger and a record of the rescue are saved.
+    This is a last resort. The node becomes the only voter of a new cluster, with much higher terms. Any
+    decisions that only the lost voters knew are lost. The old ledger and a record of the rescue are saved.
 
     Never do this if the lost voters may come back. They would continue as the old cluster, and a role could
     have a holder in each (split brain). Commands that reach voters of both clusters exit with status 8. If
-    nodes share a disk, first power off every node that may still have it mounted. Then follow these steps:
+    nodes share a disk, first power off every node that may still have it mounted.
+
+    If all voters used `polity agent --vote`, run this command with --i-know-that-decisions-may-be-lost on any
+    surviving node. It refuses if there is still a quorum. Otherwise it merges the ledgers of all survivors,
+    which then join the new cluster by themselves.
+
+    With a permanent voter on the list, it uses only this node's ledger. Follow these steps:
 
     1. Run `polity voters rescue --show` on each surviving voter. Choose the one with the highest voter list
     version, then the highest terms, then the highest ballots.
@@ -82,25 +97,48 @@ def rescue(
     6. When no old ledger is in use, move the record of the rescue away to clear the warning in `polity
     doctor`.
     """
-    with open_invocation("voters rescue", Options(as_json=as_json)) as invocation:
+    with open_invocation("voters rescue", Options(as_json=as_json, location=location)) as invocation:
         if show and confirmed:
             raise BadInput(f"--show and {_CONFIRM_FLAG} cannot be used together", hint="use --show first")
         settings = location.settings()
         name, path = rescuing.find_ledger(settings.state_dir, settings.namespace, node)
         if show:
             return invocation.report(_show(rescuing.show(path, name)))
+        rescuing.check_exists(path, name)
         if not confirmed:
-            content = rescuing.show(path, name)
-            lost = ", ".join(e.node for e in content.electorate.voters if e.node != name) or "no other node"
             raise BadInput(
-                f"nothing was changed: a rescue loses all decisions that {lost} made without {name}. If the "
-                "lost nodes ever come back, they form a second cluster, and a role can have two holders "
-                "(split brain). " + LOST_LOCKS,
-                hint="if `polity voters` finds no quorum and the nodes are permanently lost, follow the "
-                "steps in `polity voters rescue --help`: compare the survivors with --show, then add "
-                f"{_CONFIRM_FLAG} on the most up-to-date one",
+                f"nothing was changed: a rescue loses all decisions that {_others(path, name)} made without "
+                f"{name}, unless it can read them from another survivor. If the lost nodes ever come back, "
+                "they form a second cluster, and a role can have two holders (split brain). " + LOST_LOCKS,
+                hint="if `polity voters` finds no quorum and the nodes are permanently lost, add "
+                f"{_CONFIRM_FLAG}. Unless all voters used `polity agent --vote`, first compare the "
+                "survivors with --show, and follow the steps in `polity voters rescue --help`",
             )
-        return invocation.report(_rescue_answer(rescuing.carry_out(path, name, also=also, jump=jump)))
+        coordinator = RescueCoordinator(
+            Surveyor(NoteStore(settings, name), _session_of(invocation, name)),
+            also=also,
+            jump=jump,
+            rng=SystemRandomness(),
+            stop=invocation.interruption,
+            on_wait=lambda reason: say(f"polity: waiting: {reason}"),
+        )
+        return invocation.report(_rescue_answer(coordinator.run(Deadline(TIMEOUT_S))))
+
+
+def _others(path: str, node: str) -> str:
+    voters = voter_nodes(path, node)
+    if voters is None:
+        return "the lost voters"
+    return ", ".join(sorted(voters - {node})) or "no other node"
+
+
+def _session_of(invocation: Invocation, node: str) -> Session | None:
+    """Return a session on `node`, or None if the rescue has to work without Serf."""
+    with suppress(SerfError, Unfit):  # Unfit: the ledger has been moved to another machine, for example
+        session = invocation.connect(warn_of_rollbacks=False)
+        if session.node == node:
+            return session
+    return None
 
 
 def _data(content: LedgerContent) -> dict[str, object]:
@@ -119,6 +157,8 @@ def _data(content: LedgerContent) -> dict[str, object]:
         "old_polity": None,
         "kept": None,
         "record": None,
+        "sources": [content.node],
+        "left_out": [],
     }
 
 
@@ -148,6 +188,8 @@ def _rescue_answer(done: Rescued) -> Answer:
         "old_polity": before.me.polity.hex(),
         "kept": done.kept,
         "record": done.record,
+        "sources": done.sources,
+        "left_out": list(done.inheritance.left_out) if done.inheritance else [],
     }
     lines = [
         (
@@ -158,6 +200,8 @@ def _rescue_answer(done: Rescued) -> Answer:
         f"old ledger: {done.kept}",
         f"record:     {done.record}",
     ]
+    if done.inheritance is not None:
+        return Answer(data, "\n".join(lines), note=_consequences(done.inheritance))
     note = (
         "Now run `polity dissolve --yes` on every other node that has a ledger of the old cluster "
         f"{before.me.polity.hex()}, and then `polity voters sync` on this node. Check `polity roles`, "
@@ -165,6 +209,23 @@ def _rescue_answer(done: Rescued) -> Answer:
         "remaining steps. " + LOST_LOCKS
     )
     return Answer(data, "\n".join(lines), note=note)
+
+
+def _consequences(inheritance: Inheritance) -> str:
+    parts = [
+        f"Decisions that are not in the ledgers of {', '.join(inheritance.sources)} are lost: a role may "
+        "have another holder, a job may repeat its last slot, and a pause, drain or pin may be gone. Check "
+        f"`polity roles`. All other roles continue above term {floor_of(inheritance.polity)}.",
+        "The other nodes join by themselves; to wait for that, run `polity voters --ready --wait`.",
+    ]
+    if inheritance.leased_s:
+        parts.append(f"Jobs and services wait at least {inheritance.leased_s} s for old leases to expire.")
+    if inheritance.left_out:
+        parts.append(
+            f"{', '.join(inheritance.left_out)} did not take part. If such a node uses polity-hook or an "
+            "older `polity agent`, run `polity dissolve --yes` there."
+        )
+    return " ".join([*parts, LOST_LOCKS])
 
 
 def _table(rows: list[tuple[LatestTenure, str]]) -> list[str]:

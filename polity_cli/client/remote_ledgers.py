@@ -1,0 +1,101 @@
+"""Reads the ledgers of single nodes, without a quorum. Only a rescue may rely on the results.
+
+This uses ordinary protocol messages, which agents of every version answer on a direct connection.
+"""
+
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
+from typing import NamedTuple, TypeVar
+
+from polity_cli.client import queries
+from polity_cli.client.agent_records import first_pages, whole_record
+from polity_cli.client.session import Session
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.succession import Survivor
+from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+from polity_cli.wire import codec
+from polity_cli.wire.frames import MAX_BYTES
+
+T = TypeVar("T")
+
+_ASKS = 3
+"""A busy agent drops questions, and must not be mistaken for an older or a dead one."""
+_ASK_AGAIN_S = 0.3
+
+
+class LedgerExtract(NamedTuple):
+    """What a rescue takes from one survivor."""
+
+    registers: dict[str, m.Register]
+    leases: Collection[m.RunningLease]
+
+
+def ask_repeatedly(
+    session: Session, nodes: set[str], ask: Callable[[list[str]], Iterable[tuple[str, T]]]
+) -> dict[str, T]:
+    """Return the answers to `ask`, which is repeated for the nodes that have not answered."""
+    answers: dict[str, T] = {}
+    for number in range(_ASKS):
+        rest = sorted(nodes - answers.keys())
+        if not rest or (number and session.stop.wait(_ASK_AGAIN_S)):
+            break
+        answers.update(ask(rest))
+    return answers
+
+
+def identify_directly(session: Session, nodes: set[str]) -> dict[str, Survivor]:
+    """Return the voter ID and the voter list of each node whose agent answers."""
+    send = session.connections.send_to_agents
+    pages = ask_repeatedly(session, nodes, lambda rest: first_pages(send, rest, Deadline(ANSWER_S)))
+    return _survivors(session, pages)
+
+
+def identify_through_serf(session: Session, nodes: set[str]) -> dict[str, Survivor]:
+    """Like `identify_directly`, for voters that use a hook or have a closed port."""
+    tagged = nodes & {member.name for member in session.members() if member.is_live_voter}
+    if not tagged:
+        return {}
+    pages = queries.roll_call(session.voters, deadline=Deadline(ANSWER_S), enough=tagged.issubset)
+    return _survivors(session, {node: page for node, page in pages.items() if node in nodes})
+
+
+def read_ledger(session: Session, node: str, electorate: Electorate) -> LedgerExtract | None:
+    """Read a node's ledger. Returns None if the node is silent, or no longer uses this voter list."""
+    head = session.voters.rng.id(), electorate.polity, electorate.epoch
+    state = _query(session, node, m.Read(*head, ELECTORATE))
+    if not isinstance(state, m.State):
+        return None
+    registers = {ELECTORATE: m.Register(state.promised, confirmed_ballot=state.confirmed_ballot)}
+    after = ""
+    while True:
+        page = _query(session, node, m.ListRegisters(*head, after))
+        if not isinstance(page, m.RegisterList):
+            return None
+        registers.update(page.registers)
+        if not page.more or not page.registers:
+            break
+        after = page.registers[-1][0]
+    leases = _query(session, node, m.ListLeases(*head))
+    return LedgerExtract(registers, leases.leases) if isinstance(leases, m.LeaseList) else None
+
+
+def _survivors(session: Session, pages: dict[str, m.Page]) -> dict[str, Survivor]:
+    survivors = {}
+    for node, page in sorted(pages.items()):
+        electorate = whole_record(session.connections.send_to_agents, node, page, Deadline(ANSWER_S))
+        if electorate is not None or page.polity == m.NO_POLITY:
+            survivors[node] = Survivor(page.voter, electorate)
+    return survivors
+
+
+def _query(session: Session, node: str, query: m.Query) -> m.Reply | None:
+    send = session.connections.send_to_agents
+    answers = ask_repeatedly(
+        session, {node}, lambda rest: send(rest, codec.encode(query), Deadline(ANSWER_S))
+    )
+    with suppress(codec.Garbled):
+        return codec.decode_reply(answers.get(node, b""), MAX_BYTES)
+    return None

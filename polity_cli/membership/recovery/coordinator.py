@@ -1,0 +1,254 @@
+"""Runs `polity voters rescue` together with the other survivors."""
+
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from math import ceil
+
+from polity_cli.client.remote_ledgers import LedgerExtract
+from polity_cli.consensus import rescue as ledger_rules
+from polity_cli.consensus import succession as rules
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.machine import Randomness
+from polity_cli.consensus.messages import Register, RunningLease
+from polity_cli.consensus.places import is_place
+from polity_cli.consensus.succession import Census, Succession
+from polity_cli.consensus.tenure import check_role
+from polity_cli.errors import ElectionAborted, PolityError, Unfit
+from polity_cli.membership.recovery.notes import RESERVATION_S
+from polity_cli.membership.recovery.survey import Surveyor
+from polity_cli.membership.rescue import Inheritance, Rescued, carry_out
+from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
+from polity_cli.voter.ledger import ledger_path
+
+TIMEOUT_S = 4 * RESERVATION_S
+"""Long enough for a killed rescue's reservations and a default lease to expire."""
+_RETRY_S = 1.0
+_AGAIN = "and run this command again"
+
+
+class _NotYet(Unfit):
+    """An obstacle that may go away by itself."""
+
+
+class RescueCoordinator:
+    """Rescues the cluster on one node. `on_wait` is called with each new reason for a delay."""
+
+    def __init__(
+        self,
+        surveyor: Surveyor,
+        *,
+        also: Collection[str] = (),
+        jump: int = ledger_rules.TERM_JUMP,
+        rng: Randomness,
+        stop: Stop,
+        on_wait: Callable[[str], None] = lambda reason: None,
+    ) -> None:
+        self._surveyor = surveyor
+        self._node = surveyor.node
+        settings = surveyor.store.settings
+        self._path = ledger_path(settings.state_dir, settings.namespace, surveyor.node)
+        self._also = [check_role(role) for role in also]
+        self._jump = jump
+        self._rng = rng
+        self._stop = stop
+        self._on_wait = on_wait
+
+    def run(self, deadline: Deadline) -> Rescued:
+        """Rescue the cluster. With a permanent voter, use only this node's ledger. Raises PolityError."""
+        if self._surveyor.has_permanent_voter():
+            return self._rescue_alone()
+        reason = ""
+        while True:
+            try:
+                return self._attempt()
+            except _NotYet as obstacle:
+                self._check_not_interrupted()
+                if not deadline.left_s():
+                    raise Unfit(f"nothing was changed: {obstacle}", hint=obstacle.hint) from None
+                if reason != str(obstacle):
+                    reason = str(obstacle)
+                    self._on_wait(reason)
+            self._stop.wait(_RETRY_S * (1 + self._rng.jitter()))
+
+    def _attempt(self) -> Rescued:
+        census, incomplete = self._surveyor.census(self._surveyor.alive())
+        self._check_not_interrupted()
+        old = rules.main_cluster(census, self._node)
+        if old is None or census.permanent_voters(old):
+            if old is not None and old.polity != census.survivors[self._node].polity:
+                _check_no_quorum(census, self._node)
+            return self._rescue_alone()
+        self._check_is_lost(census, old)
+        if incomplete:
+            raise _no_answer(incomplete)
+
+        attempt = self._rng.id()
+        participants = sorted(node for node, each in census.survivors.items() if each.notes is not None)
+        try:
+            # Concurrent rescues meet at the first node, so that one of them gets all the others.
+            self._reserve(participants[:1], attempt)
+            self._reserve(participants[1:], attempt)
+            return self._rescue_together(census, old, attempt, participants)
+        finally:
+            with suppress(PolityError):  # the reservations expire anyway
+                self._surveyor.ask_notes(participants, {"step": "release", "attempt": attempt})
+
+    def _rescue_alone(self) -> Rescued:
+        return carry_out(self._path, self._node, also=self._also, jump=self._jump, rng=self._rng)
+
+    def _check_is_lost(self, census: Census, old: Electorate) -> None:
+        _check_no_quorum(census, self._node)
+        if not self._surveyor.members() and old.node_of(census.survivors[self._node].voter) != self._node:
+            raise Unfit(
+                f"nothing was changed: {self._node} is not one of the voters, and cannot ask the other "
+                "survivors, because its Serf agent does not answer",
+                hint=f"start Serf and `polity agent` on {self._node}, {_AGAIN}",
+            )
+        if awaited := rules.awaited_nodes(census):
+            raise _NotYet(
+                f"there may still be a quorum: Serf shows {', '.join(awaited)} as alive, but polity does not "
+                "answer there",
+                hint="start `polity agent` there, which may restore the quorum. If that is impossible, stop "
+                f"Serf there too, {_AGAIN}",
+            )
+
+    def _reserve(self, nodes: Collection[str], attempt: bytes) -> None:
+        replies = self._surveyor.ask_notes(nodes, {"step": "reserve", "attempt": attempt, "by": self._node})
+        for reply in replies.values():
+            if reply.notes.attempt != attempt:
+                raise _other_rescue(reply.notes.by)
+        if missing := set(nodes) - replies.keys():
+            raise _no_answer(missing)
+
+    def _rescue_together(
+        self, census: Census, old: Electorate, attempt: bytes, participants: Collection[str]
+    ) -> Rescued:
+        self._check_unchanged(census, participants)
+        extracts = self._read_ledgers(census)
+        registers = ledger_rules.merged(each.registers for each in extracts.values())
+        leases = [lease for each in extracts.values() for lease in each.leases if not is_place(lease.role)]
+        _check_work_is_known(census, registers, leases)
+
+        floor = rules.highest_floor(census)
+        polity = ledger_rules.successor_id(registers, floor, self._jump, self._rng)
+        is_stand_in = self._node not in census.replaceable | self._surveyor.permanent_nodes()
+        succession = rules.new_succession(census, self._node, polity, is_stand_in=is_stand_in)
+        self._announce(census, participants, attempt, succession)
+
+        inheritance = Inheritance(
+            polity=polity,
+            old=old,
+            floor=floor,
+            registers=registers,
+            leased_s=ceil(max((lease.left_ms for lease in leases), default=0) / 1000),
+            sources=tuple(sorted(extracts)),
+            left_out=tuple(sorted(census.silent | (census.survivors.keys() - set(participants)))),
+        )
+        return carry_out(
+            self._path,
+            self._node,
+            also=self._also,
+            jump=self._jump,
+            rng=self._rng,
+            inheritance=inheritance,
+            check=lambda: self._check_still_reserved(attempt),
+        )
+
+    def _check_unchanged(self, census: Census, participants: Collection[str]) -> None:
+        """Start again if an earlier rescue has completed between the survey and the reservations."""
+        now = self._surveyor.identify(participants)
+        if missing := set(participants) - now.keys():
+            raise _no_answer(missing)
+        if any(now[node].voter != census.survivors[node].voter for node in participants):
+            raise _other_rescue()
+
+    def _read_ledgers(self, census: Census) -> dict[str, LedgerExtract]:
+        replaced = rules.replaced_clusters(census)
+        extracts = {}
+        for node, survivor in census.survivors.items():
+            if survivor.electorate is None or survivor.polity not in replaced:
+                continue
+            if extract := self._surveyor.extract(node, survivor.electorate):
+                extracts[node] = extract
+            elif survivor.notes is not None:
+                raise _no_answer([node])
+        return extracts
+
+    def _announce(
+        self, census: Census, nodes: Collection[str], attempt: bytes, succession: Succession
+    ) -> None:
+        request = {"step": "announce", "attempt": attempt, "succession": succession}
+        replies = self._surveyor.ask_notes(nodes, request)
+        if missing := set(nodes) - replies.keys():
+            raise _no_answer(missing)
+        for node, reply in replies.items():
+            surveyed = census.survivors[node].notes
+            assert surveyed is not None
+            if not rules.has_agreed(surveyed, reply.notes, attempt, succession):
+                raise _other_rescue()
+
+    def _check_still_reserved(self, attempt: bytes) -> None:
+        self._check_not_interrupted()
+        if self._surveyor.store.read().attempt != attempt:
+            raise _other_rescue()
+
+    def _check_not_interrupted(self) -> None:
+        if self._stop.is_set():
+            raise ElectionAborted(
+                "the rescue was interrupted, and nothing was changed", may_take_effect=False
+            )
+
+
+def _check_work_is_known(
+    census: Census, registers: Mapping[str, Register], leases: Collection[RunningLease]
+) -> None:
+    """Wait for work whose lease or pin only the lost voters knew. The new cluster would start it again."""
+    tenures = [ledger_rules.newest(register)[0] for register in registers.values()]
+    pinned = {tenure.holder for tenure in tenures if tenure.is_pinned}
+    leased = {lease.node for lease in leases}
+    for node, survivor in sorted(census.survivors.items()):
+        if survivor.has_work and node not in (pinned if survivor.has_pin else leased):
+            raise _NotYet(
+                f"a job or service is still running on {node}, and no survivor knows when it will stop",
+                hint=f"stop it, {_AGAIN}. To stop a pinned service, run `systemctl restart "
+                f"polity-service@NAME` on {node}",
+            )
+
+
+def _check_no_quorum(census: Census, node: str) -> None:
+    for polity in census.clusters:
+        if census.has_quorum(polity):
+            raise _quorum_error(census, polity, node)
+
+
+def _quorum_error(census: Census, polity: bytes, node: str) -> Unfit:
+    voters = ", ".join(entry.node for entry in census.clusters[polity].voters)
+    succession = census.successions.get(polity)
+    own = census.survivors[node]
+    if succession is None:
+        problem = f"the cluster still has a quorum of its voters ({voters})"
+    else:
+        problem = f"the cluster was already rescued on {succession.rescuer}, and has a quorum"
+    if own.electorate is None or own.polity == polity:
+        hint = "no rescue is needed. If commands fail on this node, run `polity doctor`"
+    elif succession is not None and own.polity in succession.predecessors:
+        hint = f"{node} joins it as soon as it is idle; check that with `polity voters`"
+    else:
+        problem = f"another cluster on this Serf network has a quorum of its voters ({voters})"
+        hint = f"to see what {node} would lose by joining that cluster, run `polity dissolve`"
+    return Unfit(f"nothing was changed: {problem}", hint=hint)
+
+
+def _other_rescue(node: str = "") -> _NotYet:
+    return _NotYet(
+        f"another rescue is in progress on {node or 'one of the survivors'}",
+        hint="wait for it, and then check the result with `polity voters`",
+    )
+
+
+def _no_answer(nodes: Collection[str]) -> _NotYet:
+    return _NotYet(
+        f"`polity agent` on {', '.join(sorted(nodes))} answers only some of the rescue's requests",
+        hint=f"its disk may be full or slow; check that with `polity doctor`, or stop that agent, {_AGAIN}",
+    )

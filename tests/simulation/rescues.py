@@ -1,0 +1,421 @@
+"""Rescues of a group of replaceable voters, with the shipped command, followers and SQLite ledgers.
+
+The voters are n1 to n3, n4 to n6 are spares, and n7 is a non-voter. The rescue's requests are lost, delayed
+and repeated much later. Only the agents' reports on their quorum and their work are imitated.
+
+    C1  no rescue succeeds while a reachable cluster has a quorum, so only one of several rescues succeeds
+    C2  each term that is won exceeds all earlier terms of its role, in whichever cluster
+    C3  a rescue keeps the newest holder that a survivor knows, and outlasts the survivors' leases and work
+    C4  a node does not follow if its cluster has a quorum, if it is busy, or if there are two successors
+    C5  otherwise all nodes end up in one cluster, with the old quorum rule and without the non-voter's vote
+    C6  a rule that the operator sets afterwards stays
+"""
+
+import random
+import tempfile
+from contextlib import ExitStack, suppress
+from functools import partial
+from itertools import combinations
+
+import pytest
+
+from polity_cli.client.client import Client
+from polity_cli.client.local import entered_record
+from polity_cli.client.reconfigure import reconfigure
+from polity_cli.consensus.acceptor import VoterIdentity
+from polity_cli.consensus.electorate import Enrolled
+from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.quorum import QuorumPercentage
+from polity_cli.consensus.rescue import RESCUE_RULE
+from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.errors import Unfit
+from polity_cli.membership.recovery import coordinator, notes
+from polity_cli.membership.recovery.follower import RescueFollower
+from polity_cli.membership.recovery.survey import Surveyor
+from polity_cli.system.clock import Deadline
+from polity_cli.transport import questions
+from polity_cli.transport.spares import cluster_label
+from polity_cli.voter import handler, leases
+from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.wire.affiliation import AFFILIATION, Affiliation
+from polity_cli.wire.rescue_notes import RESCUE
+from tests.checkers.operation import Violation
+from tests.simulation.runs.process import Process, current
+from tests.simulation.take_over import _ProcessPort, _ProcessStop
+from tests.simulator.sessions import SessionCluster
+
+VOTERS = "n1", "n2", "n3"
+SPARES = "n4", "n5", "n6"
+NON_VOTER = "n7"
+RULE = QuorumPercentage(0.5, 2)
+STALL_S = notes.RESERVATION_S + 15
+_open_new = Ledger.open
+_open_existing = Ledger.open_existing
+
+
+class _Group(SessionCluster):
+    """`cuts` are the pairs of nodes without a direct connection. `old_agents` answer no questions."""
+
+    def __init__(self, patch, folder, chance, resources):
+        self._resources = resources
+        super().__init__(7, patch, folder)
+        self.chance = chance
+        self.cuts, self.old_agents, self.working, self.pinned = set(), set(), set(), set()
+        self.loss = 0.0
+        self.before_request = lambda node, step: None
+        self.rescuers = []
+        self.terms = {}
+        self.followers = {
+            node: RescueFollower(self.client(node), node, partial(self.affiliation, node))
+            for node in self.voters()
+        }
+        for module in (leases, notes):
+            patch.setattr(module, "boottime_s", self.clock)
+        patch.setattr(Client.dialer, "network", lambda _, serf, agent: _ProcessPort(self, serf.node))
+        patch.setattr(Client.dialer, "send_to_agents", self._send_directly)
+        patch.setattr(Client.dialer, "ask_agents", self._ask_agents)
+        patch.setattr(coordinator, "carry_out", partial(self._checked_commit, coordinator.carry_out))
+        self.enter(self.found(len(VOTERS), RULE))
+
+    def add(self, node, ledger=None):
+        path = ledger_path(self.folder, "polity", node)
+        super().add(node)
+        _open_new(path, node).close()
+        real = _open_existing(path, node, one_thread=False)
+        self._resources.callback(real.close)
+        real.close = lambda: None
+        real._db.execute("PRAGMA synchronous=OFF")
+        with real.transaction(ELECTORATE) as transaction:
+            transaction.reset_to(VoterIdentity(ledger.me().voter, NO_POLITY, 0, b""), b"", {})
+        self._nodes[node].open(real)
+
+    def members(self):
+        return tuple(
+            node._replace(votes=False)
+            if node.name == NON_VOTER
+            else node._replace(auto=cluster_label(self.list_of(node.name)))
+            for node in super().members()
+        )
+
+    @property
+    def up(self):
+        return [node for node in self.voters() if node not in self.down]
+
+    def list_of(self, node):
+        return entered_record(self.ledger(node))
+
+    def cluster_of(self, node):
+        return self.ledger(node).me().polity
+
+    def reaches(self, node, other):
+        return self.down.isdisjoint({node, other}) and frozenset({node, other}) not in self.cuts
+
+    def affiliation(self, node):
+        me = self.ledger(node).me()
+        heard = {self.ledger(other).me().voter for other in self.up if self.reaches(node, other)}
+        has_quorum = self.list_of(node).is_quorum(heard)
+        return Affiliation(
+            me.polity, me.epoch, node != NON_VOTER, has_quorum, node in self.working, node in self.pinned
+        )
+
+    def _send_directly(self, settings, serf, agent, nodes, message, deadline):
+        request = questions.decode(message.removeprefix(questions.QUESTION)) or {}
+        for node in self.chance.sample(sorted(nodes), len(nodes)):
+            self.before_request(serf.node, request.get("step"))
+            current().sleep(self.chance.uniform(0, 0.05))
+            if not self.reaches(serf.node, node) or self.chance.random() < self.loss:
+                continue
+            if self.chance.random() < self.loss:
+                self.at(self.now_s + self.chance.uniform(0, STALL_S), self._receive, node, message)
+            reply = self._receive(node, message)
+            if reply and self.chance.random() >= self.loss:
+                yield node, reply
+
+    def _ask_agents(self, *arguments):
+        return ((node, questions.decode(reply)) for node, reply in self._send_directly(*arguments))
+
+    def _receive(self, node, message):
+        if not message.startswith(questions.QUESTION):
+            return handler.answer(self.ledger(node), message)  # in short pages
+        request = questions.decode(message.removeprefix(questions.QUESTION))
+        if node in self.old_agents or request["topic"] not in (AFFILIATION, RESCUE):
+            return None
+        if request["topic"] == AFFILIATION:
+            return questions.encode(self.affiliation(node).data())
+        return questions.encode(self.followers[node].topics[RESCUE].answer(request))
+
+    def _checked_commit(self, commit, path, node, **options):
+        self.before_request(node, "commit")
+        working = [other for other in self.up if self.affiliation(other).has_quorum]
+        rescued = commit(path, node, **options)
+        if working:
+            raise Violation(f"C1: {node} has rescued the cluster although {working} had a quorum")
+        self.rescuers.append(node)
+        return rescued
+
+    def start(self, node, program, delay_s=0.0):
+        def work():
+            current().sleep(delay_s)
+            session = self.session(node, _ProcessStop())
+            session.keep_to_own_polity()
+            program(session)
+
+        process = Process(self, node, node, work)
+        self._resources.callback(process.kill)
+        return process
+
+    def finish(self, *processes):
+        self.run(self.now_s + 1000, done=lambda: all(process.is_over for process in processes))
+        assert all(process.is_over for process in processes)
+
+    def do(self, node, program):
+        self.finish(self.start(node, program))
+
+    def rescue(self, session, *, timeout_s=coordinator.TIMEOUT_S, **options):
+        surveyor = Surveyor(notes.NoteStore(self.settings(session.node), session.node), session)
+        command = coordinator.RescueCoordinator(surveyor, rng=self.rng, stop=_Patient(), **options)
+        with suppress(Unfit):
+            command.run(Deadline(timeout_s))
+
+    def win(self, role, session):
+        session.recall(role)
+        outcome = session.elect(role)
+        if outcome.verdict is not Verdict.WON:
+            raise Violation(f"C5: {session.node} cannot win {role}: {outcome.verdict}")
+        if outcome.tenure.term <= self.terms.get(role, 0):
+            raise Violation(f"C2: {role} has term {outcome.tenure.term} after term {self.terms[role]}")
+        self.terms[role] = outcome.tenure.term
+
+    def win_unseen(self, node, *roles):
+        """Win roles, without the announcements that would tell the nodes that do not vote."""
+        listed = {entry.node for entry in self.list_of(node).voters}
+        with self.without(*set(self.voters()) - listed):
+            for role in roles:
+                self.do(node, partial(self.win, role))
+
+    def let_agents_check(self, rounds=1):
+        for _ in range(rounds):
+            agents = [node for node in self.up if node not in self.old_agents]
+            self.finish(*(self.start(node, self.followers[node].check) for node in agents))
+
+    def change_list(self, node, nodes=(), rule=None):
+        electorate = self.list_of(node)
+        added = {Enrolled(self.ledger(name).me().voter, name) for name in nodes}
+        target = electorate.goal._replace(
+            voters=tuple(sorted({*electorate.voters, *added})), rule=rule or electorate.goal.rule
+        )
+        self.do(
+            node, lambda session: reconfigure(session, electorate, target, deadline=Deadline(60), retry=True)
+        )
+
+    def check_stays(self, nodes, why):
+        before = {node: self.cluster_of(node) for node in nodes}
+        self.let_agents_check()
+        if moved := [node for node in nodes if self.cluster_of(node) != before[node]]:
+            raise Violation(f"C4: {moved} followed although {why}")
+
+    def check_recovers(self):
+        """Without further faults, the agents must follow, and every role must continue in a higher term."""
+        self.loss, self.cuts, self.before_request = 0.0, set(), lambda node, step: None
+        if not self.rescuers or self.rescuers[-1] in self.down:
+            raise Violation("C5: no rescue has succeeded")
+        rescuer = self.rescuers[-1]
+        self.let_agents_check(2)
+        if behind := [node for node in self.up if self.cluster_of(node) != self.cluster_of(rescuer)]:
+            raise Violation(f"C5: {behind} have not followed {rescuer}")
+        candidates = [node for node in self.up if node != NON_VOTER]
+        if len(candidates) >= 3:
+            self.change_list(rescuer, sorted(candidates, key=lambda node: node != rescuer)[:3])
+            self.let_agents_check(2)
+            voters = self.list_of(rescuer).current
+            if (voters.rule, voters.n) != (RULE, 3):
+                raise Violation(f"C5: the rescue has ended with {voters}")
+        self.win_unseen(self.chance.choice(self.list_of(rescuer).voters).node, *self.terms)
+
+
+class _Patient(_ProcessStop):
+    """Makes a waiting rescue retry less often, which saves CPU time."""
+
+    def wait(self, timeout_s):
+        return super().wait(4 * timeout_s)
+
+
+def _lose_majority(group):
+    group.kill(*VOTERS[group.chance.choice([0, 1]) :])
+
+
+def concurrent(group):
+    """Several rescues start together, perhaps on nodes that cannot reach each other."""
+    _lose_majority(group)
+    group.loss = group.chance.choice([0, 0.05])
+    nodes = group.chance.sample(group.up, 3)
+    if group.chance.random() < 0.5:
+        group.cuts = set(map(frozenset, combinations(nodes, 2)))
+    group.finish(*(group.start(node, group.rescue, group.chance.uniform(0, 0.3)) for node in nodes))
+    group.check_recovers()
+
+
+def stalled(group):
+    """A rescue is suspended at one of its steps, for so long that another rescue can overtake it."""
+    _lose_majority(group)
+    slow, fast = group.chance.sample(group.up, 2)
+    stalls = {(slow, group.chance.choice(["reserve", "announce", "commit"]))}
+    if group.chance.random() < 0.5:
+        group.cuts = {frozenset({slow, fast})}
+
+    def stall(*request):
+        if request in stalls:
+            stalls.clear()
+            current().sleep(STALL_S)
+
+    group.before_request = stall
+    group.finish(group.start(slow, group.rescue), group.start(fast, group.rescue, 5))
+    group.check_recovers()
+
+
+def overtaken_survey(group):
+    """A rescue commits between another one's survey and its reservations."""
+    _lose_majority(group)
+    early, late = group.chance.sample(group.up[1:], 2)
+    delays = {(early, "commit"): 10, (late, "reserve"): 15}
+    group.before_request = lambda *request: current().sleep(delays.pop(request, 0))
+    group.finish(group.start(early, group.rescue), group.start(late, group.rescue, 5))
+    group.check_recovers()
+
+
+def crashed(group):
+    """The command is killed at one of its steps. Its node may die too, and return after the next rescue."""
+    _lose_majority(group)
+    node = group.chance.choice(group.up)
+    process = group.start(node, group.rescue)
+    fatal = group.chance.choice(["reserve", "announce", "commit", "release"])
+
+    def crash(_, step):
+        if step == fatal and not process.is_over:
+            group.at(group.now_s + (0 if step == "commit" else group.chance.uniform(0, 0.2)), process.kill)
+            current().sleep(0.05)
+
+    group.before_request = crash
+    group.finish(process)
+    has_committed = bool(group.rescuers)
+    if has_committed:
+        group.win_unseen(node, *group.terms)
+    if has_committed or group.chance.random() < 0.5:
+        group.kill(node)
+    group.do(group.chance.choice(group.up), group.rescue)
+    if not has_committed:
+        group.revive(node)
+    group.check_recovers()
+
+
+def twice(group):
+    """The rescued cluster is lost too. Its spares have no registers, and one node has missed it entirely."""
+    group.kill(*VOTERS)
+    group.do("n4", partial(group.rescue, jump=group.chance.choice([10**6, 10**9])))
+    group.win_unseen("n4", *group.terms, "newer")
+    with group.without("n6"):
+        group.let_agents_check()
+    group.kill("n4")
+    group.revive("n1")
+    group.check_stays(["n1", "n6"], "the successor has no quorum")
+    group.do(group.chance.choice(group.up), group.rescue)
+    group.let_agents_check()
+    group.revive("n2")
+    group.check_recovers()
+
+
+def healthy(group):
+    """The voters are alive, but the rescue's node cannot reach them, or Serf has lost them."""
+    group.cuts = {frozenset({"n4", voter}) for voter in VOTERS}
+    group.tamper = lambda node, data: []
+    if group.chance.random() < 0.5:
+        group.status.update(dict.fromkeys(VOTERS, "failed"))
+    else:
+        group.kill("n5", "n6", NON_VOTER)
+    group.do("n4", partial(group.rescue, timeout_s=10))
+
+
+def inheritance(group):
+    """Only n1, which may be an older agent, knows the latest holder and its lease. n6 has unknown work."""
+    group.do("n3", partial(group.win, "report"))
+    group.win_unseen("n2", *(f"padding-{number}" for number in range(8)), "report")
+    with group.without(*SPARES, NON_VOTER):
+        group.do("n2", lambda s: s.renew("report", group.terms["report"], 500, deadline=Deadline(5)))
+    expiry_s = group.now_s + 499
+    group.kill("n2", "n3")
+    group.old_agents = group.chance.choice([set(), {"n1"}])
+    group.working = {"n6"}
+    group.at(group.now_s + 20, group.working.clear)
+    node = group.chance.choice(["n4", NON_VOTER])
+    group.do(node, group.rescue)
+    ledger = group.ledger(node)
+    if group.working or group.now_s + ledger.lease("report").older_s < expiry_s:
+        raise Violation("C3: the new cluster can start work that is still running")
+    if ledger.register("report").tenure.holder != "n2":
+        raise Violation(f"C3: the rescue has kept {ledger.register('report').tenure}")
+    group.old_agents = set()
+    group.check_recovers()
+
+
+def returning_voters(group):
+    """The old voters return: first a quorum of them, and later one by one."""
+    group.kill(*VOTERS)
+    group.do(group.chance.choice(group.up), group.rescue)
+    group.revive("n1", "n2")
+    group.check_stays(group.up, "their cluster has a quorum")
+    group.kill("n1", "n2")
+    group.check_recovers()
+
+    with group.without("n5"):
+        group.change_list("n4", rule=RESCUE_RULE)
+    for node, busy in zip(VOTERS, [group.working, group.pinned, set()], strict=True):
+        group.revive(node)
+        busy.add(node)
+        group.check_stays(group.working | group.pinned, "they are busy")
+        busy.clear()
+        group.let_agents_check()
+        if group.cluster_of(node) != group.cluster_of("n4"):
+            raise Violation(f"C5: {node} has not followed")
+    if group.list_of("n4").goal.rule != RESCUE_RULE:
+        raise Violation("C6: the operator's rule was undone")
+
+
+def two_successors(group):
+    """Each side of a partition is rescued. When both clusters are lost, one more rescue unites the rest."""
+    everybody = group.voters()
+    for side in (["n4", "n1"], ["n5", "n6"]):
+        group.kill(*everybody)
+        group.revive(*side)
+        group.do(side[0], group.rescue)
+        group.let_agents_check()
+    group.revive("n1", "n2", "n4", NON_VOTER)
+    group.check_stays(group.up, "there are two successors")
+    group.kill("n4", "n5")
+    group.do(group.chance.choice(group.up), group.rescue)
+    group.check_recovers()
+
+
+SEEDS = {
+    concurrent: 8,
+    stalled: 10,
+    overtaken_survey: 1,
+    crashed: 10,
+    twice: 3,
+    healthy: 4,
+    inheritance: 3,
+    returning_voters: 2,
+    two_successors: 2,
+}
+"""How many schedules of each scenario run in CI."""
+
+
+def simulate(scenario, seed):
+    """Run one schedule. Raises Violation."""
+    with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        patch.setattr("os.fsync", lambda fd: None)
+        group = _Group(patch, folder, random.Random(seed), stack)
+        group.do("n1", partial(group.win, "report"))
+        with group.without("n1"):
+            group.win_unseen("n2", "report", "unknown", "unknown")
+        scenario(group)
