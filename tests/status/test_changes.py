@@ -4,9 +4,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.client.log_copy import own_log_store
 from polity_cli.status import changes
 from polity_cli.status.changes import RecentChanges
 from polity_cli.system.clock import Deadline
+from polity_cli.voter.log_store import PendingCopy
 from tests.simulator.cluster import ROUND_TRIP_S
 from tests.simulator.faults import Cut, Only, Slow, Way
 from tests.status.histories import History
@@ -236,3 +238,15 @@ def test_a_node_that_was_off_knows_each_run_since_the_last_success(
     update(cluster, found)
     expected = [None, 1, 1, 0] if codes[-1] else [None, 0]
     assert [run.exit_code for run in found.runs("job")][: len(expected)] == expected
+
+
+def test_a_long_running_reader_notices_that_its_voter_has_copied_the_logs(cluster):
+    History(cluster, "db").fill("n1", -10)
+    update(cluster, found := RecentChanges())
+    ledger = cluster.ledger("n1")
+    (late,) = ledger.history("db", 2, 1)
+    store = own_log_store(cluster.session("n1"))
+    store.save(cluster.record.polity, {"db": [late._replace(at=5, reason="start")]})
+    store.mark_done(PendingCopy(ledger.me().voter, cluster.record, []))
+    update(cluster, found)
+    assert (found.latest("db").at, found.latest("db").reason) == (5, "start")
