@@ -78,7 +78,7 @@ class RunLock:
     The file excludes only processes with the same state directory. So a run also binds two sockets, whose
     names are unique on the machine: `node_socket` excludes runs with other state directories, and
     `runner_socket` shows that a run has the lock. A process that only releases the role of a killed run has
-    no `runner_socket`.
+    no `runner_socket`. A third, `process_socket`, shows which process has the lock.
     """
 
     def __init__(self, path: str, fd: int) -> None:
@@ -86,6 +86,7 @@ class RunLock:
         self.fd = fd
         self.node_socket: int | None = None
         self.runner_socket: int | None = None
+        self.process_socket: int | None = None
         self.name = ""
         """The name of `node_socket`, for `showing_command`."""
         self.is_block = False
@@ -149,7 +150,7 @@ class RunLock:
         if not self._is_closed:
             self._is_closed = True
             os.close(self.fd)
-            for fd in (self.node_socket, self.runner_socket):
+            for fd in (self.process_socket, self.node_socket, self.runner_socket):
                 if fd is not None:
                     socket.close(fd)  # gevent's `os.close` would keep the name bound for a while
 
@@ -209,6 +210,7 @@ def lock_run(
     with suppress(BlockingIOError):
         lock.node_socket = _bind(lock.name)
         lock.runner_socket = _bind(_runner_socket(namespace, node, name, agent))
+        lock.process_socket = _bind(_process_socket(lock.name, os.getpid(), is_block))
         if passes_frozen or not _is_bound(_runner_socket(namespace, node, role + _SPARE_LOCK_SUFFIX, agent)):
             return lock
     lock.close()
@@ -272,6 +274,14 @@ def has_runner(namespace: str, node: str, role: str, *, agent: str) -> bool:
     )
 
 
+def is_locked_by(pid: int, namespace: str, node: str, role: str, *, agent: str, is_block: bool) -> bool:
+    """Return whether this process has the role's lock, for a Python block or else for a command."""
+    return any(
+        _is_bound(_process_socket(_node_socket(namespace, node, name, agent), pid, is_block))
+        for name in (role, role + _SPARE_LOCK_SUFFIX)
+    )
+
+
 @contextmanager
 def showing_command(lock_name: str, term: int) -> Iterator[None]:
     """Make `has_command` return True within this context, or until this process is killed."""
@@ -313,6 +323,13 @@ def _node_socket(namespace: str, node: str, role: str, agent: str) -> str:
 
 def _runner_socket(namespace: str, node: str, role: str, agent: str) -> str:
     return f"{_node_socket(namespace, node, role, agent)} runner"
+
+
+def _process_socket(lock_name: str, pid: int, is_block: bool) -> str:
+    pid_namespace = 0  # containers with a common network have the same sockets, but their own process IDs
+    with suppress(OSError):
+        pid_namespace = os.stat("/proc/self/ns/pid").st_ino
+    return f"\0polity-run {_sha256(f'{lock_name} {pid_namespace} {pid} {is_block}')}"
 
 
 def _command_socket(lock_name: str, term: int) -> str:

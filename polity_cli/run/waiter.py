@@ -35,6 +35,7 @@ from polity_cli.errors import (
     Paused,
     PolityError,
 )
+from polity_cli.run.ancestor_lock import AncestorCheck
 from polity_cli.run.candidacy import HolderInDoubt, already_running_error, lost_election_error
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
@@ -81,6 +82,7 @@ class Waiter:
         self._frontend = frontend
         self.messages = WaitMessages(frontend)
         self._backoff = QuorumBackoff(_ASK_QUORUM_S)
+        self._ancestors = AncestorCheck()
         self._slot = WaitingSlot(client)
         self._deadline_s = monotonic() + job.wait_for_s
         self._jitter = random.uniform(0.5, 1.0)
@@ -184,6 +186,9 @@ class Waiter:
         if seat:
             check_eligible()
             self._seat = seat
+        elif deadlock := self._ancestors.deadlock(session, self._job, self._seats.all):
+            self._deadline_s = monotonic()  # so that the run does not try again
+            raise deadlock
         return seat
 
     def after_failure(

@@ -1,0 +1,87 @@
+"""Detects that a process is waiting for a lock that one of its own ancestors holds.
+
+The ancestor usually waits for this process, so neither would ever finish, and the role would be unavailable
+to the whole cluster.
+"""
+
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from math import inf
+
+from polity_cli.client.session import Session
+from polity_cli.errors import Busy
+from polity_cli.hints import Hint
+from polity_cli.run.job import Job
+from polity_cli.run.queue import own_address
+from polity_cli.run.run_locks import is_locked_by
+from polity_cli.run.seats import SeatState
+from polity_cli.system.clock import Deadline
+
+GRACE_S = 20.0
+"""How long an ancestor may keep the lock. A script may start its successor with `&`, and then exit."""
+_ADVICE = "locks are not re-entrant: remove the inner lock or give it another name. To wait anyway, "
+
+
+class AncestorCheck:
+    """Looks for the holder among this process's ancestors, once the seats have not changed for GRACE_S."""
+
+    def __init__(self) -> None:
+        self._terms: list[int] = []
+        self._due = Deadline(inf)
+
+    def deadlock(self, session: Session, job: Job, seats: Sequence[SeatState]) -> Busy | None:
+        """Return the error with which a waiting run should give up, if any."""
+        if not job.wait or job.wait_for_s < inf:
+            return None
+        terms = [seat.last_held.term for seat in seats]
+        if terms != self._terms or any(seat.is_open for seat in seats):
+            self._terms, self._due = terms, Deadline(GRACE_S)
+        if self._due.left_s():
+            return None
+        self._due = Deadline(inf)  # a process gets no new ancestors
+        for seat in seats:
+            if seat.is_held_by(session.node) and (pid := _holding_ancestor(session, job, seat.role)):
+                return Busy(
+                    f"{seat.role} is held by process {pid}, an ancestor of this process, so waiting for it "
+                    "could deadlock",
+                    hint=Hint(
+                        f"{_ADVICE}set a time limit with --wait-for",
+                        for_library=f"{_ADVICE}pass a time limit as `wait`",
+                    ),
+                )
+        return None
+
+
+def _holding_ancestor(session: Session, job: Job, role: str) -> int | None:
+    has_lock = partial(
+        is_locked_by, namespace=session.namespace, node=session.node, role=role, agent=own_address(session)
+    )
+    lineage = [os.getpid()]
+    with suppress(OSError):  # an ancestor has exited, or /proc hides it
+        for pid in _ancestors_in_session():
+            if has_lock(pid, is_block=False) and _passes_through_command(lineage):
+                return pid
+            # A Python program's workers compete with their parent as equals, so they may wait for its block.
+            if has_lock(pid, is_block=True) and not job.is_block:
+                return pid
+            lineage.append(pid)
+    return None
+
+
+def _passes_through_command(lineage: Sequence[int]) -> bool:
+    """Return False for an orphan, which the run's watchdog has adopted. `lineage` ends with that watchdog.
+
+    Of the watchdog's children, the command is the one that leads a process group.
+    """
+    return len(lineage) < 2 or os.getpgid(lineage[-2]) == lineage[-2]
+
+
+def _ancestors_in_session() -> Iterator[int]:
+    """Yield this process's ancestors, up to the one that has called setsid(2)."""
+    pid = os.getppid()
+    while pid and os.getsid(pid) == os.getsid(0):
+        yield pid
+        with open(f"/proc/{pid}/stat", "rb") as file:
+            pid = int(file.read().rpartition(b")")[2].split()[1])
