@@ -14,7 +14,6 @@ def check_zone(name: str) -> str:
         shown = name if len(name) <= _MAX_LENGTH else f"{name[:_MAX_LENGTH]}..."
         raise BadInput(
             f"{shown!r} is not a valid zone name",
-            hint=f"use up to {_MAX_LENGTH} letters, digits and -_.:/ as in eu-west-1a. The zone comes from "
-            "--zone, POLITY_ZONE or polity.toml",
+            hint=f"use up to {_MAX_LENGTH} letters, digits and -_.:/ as in POLITY_ZONE=eu-west-1a",
         )
     return name
