@@ -44,7 +44,7 @@ from polity_cli.wire import codec
 from polity_cli.wire.affiliation import AFFILIATION
 from tests.checkers.operation import Violation
 from tests.simulation.runs.process import Process, current
-from tests.simulation.take_over import _ProcessPort, _ProcessStop
+from tests.simulation.take_over import ProcessPort, ProcessStop
 from tests.simulator.cluster import unreliable
 from tests.simulator.electorates import MAJORITY
 from tests.simulator.sessions import SessionCluster
@@ -69,7 +69,7 @@ class _Fleet(SessionCluster):
         super().__init__(9, patch, folder)
         self.terminate(*self.voters())
         self._reporters = {}
-        patch.setattr(Client.dialer, "network", lambda _, serf, agent: _ProcessPort(self, serf.node))
+        patch.setattr(Client.dialer, "network", lambda _, serf, agent: ProcessPort(self, serf.node))
         patch.setattr(Client.dialer, "ask_agents", self._ask_agents)
         patch.setattr(Client.dialer, "send_to_agents", self._send_to_agents)
         patch.setattr(questions, "send", self._send_to_agents)
@@ -127,7 +127,7 @@ class _Fleet(SessionCluster):
         def run(node):
             current().sleep(self.chance.uniform(0, 0.5))
             try:
-                results[node] = program(self.session(node, _ProcessStop()))
+                results[node] = program(self.session(node, ProcessStop()))
             except PolityError as error:
                 results[node] = error
 

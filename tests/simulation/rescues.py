@@ -42,7 +42,7 @@ from polity_cli.wire.affiliation import AFFILIATION, Affiliation
 from polity_cli.wire.rescue_notes import RESCUE
 from tests.checkers.operation import Violation
 from tests.simulation.runs.process import Process, current
-from tests.simulation.take_over import _ProcessPort, _ProcessStop
+from tests.simulation.take_over import ProcessPort, ProcessStop
 from tests.simulator.sessions import SessionCluster
 
 VOTERS = "n1", "n2", "n3"
@@ -72,7 +72,7 @@ class _Group(SessionCluster):
         }
         for module in (leases, notes):
             patch.setattr(module, "boottime_s", self.clock)
-        patch.setattr(Client.dialer, "network", lambda _, serf, agent: _ProcessPort(self, serf.node))
+        patch.setattr(Client.dialer, "network", lambda _, serf, agent: ProcessPort(self, serf.node))
         patch.setattr(Client.dialer, "send_to_agents", self._send_directly)
         patch.setattr(Client.dialer, "ask_agents", self._ask_agents)
         patch.setattr(coordinator, "carry_out", partial(self._checked_commit, coordinator.carry_out))
@@ -157,7 +157,7 @@ class _Group(SessionCluster):
     def start(self, node, program, delay_s=0.0):
         def work():
             current().sleep(delay_s)
-            session = self.session(node, _ProcessStop())
+            session = self.session(node, ProcessStop())
             session.keep_to_own_polity()
             program(session)
 
@@ -234,7 +234,7 @@ class _Group(SessionCluster):
         self.win_unseen(self.chance.choice(self.list_of(rescuer).voters).node, *self.terms)
 
 
-class _Patient(_ProcessStop):
+class _Patient(ProcessStop):
     """Makes a waiting rescue retry less often, which saves CPU time."""
 
     def wait(self, timeout_s):

@@ -57,7 +57,7 @@ class ProcessPort(SimPort):
         self.waiting = None
 
 
-class _ProcessStop(Stop):
+class ProcessStop(Stop):
     def wait(self, timeout_s):
         current().sleep(timeout_s)
         return False
@@ -83,7 +83,7 @@ class TakeOverRace:
     def _run(self, node, delay_s, program):
         current().sleep(delay_s)
         with suppress(NoQuorum, OutcomeUnknown, Drained):
-            program(self.cluster.session(node, _ProcessStop()))
+            program(self.cluster.session(node, ProcessStop()))
 
     def candidates(self, nodes):
         return [(node, self.rng.uniform(0, 2), self.elect) for node in nodes]
