@@ -40,9 +40,12 @@ _INTERPRETER_VARIABLES = ("PYTHON", "LC_", "LANG", "LD_", "TZ")
 
 
 class ForkServer:
-    """Runs commands in children of one server process. Methods may be called from any thread."""
+    """Runs commands in children of one server process. Methods may be called from any thread.
 
-    def __init__(self) -> None:
+    `source` is the folder with the package `polity_cli`.
+    """
+
+    def __init__(self, source: Path = ROOT) -> None:
         self._lock = threading.Lock()
         self._ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with theirs:
@@ -54,7 +57,9 @@ class ForkServer:
                 stderr=subprocess.PIPE,
                 pass_fds=[theirs.fileno()],
                 start_new_session=True,
-                cwd=ROOT,
+                # `python -m` looks in the current folder first. A release has no package `tests` there.
+                cwd=source,
+                env={**os.environ, "PYTHONPATH": str(ROOT)},
             )
 
     @property
