@@ -1,0 +1,157 @@
+"""The container entry point and the unit for instances, unchanged, on hosts with Serf and systemd."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.hosts.hosts import KEY, wait_for
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+LIMIT_S = 120
+PATIENT = "LEAVE_TIMEOUT=80"
+"""The default is too short for eight nodes on a loaded machine."""
+
+
+class Container:
+    """Like a container runtime, the unit signals the entry point, and kills what is left when that exits."""
+
+    @staticmethod
+    def start(host, *variables, command="sleep infinity"):
+        host.install("/etc/serf/node.json", json.dumps({"encrypt_key": KEY}))
+        options = " ".join(f"-E {variable}" for variable in variables)
+        host.do(
+            f"systemd-run -u node -p KillMode=mixed -E 'SERF_JOIN={host.address} 10.0.0.1' {options} "
+            f"/usr/share/polity/docs/samples/polity-entrypoint {command}"
+        )
+
+    @staticmethod
+    def stop(host):
+        host.do("systemctl stop node", timeout_s=LIMIT_S)
+        assert host.property("node", "Result") == "success"
+
+
+class Instance:
+    @staticmethod
+    def start(host, *variables):
+        config = {"encrypt_key": KEY, "retry_join": ["10.0.0.1"], "retry_interval": "1s"}
+        host.install("/etc/serf/node.json", json.dumps(config))
+        host.install("/etc/default/polity", "".join(f"{variable}\n" for variable in variables))
+        host.do(
+            "cp /usr/share/polity/docs/samples/polity-instance.service /etc/systemd/system/polity.service\n"
+            "systemctl daemon-reload; systemctl enable --now polity",
+            timeout_s=LIMIT_S,
+        )
+
+    @staticmethod
+    def stop(host):
+        host.do("systemctl start --job-mode=replace-irreversibly shutdown.target", timeout_s=LIMIT_S)
+        assert host.property("polity", "Result") == "success"
+
+
+both_samples = pytest.mark.parametrize("sample", [Container, Instance])
+
+
+def at_once(action, hosts):
+    with ThreadPoolExecutor(len(hosts)) as pool:
+        list(pool.map(action, hosts))
+
+
+def ask(host, command):
+    return json.loads(host.run(f"polity {command} --json").stdout)
+
+
+def wait_for_voters(host, voters, spares=()):
+    def listed():
+        answer = ask(host, "voters")
+        names = sorted(voter["node"] for voter in answer.get("voters", ()) if voter["enrolled"])
+        return names, answer.get("spares"), answer.get("is_changing")
+
+    wanted = [voter.name for voter in voters], [spare.name for spare in spares], False
+    wait_for(lambda: listed() == wanted, LIMIT_S, str(wanted), seen=lambda: str(listed()))
+
+
+def wait_until_left(observer, hosts):
+    def left():
+        return {line.split()[0] for line in observer.do("serf members -status left").splitlines()}
+
+    wait_for(lambda: left() == {host.name for host in hosts}, LIMIT_S, "Serf to leave")
+
+
+@both_samples
+@pytest.mark.parametrize(
+    "variables",
+    [
+        pytest.param([PATIENT], id="patient"),
+        pytest.param([], id="defaults", marks=[pytest.mark.release, pytest.mark.alone]),
+    ],
+)
+def test_five_nodes_stop_at_once_beside_three_new_ones(site_of, sample, variables):
+    hosts = site_of(8).hosts
+    old, new = hosts[:5], hosts[5:]
+    at_once(lambda host: sample.start(host, *variables), old)
+    wait_for_voters(old[0], old)
+    old[0].do("polity elect report; polity transfer report --to db2 --reason 'before the refresh'")
+    before = ask(old[0], "who report")
+    at_once(sample.start, new)
+    wait_for_voters(old[0], old, spares=new)
+
+    at_once(sample.stop, old)
+    wait_until_left(new[0], old)
+    wait_for_voters(new[0], new)
+    won = ask(new[0], "elect report")
+    assert (won["holder"], won["term"]) == ("db6", before["term"] + 2)
+    log = new[1].do("polity log report")
+    assert all(word in log for word in ("db1", "db2", "before the refresh")), log
+    assert ask(new[2], "status")["work"]["headline"] == "No service or job is known"
+
+
+@both_samples
+@pytest.mark.release
+@pytest.mark.alone
+def test_a_node_waits_for_its_job_and_then_stops_although_its_vote_cannot_move(site_of, sample):
+    db1, _, db3 = hosts = site_of(3).hosts
+    at_once(lambda host: sample.start(host, f"POLITY_ZONE=zone-{host.name}"), hosts)
+    wait_for_voters(db1, hosts)
+    assert "zone-db3" in db1.do("polity voters")
+    job = "echo started >/run/job; sleep 18; serf members && echo finished >/run/job"
+    db3.do(f"systemd-run -p DefaultDependencies=no polity run backup -- sh -c '{job}'")
+    wait_for(lambda: db3.read("/run/job"), LIMIT_S, "the job to start")
+    sample.stop(db3)
+    assert db3.read("/run/job") == "finished\n"
+    assert "needs a spare" in db3.log()
+    wait_until_left(db1, [db3])
+
+
+@pytest.mark.release
+def test_a_container_gives_up_its_vote_although_its_service_has_no_standby(site_of):
+    *others, db4 = hosts = site_of(4).hosts
+    at_once(Container.start, others)
+    wait_for_voters(others[0], others)
+    Container.start(
+        db4, PATIENT, command="polity run web --wait --take-over -- sh -c 'echo up >/run/web; exec sleep 600'"
+    )
+    wait_for_voters(db4, hosts)
+    wait_for(lambda: db4.read("/run/web"), LIMIT_S, "the service to start")
+    Container.stop(db4)
+    assert "web has no standby" in db4.log()
+    assert ask(others[0], "voters")["population"] == 3
+
+
+@pytest.mark.release
+def test_the_entry_point_stops_serf_and_exits_with_the_status_of_its_command(site_of):
+    (host,) = site_of(1).hosts
+    assert "no Serf configuration" in host.run("docs/samples/polity-entrypoint").stderr
+    host.install("/etc/serf/node.json", json.dumps({"encrypt_key": KEY}))
+    assert host.run("docs/samples/polity-entrypoint sh -c 'exit 42'").returncode == 42
+    assert host.run("serf members").returncode != 0
+
+
+@pytest.mark.release
+def test_an_instance_keeps_its_role_when_the_agent_restarts_or_crashes(site_of):
+    db1, *_ = hosts = site_of(3).hosts
+    at_once(Instance.start, hosts)
+    wait_for_voters(db1, hosts)
+    db1.do("polity elect report; systemctl restart polity; systemctl kill -s KILL polity")
+    wait_for(lambda: db1.property("polity", "NRestarts") == "1", LIMIT_S, "the agent to restart")
+    assert ask(hosts[1], "who report")["holder"] == "db1"
