@@ -34,6 +34,8 @@ from polity_cli.voter.identity import Identity
 
 _REPEAT_S = MEMBERS_CACHE_S
 """The first delay before a check is repeated. An earlier check would see the same members."""
+_REWRITE_ADDRESSES_S = 120.0
+"""How soon the voters' addresses are saved again if that has failed, for example on a full disk."""
 
 
 class MembershipMaintainer:
@@ -86,10 +88,7 @@ class MembershipMaintainer:
         return False
 
     def reconnect_absent_voters(self) -> None:
-        """Reconnect to absent voters whenever Serf's members change.
-
-        This also runs periodically, because the voter list can change too.
-        """
+        """Reconnect to absent voters whenever Serf's members or the voter list change."""
         settings = self._settings
         failures = 0
         while self._wait_until_enabled():
@@ -98,10 +97,10 @@ class MembershipMaintainer:
                     self._client.dialer.serf(self._settings, SERF_LIMIT_S) as serf,
                     closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,
                 ):
-                    while not self._stopping.is_set() and (every_s := self._reconcile_every_s):
+                    while not self._stopping.is_set() and self._reconcile_every_s:
                         self._members_changed.clear()
                         is_waiting = not rejoiner.try_lock() or rejoiner.reconnect_absent()
-                        self._members_changed.wait(RETRY_S if is_waiting else every_s)
+                        self._members_changed.wait(RETRY_S if is_waiting else _REWRITE_ADDRESSES_S)
             except (PolityError, OSError) as error:
                 if not isinstance(error, SerfUnreachable):  # the voter logs that Serf is unreachable
                     failures += 1

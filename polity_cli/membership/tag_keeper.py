@@ -14,17 +14,20 @@ from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.join_window import wait_for_join_window
 from polity_cli.serf.tags import MAX_TAG_BYTES, change_tags, excess_bytes, tags_of
+from polity_cli.system.clock import backoff_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.transport.endpoint import Endpoint, events_tag, tag_name
 from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.transport.spares import zone_tag
 
-_CHECK_EVERY_S = 20.0
-"""The interval between regular checks of the tags.
+_RECHECK_S = 2.0, 300.0
+"""The first and the longest delay before the tags are checked again.
 
-A change of the node's tags normally triggers the check, but two changes between polls can cancel out.
+A change of the node's tags triggers a check, but the member poll can miss a tag that Serf drops right after
+it was set.
 """
+_RETRY_AFTER_ERROR_S = 20.0
 _RETRY_S = 1.0
 _ENDPOINT_TIMEOUT_S = 5.0
 """The direct port opens within a second. If it does not, the voter tag is set without it."""
@@ -54,6 +57,7 @@ class TagKeeper:
         self._endpoint: Endpoint | None = None
         self._knows_endpoint = threading.Event()
         self._refusals = 0
+        self._quiet_checks = 0
         self._wakeup = Wakeup()
 
     def publish(self, endpoint: Endpoint | None) -> None:
@@ -71,6 +75,7 @@ class TagKeeper:
 
     def check_soon(self) -> None:
         """Make `run` check the tags without waiting for its next regular check."""
+        self._quiet_checks = 0
         self._wakeup.wake()
 
     def run(self, stop: Stop) -> None:
@@ -83,14 +88,15 @@ class TagKeeper:
                     while not stop.is_set():
                         self.ensure_tags(serf)
                         failures = 0
-                        self._wakeup.sleep(_CHECK_EVERY_S)
+                        self._quiet_checks += 1
+                        self._wakeup.sleep(backoff_s(self._quiet_checks, *_RECHECK_S))
             except SerfUnreachable:  # the voter logs this
                 self._wakeup.sleep(_RETRY_S)
             except PolityError as error:
                 failures += 1
                 logger.warning("cannot set this node's Serf tags: %s", error, extra=occurrence(failures))
                 self.is_ready.set()
-                self._wakeup.sleep(_CHECK_EVERY_S)
+                self._wakeup.sleep(_RETRY_AFTER_ERROR_S)
 
     def ensure_tags(self, serf: SerfClient) -> None:
         """Make the changes that the node's tags need. Raises SerfError, and BadConfiguration."""
