@@ -14,6 +14,12 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 
 
+class SecondClusterRefused(FoundingRefused):
+    """A bootstrap was refused, because `nodes` belong to a cluster."""
+
+    nodes: tuple[str, ...] = ()
+
+
 def found_or_join(
     session: Session, *, deadline: Deadline, default_rule: QuorumRule | None = None
 ) -> tuple[Electorate, bool]:
@@ -39,13 +45,15 @@ def are_expected_agents_up(members: Collection[Node]) -> bool:
     return 0 < expected_voters(members) <= sum(node.is_live_voter for node in members)
 
 
-def second_cluster_error(existing: ExistingCluster) -> FoundingRefused:
+def second_cluster_error(existing: ExistingCluster) -> SecondClusterRefused:
     """Return the error for a bootstrap that would create a second cluster."""
-    return FoundingRefused(
-        f"no new cluster was bootstrapped, because an existing one is known on {', '.join(existing.nodes)}",
-        hint=f"its voters may only be partitioned; run `polity voters` on {existing.nodes[0]}. If they are "
+    error = SecondClusterRefused(
+        f"a new cluster would be the second, because one is already known on {', '.join(existing.nodes)}",
+        hint=f"the old voters may be partitioned; run `polity voters` on {existing.nodes[0]}. If they are "
         "permanently gone, see `polity voters rescue --help`, or `polity dissolve --help` to start again",
     )
+    error.nodes = existing.nodes
+    return error
 
 
 def _join_existing(session: Session, deadline: Deadline) -> Electorate | None:

@@ -14,9 +14,15 @@ from polity_cli.client.starting_agents import MIN_VOTERS
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import namespace_option
 from polity_cli.errors import LedgerError, NoQuorum, NotFounded, PolityError, SerfUnreachable
-from polity_cli.membership.auto_bootstrap import are_expected_agents_up, found_or_join, second_cluster_error
+from polity_cli.membership.auto_bootstrap import (
+    SecondClusterRefused,
+    are_expected_agents_up,
+    found_or_join,
+    second_cluster_error,
+)
 from polity_cli.membership.founding import expected_voters
 from polity_cli.membership.unused_ledgers import find_unused_ledgers
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
@@ -43,6 +49,8 @@ class Bootstrapper:
         self._reminder: Deadline | None = None
         """None while the node belongs to a cluster."""
         self._turn: Deadline | None = None
+        self._in_old_cluster: tuple[str, ...] = ()
+        """The nodes that have prevented a bootstrap. Endless retries would find them silent one day."""
 
     def on_new_members(self) -> None:
         """Report a change of Serf's members. May be called from any thread."""
@@ -68,7 +76,7 @@ class Bootstrapper:
                 wait_s = backoff_s(failures, *_RETRY_S)
                 if not self._stop.is_set():
                     logger.warning(
-                        "cannot bootstrap the cluster: %s. %s", error, error.hint, extra=occurrence(failures)
+                        "cannot bootstrap the cluster: %s; %s", error, error.hint, extra=occurrence(failures)
                     )
             if self._changed.wait(wait_s):
                 self._stop.wait(MEMBERS_CACHE_S)  # or the next session might still see the old members
@@ -79,14 +87,21 @@ class Bootstrapper:
             if self._reminder is not None:
                 self._warn_about_unused_ledgers(session)
             self._reminder = self._turn = None
+            self._in_old_cluster = ()
             return inf
         self._reminder = self._reminder or Deadline(REMINDER_S)
         members = session.members()
+        if any(node.name in self._in_old_cluster and node.status != MemberStatus.LEFT for node in members):
+            return inf
         if self._may_bootstrap and are_expected_agents_up(members):
             self._turn = self._turn or Deadline(GOSSIP_TICK_S + _TURN_S * _turn_number(session.node, members))
             if left_s := self._turn.left_s():
                 return left_s
-            _bootstrap(session)
+            try:
+                _bootstrap(session)
+            except SecondClusterRefused as refusal:
+                self._in_old_cluster = refusal.nodes
+                raise
             return _TURN_S
         self._turn = None
         if not self._reminder.left_s():
@@ -123,7 +138,7 @@ def _log_next_step(session: Session, members: Sequence[Node]) -> None:
         if session.node not in voters or ask_for_electorate(session, Deadline(DEFAULT_TIMEOUT_S)):
             return
     except NoQuorum as error:
-        logger.warning("this node belongs to no cluster yet: %s. %s", error, error.hint)
+        logger.warning("this node belongs to no cluster yet: %s; %s", error, error.hint)
         return
     needed = max(expected_voters(members), MIN_VOTERS)
     if existing := find_existing_cluster(session, Deadline(DEFAULT_TIMEOUT_S)):

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from polity_cli.client import cluster_choice, existing_cluster, records, stale_nodes
 from polity_cli.client import founding as client_founding
-from polity_cli.membership import auto_bootstrap, founding, quorum_probe
+from polity_cli.membership import auto_bootstrap, bootstrapper, founding, quorum_probe
 from polity_cli.run.running_work import RunningWork
 from tests.checkers.operation import Violation
 from tests.planted_bugs.checks import Finding
@@ -49,6 +49,11 @@ def a_bootstrap_asks_no_non_voter(patch):
 @bug(OtherClusters("F3", simulation.replacements))
 def a_bootstrap_overlooks_a_non_voter_behind_a_firewall(patch):
     patch.setattr(existing_cluster, "_ask_through_serf", lambda *_: None)
+
+
+@bug(OtherClusters("F3", simulation.replacements))
+def an_agent_retries_until_the_non_voter_is_silent(patch):
+    patch.setattr(bootstrapper, "SecondClusterRefused", ())
 
 
 @bug(OtherClusters("F4", simulation.replacements))

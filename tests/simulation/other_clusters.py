@@ -194,7 +194,9 @@ def replacements(fleet, seed):
     fleet.closed_ports = {"n5"} if case == "closed port" else set()
     fleet.permanent = set(NEW) if case == "permanent" else set()
     fleet.expect = fleet.chance.choice([0, 3])
+    fleet.at(fleet.now_s + 40, fleet.down.add, "n5")  # by then, it has answered every agent
     fleet.run_on(NEW, partial(_run_agent, fleet))
+    fleet.revive("n5")
     fleet.run_on(NEW, _elect)
     expected = {OLD_ID} if case == "answers" else set()
     _require(fleet.cluster_ids(NEW) == expected, f"F3: {case}: the new nodes are in {fleet.cluster_ids(NEW)}")
