@@ -50,5 +50,7 @@ main.main()
 
 
 def test_ctrl_c_within_a_destructor_stops_the_command():
-    done = subprocess.run([sys.executable, "-c", _CTRL_C_IN_A_DESTRUCTOR], capture_output=True, text=True)
+    done = subprocess.run(
+        [sys.executable, "-c", _CTRL_C_IN_A_DESTRUCTOR], capture_output=True, text=True, process_group=0
+    )
     assert (done.returncode, done.stderr) == (130, "polity: interrupted\n")

@@ -27,6 +27,7 @@ def running(node: DevNode, *args: str, user: Sequence[str] = ()) -> Iterator[sub
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
+        process_group=0,  # in the foreground of the tests' terminal, SIGINT would change the exit status
     )
     try:
         yield process

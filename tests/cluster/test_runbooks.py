@@ -104,7 +104,7 @@ class Scenario(NamedTuple):
 SCENARIOS = {
     "ctrl-c": Scenario(WORKS, CTRL_C, (ENDS, ENDS)),
     "ctrl-c after reading": Scenario(ASKS + WORKS, CTRL_C, (ENDS, ENDS)),
-    "ctrl-c in an inner script": Scenario(WORKS, CTRL_C, (ENDS, ENDS), typed="dash -c '{shell} runbook; :'"),
+    "ctrl-c in an inner script": Scenario(WORKS, CTRL_C, (ENDS, ENDS), typed="flock outer {shell} runbook"),
     "ctrl-c with status 130": Scenario(f"trap 'exit 130' INT; {LOOPS}", CTRL_C, (ENDS, ENDS)),
     "ctrl-c handled": Scenario(HANDLES, CTRL_C, (ENDS, ENDS), (7, ENDS), "The command handles Ctrl-C"),
     "ctrl-c handled after reading": Scenario(
@@ -167,6 +167,25 @@ def test_ctrl_z_suspends_the_command_only_with_flock(
     if suspends_script:
         runbook.terminal.type("fg\n")
     assert runbook.result() == 0
+
+
+def test_a_pager_shares_the_terminal_with_the_command_only_with_flock(start):
+    pager = " | { read shown; read key </dev/tty; }"
+    step = f"{ASKS} echo text; {WORKS}"
+    runbook = start(LINES["flock"] + pager, step)
+    runbook.finish_step()
+    assert runbook.after("q\n") == 0
+    start(LINES["polity"] + pager, step).terminal.see("Stopped")
+
+
+def test_a_nested_command_can_read_only_if_the_outer_one_has_the_terminal(start):
+    step = f"echo $$ >step.pid; {ASKS}"
+    inner = f"{POLITY} run $role.inner -- sh step"
+    assert start("flock outer flock inner sh step", step).result() == 0
+    assert start(f"{POLITY} run $role -- sh -c 'read first; {inner}'", step).after("yes\n") == 0
+    runbook = start(f"{POLITY} run $role -- {inner}", step)
+    wait_for(lambda: state_of(runbook.wait_for_step()) == "T", TIMEOUT_S, "the command to be suspended")
+    assert runbook.after(CTRL_C) == ENDS
 
 
 @pytest.mark.parametrize("options", ["", "--leave-running"])

@@ -63,6 +63,7 @@ class Place:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
+            process_group=0,  # in the foreground of the tests' terminal, SIGINT would change the exit status
         )
         self._started.append(started)
         return started
