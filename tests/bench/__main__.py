@@ -40,6 +40,7 @@ from tests.bench.fleet import FEWEST_NODES, PARTS, measure_fleet
 from tests.bench.hold import measure_holds
 from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.idle import measure_idle_services
+from tests.bench.idle_agent import measure_idle_agents
 from tests.bench.jobs import measure_jobs
 from tests.bench.links import measure_links
 from tests.bench.load import measure_load
@@ -67,6 +68,7 @@ _BENCHMARKS = {
     "takeover": "failover time of a service, compared with keepalived (needs root)",
     "busy": "unwanted stops on a busy machine (needs root)",
     "idle": "the cost of idle locks, compared with etcd",
+    "idle-agent": "the CPU time of an idle agent, compared with the latest release",
     "loss": "unwanted stops during packet loss (needs root)",
     "queue": "how quickly and fairly a lock passes between commands, compared with etcd",
     "hold": "the same for locks in Python",
@@ -74,7 +76,7 @@ _BENCHMARKS = {
     "links": "slow networks, busy agents and partitions (needs root)",
     "jobs": "many cron jobs that start in the same second",
     "recipes": "failover time of the samples after a power failure (needs root)",
-    "fleet": "a cluster of 100 nodes with five voters, and the README's setup with 12 and 48",
+    "fleet": "a cluster of 100 nodes with five voters, and the README's setup as it grows",
     "swaps": "unwanted stops while voters are replaced",
     "status": "`polity status` with 500 roles",
     "notify": "the delay of notifications",
@@ -138,6 +140,8 @@ def main() -> None:
         )
     elif options.what == "busy":
         measure_busy_machine(report, 30 if options.quick else 600, options.lease, options.only_writer)
+    elif options.what == "idle-agent":
+        measure_idle_agents(report, 40 if options.quick else 300)
     elif options.what == "idle":
         measure_idle_services(report, 25 if options.quick else 100)
     elif options.what == "loss":

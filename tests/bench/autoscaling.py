@@ -4,23 +4,28 @@ import sys
 import time
 from contextlib import closing, contextmanager
 from itertools import pairwise
+from statistics import mean
 from subprocess import DEVNULL
 
 from polity_cli.devcluster import DevCluster
-from polity_cli.devcluster.children import Children
-from tests.bench.nodes import VOTERS, Fleet, await_calm, wait
+from polity_cli.devcluster.children import Children, alive
+from tests.bench.nodes import VOTERS, Fleet, await_calm, processor_s, wait
 from tests.cluster.autoscaling import CRON_LINE, OPTIONS, voters_of, wait_for_agents
 from tests.cluster.commands import NO, OK, ask_all
 
 _SIZES = 12, 48
+_JOIN_EVERY_S = 2
 _SWAP_EVERY_S = 3
 _LOCK_LOOP = 'while :; do polity run lock --wait --lease 3 -- sleep 0.3; echo $? $(date +%s.%N) >>"$0"; done'
 
 
 @contextmanager
-def _group(size):
+def group(size, **options):
     """Yield a cluster that an election has bootstrapped with all its nodes, once it has been trimmed."""
-    with DevCluster(VOTERS, log_level="warn", **OPTIONS) as cluster, closing(Children()) as children:
+    with (
+        DevCluster(VOTERS, log_level="warn", **OPTIONS | options) as cluster,
+        closing(Children()) as children,
+    ):
         for _ in range(size - VOTERS):
             await_calm()
             cluster.add_node()
@@ -37,7 +42,7 @@ def measure_growth(report, rounds):
     """In each round, all nodes run the README's cron line at once for a vacant role."""
     costs = []
     for size in _SIZES:
-        with _group(size) as (nodes, _):
+        with group(size) as (nodes, _):
             time.sleep(80)  # the connections of the bootstrap close after they have been idle for a minute
             before_s = nodes.agents_cpu_s()
             wrong = 0
@@ -54,9 +59,86 @@ def measure_growth(report, rounds):
         report.at_most(f"{what} per node, {_SIZES[1]} nodes to {_SIZES[0]}", large / small, 1.5, "x")
 
 
+def _grow(nodes, size):
+    """Add nodes to a running cluster, as slowly as this machine needs."""
+    while len(nodes.nodes) < size:
+        await_calm()
+        node = nodes.cluster.add_node()
+        wait(lambda node=node: "voting as" in node.voter_log.read_text(), f"{node.name}'s agent")
+        if len(nodes.nodes) % 10 == 0:
+            print(f"    {len(nodes.nodes)} nodes are up", file=sys.stderr)
+    wait(lambda: all(map(voters_of, nodes.nodes)), "all nodes to learn who votes")
+    for node in nodes.nodes[1:] * 2:  # Serf itself repairs lost gossip only once a minute
+        await_calm()
+        node.join([nodes.nodes[0].bind_addr], timeout_s=60)
+    wait_for_agents(nodes.cluster, "[0-9a-f]{8}")
+
+
+def measure_joins(report, size, joins):
+    """Compare the CPU time of the agents with that of their Serf agents while the cluster grows."""
+    with group(VOTERS) as (nodes, _):
+        _grow(nodes, size)
+        time.sleep(10)
+        before_s = {pid: processor_s(pid) for node in nodes.nodes for pid in (node.voter_pid, node.serf_pid)}
+        started_s = time.monotonic()
+        for number in range(1, joins + 1):
+            nodes.cluster.add_node()
+            time.sleep(max(0, started_s + number * _JOIN_EVERY_S - time.monotonic()))
+        wait(lambda: all(map(voters_of, nodes.nodes[size:])), "the new nodes to learn who votes")
+        time.sleep(_JOIN_EVERY_S)  # their last tag change spreads
+        join_ms = {pid: 1000 * (processor_s(pid) - used_s) / joins for pid, used_s in before_s.items()}
+        (spare_ms, serf_ms), (voter_ms, voter_serf_ms) = (
+            (mean(join_ms[node.voter_pid] for node in kind), mean(join_ms[node.serf_pid] for node in kind))
+            for kind in (nodes.nodes[VOTERS:size], nodes.nodes[:VOTERS])
+        )
+    what = f"{size} to {size + joins} nodes: a spare's CPU time, to its Serf's"
+    detail = f"ms per join: {spare_ms:.1f} to {serf_ms:.1f}; on a voter {voter_ms:.1f} to {voter_serf_ms:.1f}"
+    report.at_most(what, spare_ms / serf_ms, 0.75, "x", detail)
+
+
+def measure_scale_out(report, size):
+    """Grow to `size` nodes, and run the README's cron line everywhere before and after its holder dies."""
+    with group(VOTERS) as (nodes, children):
+        started_s = time.monotonic()
+        _grow(nodes, size)
+        print(f"    the growth took {time.monotonic() - started_s:.0f} s", file=sys.stderr)
+        _run_cron_line(report, nodes, children, "vacant role")
+        for holder in _run_cron_line(report, nodes, children, "live holder"):
+            holder.kill()
+            for node in nodes.cluster.running:
+                wait(
+                    lambda node=node, dead=holder.name: node.members()[dead] == "failed",
+                    f"{node.name} to see {holder.name} fail",
+                )
+            _run_cron_line(report, nodes, children, "dead holder")
+            _run_cron_line(report, nodes, children, "new holder")
+
+
+def _run_cron_line(report, nodes, children, state):
+    """Run the cron line on all live nodes at once, and return the winners."""
+    await_calm()
+    argv = [sys.executable, "-m", "polity_cli", *CRON_LINE]
+    started_s = time.monotonic()
+    commands = {
+        node: children.spawn(argv, env=node.env, stdout=DEVNULL, stderr=sys.stderr)
+        for node in nodes.cluster.running
+    }
+    wait(lambda: not any(map(alive, commands.values())), "the elections to end")
+    children.end(*commands.values())
+    winners = [node for node, command in commands.items() if command.returncode == OK]
+    unknown = sum(command.returncode not in (OK, NO) for command in commands.values())
+    what = f"{len(nodes.nodes)} nodes with --vote, {state}"
+    detail = (
+        f"won by {', '.join(node.name for node in winners) or 'nobody'}; {time.monotonic() - started_s:.0f} s"
+    )
+    report.at_most(f"{what}: missing or extra winners", abs(len(winners) - 1), 0, "", detail)
+    report.at_most(f"{what}: neither won nor lost", unknown, 0, "")
+    return winners
+
+
 def measure_swaps(report, swaps, spinners):
     """Every second voter is killed before it is replaced. The control does the same with --dry-run."""
-    with _group(VOTERS + 1) as (nodes, children):
+    with group(VOTERS + 1) as (nodes, children):
         workers = nodes.nodes[:3]
         for node in workers:
             nodes.run(

@@ -9,10 +9,11 @@ import time
 from itertools import accumulate, chain, zip_longest
 from statistics import mean
 
-from tests.bench.autoscaling import measure_growth
+from tests.bench.autoscaling import measure_growth, measure_joins, measure_scale_out
 from tests.bench.nodes import VOTERS, fleet, wait
 
-PARTS = ("cost", "takeover", "cron", "seats", "start", "readme")
+_README_PARTS = ("readme", "joins", "scale-out")
+PARTS = ("cost", "takeover", "cron", "seats", "start", *_README_PARTS)
 FEWEST_NODES = 10
 _SIZES = (FEWEST_NODES, 50, 100)
 _LEASE_S = 3
@@ -31,8 +32,12 @@ def measure_fleet(report, size, parts, is_quick):
     """A count of costs spans one round of the agents' checks, unless it `is_quick`."""
     if "readme" in parts:
         measure_growth(report, 3 if is_quick else 10)
-        if len(parts) == 1:
-            return
+    if "joins" in parts:
+        measure_joins(report, *((FEWEST_NODES, 4) if is_quick else (30, 10)))
+    if "scale-out" in parts:
+        measure_scale_out(report, size)
+    if set(parts) <= set(_README_PARTS):
+        return
     window_s = 5 if is_quick else 20
     with fleet() as nodes:
         for step in [*(step for step in _SIZES if step < size and "cost" in parts), size]:

@@ -142,7 +142,7 @@ class Fleet:
         return usage
 
     def agents_cpu_s(self):
-        return sum(_processor_s(node.voter_pid) for node in self.nodes)
+        return sum(processor_s(node.voter_pid) for node in self.nodes)
 
     def _processes(self, node):
         run = list(family(self.runs[node].pid)) if node in self.runs else []
@@ -152,7 +152,7 @@ class Fleet:
         counters = {node: Counter() for node in self.nodes}
         for node, own in counters.items():
             for kind, pids in self._processes(node).items():
-                own[f"{kind} %"] = 100 * sum(map(_processor_s, pids))
+                own[f"{kind} %"] = 100 * sum(map(processor_s, pids))
                 own["kB written"] += sum(_field(pid, "io", "write_bytes") for pid in pids) / 1000
         return counters
 
@@ -174,7 +174,7 @@ def _ports(node):
         return {member.name: member.tags[tag] for member in voters if tag in member.tags}
 
 
-def _processor_s(pid):
+def processor_s(pid):
     """By the clock of the process, since the ticks in /proc are too coarse for an idle agent."""
     with suppress(OSError):
         return time.clock_gettime(~pid << 3 | 2)  # what clock_getcpuclockid(3) returns
