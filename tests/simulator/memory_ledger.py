@@ -60,6 +60,9 @@ class MemoryLedger(Ledger):
     def roles_beyond_ascii(self):
         return [role for role in self.roles(limit=-1) if not role.isascii()]
 
+    def roles_with_prefix(self, prefix):
+        return {role for role in self._registers if role.startswith(prefix)}
+
     def roles(self, after="", limit=1000):
         found = sorted((role for role in self._registers if role > after), key=str.encode)
         return found if limit < 0 else found[:limit]
