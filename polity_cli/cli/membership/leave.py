@@ -28,7 +28,8 @@ def leave(drain: bool, options: Options) -> int:
 
     The node stops winning elections and is no longer a spare, until its polity agent is started again. It
     releases its elected roles, and gives its vote to a spare. Without a spare, the voter list shrinks; if
-    fewer than three voters would remain, the command waits for a spare until --timeout. Several nodes can
+    fewer than three voters would remain, the command waits for a spare until --timeout. If the minimum
+    quorum is 1, it waits for at most a minute, and then shrinks the list to one voter. Several nodes can
     leave at once.
 
     With --drain, services switch over to their standbys and running jobs and locks may finish, all within
