@@ -34,7 +34,7 @@ def a_new_voter_copies_no_logs(patch):
 
 @bug(ReplacedVoters("H1"))
 def a_leaving_voter_does_not_wait_for_the_copies(patch):
-    patch.setattr(log_copy, "LOG_COPY_S", 0.0)
+    patch.setattr(log_copy, "LOG_COPY_S", 0.01)
 
 
 @bug(ReplacedVoters("H1"))
