@@ -179,8 +179,9 @@ class Client:
             try:
                 yield session
             except PolityError as error:
-                explain_lost_majority(session, error)
-                if holding is None and not session.stop.is_set():  # a holder cannot afford the delay
+                if holding is None:  # a holder cannot afford the delay
+                    explain_lost_majority(session, error)
+                if holding is None and not session.stop.is_set():
                     explain_handler(session, error)
                 raise
             finally:

@@ -3,6 +3,7 @@
 from collections.abc import Collection
 
 from polity_cli.client.session import Session
+from polity_cli.client.sightings import STILL_HEARD, is_quorum_heard
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.serf.member_status import MemberStatus
@@ -39,6 +40,7 @@ def explain_lost_majority(session: Session, error: PolityError) -> None:
     """Extend the hint if too many voters have left, lost their ledgers or been terminated.
 
     A permanent voter that has only failed does not count, because it is probably partitioned or rebooting.
+    This can take half a second.
     """
     electorate = session.records.current
     if not isinstance(error, NoQuorum | OutcomeUnknown) or electorate is None or _RECOVERY in error.hint:
@@ -63,5 +65,7 @@ def explain_lost_majority(session: Session, error: PolityError) -> None:
         return
     causes = ", ".join(f"{entry.node} {cause}" for entry, cause in lost.items())
     advice = f"too many voters are gone ({causes}), so {_RECOVERY} {rescue_advice(session, electorate)}"
+    if is_quorum_heard(session, electorate, session.voters.voter_ids):
+        advice = STILL_HEARD
     # An unknown outcome keeps its warning, because the operation can still take effect if they return.
     error.hint = advice + (". Also, " + error.hint if isinstance(error, OutcomeUnknown) else "")

@@ -11,6 +11,7 @@ from polity_cli.client.queries import NOBODY_ANSWERED
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
+from polity_cli.client.sightings import is_quorum_heard
 from polity_cli.client.stale_nodes import describe_stale, in_other_clusters
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
@@ -139,7 +140,9 @@ def check_electorate(
     elif node in spares:
         yield Finding("enrolment", OK, f"{node} is a spare, and gets a vote when one is needed")
     elif votes and node in answers and answers[node].polity in (NO_POLITY, electorate.polity):
-        yield from _check_is_listed(electorate, node, answers[node].voter, has_quorum, former)
+        ids = {name: page.voter for name, page in answers.items()}
+        is_alive = has_quorum or is_quorum_heard(session, electorate, ids)
+        yield from _check_is_listed(electorate, node, ids[node], is_alive, former)
     silent = sorted(tagged - {*answers, *rolled_back})
     if silent:
         text = f"{', '.join(silent)}: set up as a voter and alive in Serf, but polity does not answer there"

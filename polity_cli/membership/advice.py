@@ -1,5 +1,6 @@
 """Builds the JSON output of `polity voters`, and advice on any problems with the voters."""
 
+from polity_cli.client.sightings import STILL_HEARD
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.membership.voters import VoterList
@@ -77,7 +78,7 @@ def advice_on_voters(voter_list: VoterList) -> str:
         )
     if replaced:
         remedy = "run `polity voters sync` to add the node again"
-        if quorum_margin < 0:
+        if quorum_margin < 0 and not voter_list.is_quorum_heard:
             remedy = f"and too few voters remain for a quorum, {voter_list.rescue_advice}"
         parts.append(
             f"{', '.join(replaced)}: the ledger has been replaced, so its vote does not count. If the "
@@ -93,7 +94,9 @@ def advice_on_voters(voter_list: VoterList) -> str:
         parts.append(
             f"{', '.join(silent)}: alive in Serf, but polity does not answer. Run `polity doctor` there."
         )
-    if gone and quorum_margin <= 0:
+    if gone and voter_list.is_quorum_heard:
+        parts.append(f"{', '.join(gone)}: not reachable from this node, but {STILL_HEARD}.")
+    elif gone and quorum_margin <= 0:
         remedy = voter_list.rescue_advice if quorum_margin < 0 else "use `polity voters remove`"
         parts.append(_advice_on_gone(gone, remedy))
     return " ".join(parts) or advice(voter_list.electorate)

@@ -19,6 +19,7 @@ from polity_cli.errors import SerfError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import questions
+from polity_cli.transport.sightings import CONTACTS
 
 
 def hears_quorum(client: Client, node: str, electorate: Electorate) -> bool:
@@ -28,7 +29,18 @@ def hears_quorum(client: Client, node: str, electorate: Electorate) -> bool:
     if not is_quorum(electorate, pages):
         with suppress(SerfError):
             pages |= _ask_through_serf(client, electorate, pages)
-    return is_quorum(electorate, pages)
+    return is_quorum(electorate, pages) or _is_quorum_with_greetings(send, node, electorate, pages)
+
+
+def _is_quorum_with_greetings(
+    send: SendToAgents, node: str, electorate: Electorate, pages: Mapping[str, Page]
+) -> bool:
+    """Also count voters that have a new address. They cannot be asked, but may be deciding alone."""
+    silent = [entry for entry in electorate.voters if entry.node not in (node, *pages)]
+    request = questions.question(CONTACTS, {"nodes": {entry.node: "" for entry in silent}, "fresh_s": 0.0})
+    answer = questions.decode(dict(send([node], request, Deadline(PROBE_S))).get(node)) or {}
+    heard = {entry.voter for entry in silent if entry.node in answer.get("heard", ())}
+    return electorate.is_quorum(listed_voters_in(electorate, pages) | heard)
 
 
 def _ask_directly(

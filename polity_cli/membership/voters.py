@@ -14,6 +14,7 @@ from polity_cli.client.lost_majority import MANUAL_RESCUE, rescue_advice
 from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
+from polity_cli.client.sightings import is_quorum_heard
 from polity_cli.client.stale_nodes import describe_stale, in_other_clusters
 from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.names import known_as
@@ -75,6 +76,8 @@ class VoterList(NamedTuple):
     """The nodes of another cluster that are ignored (`client/stale_nodes.py`)."""
     zones: Mapping[str, str] = {}
     rescue_advice: str = MANUAL_RESCUE
+    is_quorum_heard: bool = False
+    """Whether too few voters answered, but the agents hear from enough others."""
 
     @property
     def quorum_margin(self) -> int:
@@ -182,7 +185,7 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
     present = tuple(sorted((node, page.voter) for node, page in pages.items()))
     may_fail = min(voter_set.may_fail for voter_set in electorate.voter_sets)
     zones = {node.name: node.zone for node in members if node.zone}
-    return VoterList(
+    result = VoterList(
         electorate,
         old.q,
         len(electorate.voters),
@@ -194,6 +197,10 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
         zones,
         rescue_advice(session, electorate),
     )
+    if result.quorum_margin < 0:
+        answers = dict(present) | dict.fromkeys(stale, b"")
+        return result._replace(is_quorum_heard=is_quorum_heard(session, electorate, answers))
+    return result
 
 
 def plan(change: VoterChange, voter_list: VoterList) -> VoterSetPlan:

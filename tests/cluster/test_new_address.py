@@ -9,6 +9,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.sightings import has_won_within, is_quorum_heard
 from polity_cli.config.settings import Settings
 from polity_cli.devcluster import wait_for
+from polity_cli.membership.quorum_probe import hears_quorum
 from polity_cli.system.clock import Deadline
 from tests.cluster.autoscaling import OPTIONS, TIMEOUT_S, wait_for_agents
 from tests.cluster.commands import NO, ask, ok
@@ -30,7 +31,7 @@ def restart_at_another_port(node):
 def test_the_voters_know_that_a_holder_with_a_new_address_is_alive(cluster):
     # With this profile, Serf ignores the new address for longer than even a loaded machine needs.
     made = cluster(3, **OPTIONS, serf_config={"profile": "wan"})
-    n1, n2, _ = made.nodes
+    n1, n2, n3 = made.nodes
     wait_for_agents(made)
     ok(ask(n1, "elect", "report", "--wait", "--timeout", "60"))
     ok(ask(n1, "voters", "--ready", "--wait", "--timeout", "60"))
@@ -50,3 +51,8 @@ def test_the_voters_know_that_a_holder_with_a_new_address_is_alive(cluster):
     unready = ask(n1, "voters", "--ready")
     assert unready.code == NO
     assert "cannot reach n1" in unready.data["error"]
+
+    restart_at_another_port(n3)
+    with Client(settings) as client:
+        wait_for(partial(hears_quorum, client, "n2", electorate), TIMEOUT_S, "n2 to count the greetings")
+    assert "rescue" not in ask(n2, "voters").data["hint"]

@@ -56,6 +56,7 @@ def all_bugs() -> dict[str, Bug]:
         "holder",
         "other_clusters",
         "take_over",
+        "new_address",
         "log_copies",
         "outside_work",
         "running_work",

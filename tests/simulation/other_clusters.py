@@ -107,6 +107,8 @@ class _Fleet(SessionCluster):
 
     def _send_to_agents(self, *arguments):
         nodes, message, deadline = arguments[-3:]
+        if message.startswith(questions.QUESTION):
+            return
         for node in self._reachable(nodes, deadline):
             yield node, handler.answer(self.ledger(node), message)
 
