@@ -51,6 +51,7 @@ from tests.bench.recipes import measure_recipes
 from tests.bench.soak import measure_long_life
 from tests.bench.start import measure_elect_start
 from tests.bench.status import measure_status
+from tests.bench.swap_time import measure_swap_time
 from tests.bench.takeover import measure_busy_machine, measure_packet_loss, measure_take_overs
 from tests.bench.ticks import moments, wait_for_moment
 from tests.netns.outages import LEASE_S
@@ -78,6 +79,7 @@ _BENCHMARKS = {
     "recipes": "failover time of the samples after a power failure (needs root)",
     "fleet": "a cluster of 100 nodes with five voters, and the README's setup as it grows",
     "swaps": "unwanted stops while voters are replaced",
+    "swap-time": "the duration of a voter swap with 500 roles, compared with the latest release",
     "status": "`polity status` with 500 roles",
     "notify": "the delay of notifications",
     "pacemaker": "resource use and switchover time, compared with Pacemaker (needs root)",
@@ -128,6 +130,8 @@ def main() -> None:
         measure_fleet(report, options.nodes, options.part or PARTS, options.quick)
     elif options.what == "swaps":
         measure_swaps(report, 6 if options.quick else 20, options.spinners or 0)
+    elif options.what == "swap-time":
+        measure_swap_time(report, 3 if options.quick else 7)
     elif options.what == "status":
         measure_status(report, options.nodes, 3 if options.quick else 9)
     elif options.what == "notify":
