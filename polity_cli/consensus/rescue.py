@@ -43,8 +43,9 @@ from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.machine import Codec, Randomness
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.consensus.tenure import ELECTORATE, Tenure, forgetting_claim
+from polity_cli.consensus.tenure import ELECTORATE, Tenure, forgetting_claim, leased_claim
 from polity_cli.consensus.term_floor import cluster_id_with, floor_of
+from polity_cli.consensus.work_locks import is_lock
 
 TERM_JUMP = 1_000_000
 """A role that changes hands every minute needs almost a year for this many terms."""
@@ -125,13 +126,15 @@ def rescue(
     jump: int = TERM_JUMP,
     floor: int = 0,
     polity: bytes | None = None,
+    keeps_failover: bool = False,
     rng: Randomness,
     codec: Codec,
 ) -> Rescue:
     """Return the ledger of a new cluster whose only voter is on `node`.
 
     It contains the roles in `registers` and `also`. Terms below the old cluster's `floor` jump from there.
-    With a `polity` from `successor_id`, the terms of all other roles jump too.
+    With a `polity` from `successor_id`, the terms of all other roles jump too. With `keeps_failover`, leased
+    roles stay leased, so that standbys replace a lost holder. Work locks always wait for an operator.
     """
     voter, random_id, claim, proposer = (rng.id() for _ in range(4))
     electorate = first_record(polity or random_id, [Enrolled(voter, node)], RESCUE_RULE)
@@ -143,9 +146,12 @@ def rescue(
     roles = {role: horizon.applied(None, known, known) for role in also} | {
         role: register for role, register in registers.items() if role != ELECTORATE
     }
-    decided = {
-        role: _decided(role, register, ballot, claim, floor, jump) for role, register in sorted(roles.items())
-    }
+    decided = {}
+    for role, register in sorted(roles.items()):
+        is_leased = keeps_failover and newest(register)[0].is_leased and not is_lock(role)
+        decided[role] = _decided(
+            role, register, ballot, leased_claim(claim) if is_leased else claim, floor, jump
+        )
     # The same register as after a normal bootstrap.
     founded = Register(ballot, ballot, Tenure(electorate.epoch, digest.hex(), claim))
     if polity or known != ZERO:  # the terms of unknown and forgotten roles jump too

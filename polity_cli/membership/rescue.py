@@ -191,6 +191,7 @@ def carry_out(
             jump=jump,
             floor=floor,
             polity=polity,
+            keeps_failover=inheritance is not None,
             rng=rng,
             codec=electorate_codec,
         )

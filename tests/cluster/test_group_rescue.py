@@ -3,6 +3,7 @@
 import os
 import signal
 import time
+from contextlib import ExitStack
 
 import pytest
 
@@ -148,6 +149,30 @@ def test_a_node_follows_only_after_its_job_has_stopped_and_its_lease_is_kept(gro
 
 
 @pytest.mark.release
+def test_standbys_take_over_from_a_lost_holder_and_from_one_that_lost_its_quorum(group, tmp_path):
+    made = group(2)
+    _, n2, _, n4, n5 = made.nodes
+
+    def service(node, role):
+        script = f"echo $$ >{tmp_path}/{role}-{node.name}; exec sleep 600"
+        return running(node, role, "--wait", "--lease", "10", "--", "sh", "-c", script)
+
+    with ExitStack() as services:
+        for node, role in ((n2, "web"), (n5, "api")):
+            services.enter_context(service(node, role))
+            pid_in(tmp_path / f"{role}-{node.name}")
+            services.enter_context(service(n4, role))
+        lose(made, "n1", "n3", "n2")
+        assert " ".join(RESCUE) in str(ask(n4, "status").data)
+        done = ask(n4, *RESCUE)
+        ok(done)
+        assert {"web": "n2"}.items() <= {row["role"]: row["holder"] for row in done.data["roles"]}.items()
+        wait_until_followed(n4, n5)
+        for role in ("web", "api"):
+            wait_for((tmp_path / f"{role}-n4").exists, TIMEOUT_S, f"{role} to start on n4")
+
+
+@pytest.mark.release
 def test_a_voter_is_rescued_without_serf_but_a_spare_is_not(group):
     made = group(2)
     n1, _, _, n4, n5 = made.nodes
@@ -183,7 +208,7 @@ def test_the_ledger_of_an_older_agent_is_used_and_that_node_is_dissolved_by_hand
     n1, _, _, n4, n5 = made.nodes
     n1.kill_voter()
     replace_agent(n1, exported(LATEST, tmp_path))
-    wait_for(lambda: "n1 can be reached" in n4.polity("doctor").stdout, TIMEOUT_S, "the older agent")
+    wait_for(lambda: n1.voter_log.read_text().count("voting as n1") == 2, TIMEOUT_S, "the older agent")
     lose(made, "n2", "n3")
     done = ask(n4, *RESCUE)
     ok(done)

@@ -12,7 +12,9 @@ from polity_cli.consensus import rescue as rules
 from polity_cli.consensus.acceptor import receive
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, PINNED, VACANT, Tenure
+from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, LEASED, PINNED, VACANT, Tenure
+from polity_cli.consensus.term_floor import cluster_id_with, floor_of
+from polity_cli.consensus.work_locks import lock_of
 from polity_cli.wire import electorate_codec
 from tests.simulator.network import Seeded
 from tests.support import strategies as some
@@ -139,3 +141,27 @@ def test_a_rescue_changes_only_the_term_of_a_pin(after):
     registers = {"db": Register(ballot, ballot, pin, ballot, pin)}
     new = rules.rescue(registers, "n1", jump=100, rng=Seeded(1), codec=electorate_codec)
     assert dict(new.registers)["db"].confirmed == pin._replace(term=103)
+
+
+@pytest.mark.parametrize("floor", [2, 7, 4095, 1_000_007, 10**12 + 1])
+def test_a_cluster_id_carries_an_even_floor_just_above_the_requested_one(floor):
+    stored = floor_of(cluster_id_with(floor, b"12345678"))
+    assert floor <= stored <= floor * 1.003 + 1
+    assert stored % 2 == 0
+    assert floor_of(b"12345678") == floor_of(m.NO_POLITY) == 0
+
+
+def test_the_confirmed_winner_of_a_fast_round_outweighs_a_vote_for_the_loser():
+    winner, loser = Tenure(1, "n1", b"winner"), Tenure(1, "n2", b"loser")
+    voted = {"db": Register(Ballot(9, b"p"), ZERO.fast, loser)}
+    told = {"db": Register(ZERO.fast, ZERO.fast, winner, ZERO.fast, winner)}
+    for ledgers in ([voted, told], [told, voted]):
+        assert rules.newest(rules.merged(ledgers)["db"]) == (winner, rules.CONFIRMED)
+
+
+@pytest.mark.parametrize("keeps_failover", [False, True])
+def test_a_role_may_stay_leased_but_its_work_lock_never_does(keeps_failover):
+    held = Register(Ballot(5, b"p"), Ballot(5, b"p"), Tenure(3, "n2", LEASED + b"1234"))
+    registers = {"db": held, lock_of("db"): held}
+    new = rules.rescue(registers, "n1", keeps_failover=keeps_failover, rng=Seeded(1), codec=electorate_codec)
+    assert [role for role, each in new.registers if each.tenure.is_leased] == ["db"] * keeps_failover

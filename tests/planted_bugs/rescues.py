@@ -87,6 +87,11 @@ def a_rescue_ignores_a_quorum_that_another_agent_hears(patch):
     patch.setattr(Census, "has_quorum", has_quorum)
 
 
+@bug(Rescues("C1", rescues.new_addresses))
+def a_rescue_takes_voters_with_new_addresses_for_dead(patch):
+    patch.setattr(Surveyor, "hears_quorum", lambda *_: False)
+
+
 @bug(Rescues("C2", rescues.concurrent))
 def unknown_roles_start_again_after_a_rescue(patch):
     patch.setattr(rescue, "floor_of", lambda polity: 0)
@@ -155,3 +160,8 @@ def a_rescue_forgets_the_old_quorum_rule(patch):
 @bug(Rescues("C6", rescues.returning_voters))
 def the_old_quorum_rule_is_restored_again_and_again(patch):
     patch.setattr(succession, "remaining_steps", lambda steps, voters: steps)
+
+
+@bug(Rescues("C7", rescues.permanent_voter))
+def a_forgotten_voter_counts_as_replaceable(patch):
+    patch.setattr(Census, "permanent_voters", lambda *_: [])

@@ -9,6 +9,7 @@ and repeated much later. Only the agents' reports on their quorum and their work
     C4  a node does not follow if its cluster has a quorum, if it is busy, or if there are two successors
     C5  otherwise all nodes end up in one cluster, with the old quorum rule and without the non-voter's vote
     C6  a rule that the operator sets afterwards stays
+    C7  with a permanent voter on the list, only a voter can be rescued, and no node follows by itself
 """
 
 import random
@@ -35,6 +36,7 @@ from polity_cli.membership.recovery.follower import RescueFollower
 from polity_cli.membership.recovery.survey import Surveyor
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import questions
+from polity_cli.transport.sightings import CONTACTS
 from polity_cli.transport.spares import cluster_label
 from polity_cli.voter import handler, leases
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -54,6 +56,11 @@ _open_new = Ledger.open
 _open_existing = Ledger.open_existing
 
 
+def _empty(ledger, voter):
+    with ledger.transaction(ELECTORATE) as transaction:
+        transaction.reset_to(VoterIdentity(voter, NO_POLITY, 0, b""), b"", {})
+
+
 class _Group(SessionCluster):
     """`cuts` are the pairs of nodes without a direct connection. `old_agents` answer no questions."""
 
@@ -62,6 +69,9 @@ class _Group(SessionCluster):
         super().__init__(7, patch, folder)
         self.chance = chance
         self.cuts, self.old_agents, self.working, self.pinned = set(), set(), set(), set()
+        self.permanent = set()
+        self.moved = []
+        """The nodes that can reach the others, but cannot be reached at their new addresses yet."""
         self.loss = 0.0
         self.before_request = lambda node, step: None
         self.rescuers = []
@@ -86,14 +96,13 @@ class _Group(SessionCluster):
         self._resources.callback(real.close)
         real.close = lambda: None
         real._db.execute("PRAGMA synchronous=OFF")
-        with real.transaction(ELECTORATE) as transaction:
-            transaction.reset_to(VoterIdentity(ledger.me().voter, NO_POLITY, 0, b""), b"", {})
+        _empty(real, ledger.me().voter)
         self._nodes[node].open(real)
 
     def members(self):
         return tuple(
-            node._replace(votes=False)
-            if node.name == NON_VOTER
+            node._replace(votes=node.name in self.permanent)
+            if node.name in (NON_VOTER, *self.permanent)
             else node._replace(auto=cluster_label(self.list_of(node.name)))
             for node in super().members()
         )
@@ -114,7 +123,7 @@ class _Group(SessionCluster):
     def affiliation(self, node):
         me = self.ledger(node).me()
         heard = {self.ledger(other).me().voter for other in self.up if self.reaches(node, other)}
-        has_quorum = self.list_of(node).is_quorum(heard)
+        has_quorum = me.polity != NO_POLITY and self.list_of(node).is_quorum(heard)
         return Affiliation(
             me.polity, me.epoch, node != NON_VOTER, has_quorum, node in self.working, node in self.pinned
         )
@@ -139,6 +148,8 @@ class _Group(SessionCluster):
         if not message.startswith(questions.QUESTION):
             return handler.answer(self.ledger(node), message)  # in short pages
         request = questions.decode(message.removeprefix(questions.QUESTION))
+        if request["topic"] == CONTACTS:
+            return questions.encode({"heard": self.moved})
         if node in self.old_agents or request["topic"] not in (AFFILIATION, RESCUE):
             return None
         if request["topic"] == AFFILIATION:
@@ -148,6 +159,7 @@ class _Group(SessionCluster):
     def _checked_commit(self, commit, path, node, **options):
         self.before_request(node, "commit")
         working = [other for other in self.up if self.affiliation(other).has_quorum]
+        working += self.moved
         rescued = commit(path, node, **options)
         if working:
             raise Violation(f"C1: {node} has rescued the cluster although {working} had a quorum")
@@ -275,9 +287,10 @@ def stalled(group):
 
 
 def overtaken_survey(group):
-    """A rescue commits between another one's survey and its reservations."""
+    """A new instance, which has no voter list, commits between another rescue's survey and reservations."""
     _lose_majority(group)
-    early, late = group.chance.sample(group.up[1:], 2)
+    early, late = group.chance.sample(SPARES[1:], 2)
+    _empty(group.ledger(early), b"newcomer")
     delays = {(early, "commit"): 10, (late, "reserve"): 15}
     group.before_request = lambda *request: current().sleep(delays.pop(request, 0))
     group.finish(group.start(early, group.rescue), group.start(late, group.rescue, 5))
@@ -334,6 +347,13 @@ def healthy(group):
     else:
         group.kill("n5", "n6", NON_VOTER)
     group.do("n4", partial(group.rescue, timeout_s=10))
+
+
+def new_addresses(group):
+    """The voters have returned with new addresses, which Serf does not accept yet."""
+    group.kill(*VOTERS)
+    group.moved = list(VOTERS)
+    group.do("n4", group.rescue)
 
 
 def inheritance(group):
@@ -396,13 +416,28 @@ def two_successors(group):
     group.check_recovers()
 
 
+def permanent_voter(group):
+    """One of the lost voters is permanent, and Serf may have forgotten it."""
+    group.permanent = {"n3"}
+    group.kill("n2", "n3")
+    group.status["n3"] = group.chance.choice(["failed", None])
+    for node in ("n4", "n1"):
+        group.do(node, group.rescue)
+    group.let_agents_check()
+    rescued = [node for node in group.up if group.cluster_of(node) != group.record.polity]
+    if rescued != ["n1"]:
+        raise Violation(f"C7: {rescued} have left the cluster")
+
+
 SEEDS = {
+    permanent_voter: 2,
     concurrent: 8,
     stalled: 10,
     overtaken_survey: 1,
     crashed: 10,
     twice: 3,
     healthy: 4,
+    new_addresses: 1,
     inheritance: 3,
     returning_voters: 2,
     two_successors: 2,

@@ -241,20 +241,15 @@ _LEDGER_OPTIONS = (
 )
 
 
-def with_location(function: Function | None = None, *, needs_agent: bool = True) -> Callable[..., Any]:
-    """Add the options of `Location`, passed as one argument `location`.
-
-    With `needs_agent=False`, the options for the Serf agent are left out.
-    """
-    if function is None:
-        return lambda function: with_location(function, needs_agent=needs_agent)
+def with_location(function: Function) -> Callable[..., Any]:
+    """Add the options of `Location`, passed as one argument `location`."""
 
     @wraps(function)
     def wrapped(**given: Any) -> Any:
         location = _pop_location(given)
         return function(location=location, **given)
 
-    return add_options(wrapped, *(_SERF_OPTIONS if needs_agent else ()), *_LEDGER_OPTIONS)
+    return add_options(wrapped, *_SERF_OPTIONS, *_LEDGER_OPTIONS)
 
 
 def with_options(

@@ -216,7 +216,7 @@ def _consequences(inheritance: Inheritance) -> str:
         f"Decisions that are not in the ledgers of {', '.join(inheritance.sources)} are lost: a role may "
         "have another holder, a job may repeat its last slot, and a pause, drain or pin may be gone. Check "
         f"`polity roles`. All other roles continue above term {floor_of(inheritance.polity)}.",
-        "The other nodes join by themselves; to wait for that, run `polity voters --ready --wait`.",
+        "The other nodes join by themselves; check that with `polity voters`.",
     ]
     if inheritance.leased_s:
         parts.append(f"Jobs and services wait at least {inheritance.leased_s} s for old leases to expire.")

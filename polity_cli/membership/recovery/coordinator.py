@@ -5,6 +5,7 @@ from contextlib import suppress
 from math import ceil
 
 from polity_cli.client.remote_ledgers import LedgerExtract
+from polity_cli.client.sightings import STILL_HEARD
 from polity_cli.consensus import rescue as ledger_rules
 from polity_cli.consensus import succession as rules
 from polity_cli.consensus.electorate import Electorate
@@ -105,6 +106,8 @@ class RescueCoordinator:
                 "survivors, because its Serf agent does not answer",
                 hint=f"start Serf and `polity agent` on {self._node}, {_AGAIN}",
             )
+        if self._surveyor.hears_quorum(census, old):
+            raise Unfit("nothing was changed: the voters are not lost", hint=STILL_HEARD)
         if awaited := rules.awaited_nodes(census):
             raise _NotYet(
                 f"there may still be a quorum: Serf shows {', '.join(awaited)} as alive, but polity does not "

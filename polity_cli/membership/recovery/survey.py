@@ -16,6 +16,7 @@ from polity_cli.client.remote_ledgers import (
     read_ledger,
 )
 from polity_cli.client.session import Session
+from polity_cli.client.sightings import is_quorum_heard
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.succession import Census, RescueNotes, Survivor
 from polity_cli.membership.recovery.notes import NoteStore
@@ -110,6 +111,11 @@ class Surveyor:
         others = identify_directly(self._session, set(nodes) - {self.node}) if self._session else {}
         with self.store.open_ledger() as ledger, ledger.snapshot():
             return {self.node: Survivor(ledger.me().voter, entered_record(ledger))} | others
+
+    def hears_quorum(self, census: Census, electorate: Electorate) -> bool:
+        """Return whether there is a quorum with the voters that Serf ignores after an address change."""
+        answers = {node: survivor.voter for node, survivor in census.survivors.items()}
+        return self._session is not None and is_quorum_heard(self._session, electorate, answers)
 
     def extract(self, node: str, electorate: Electorate) -> LedgerExtract | None:
         """Read a survivor's ledger. Returns None if it is silent, or no longer uses this voter list."""
