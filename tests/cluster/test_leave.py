@@ -40,7 +40,7 @@ def test_one_command_moves_the_vote_and_the_service_and_waits_for_the_job(nodes,
 
         work.stand_by(n2, "web")
         job = work.job(n1, "backup", "--slot", line_of(1))
-        assert ask(n1, "leave", "--drain", "--timeout", "1").data["outcome"] == "waiting_for_jobs"
+        assert ask(n1, "leave", "--drain", "--timeout", "1").data["waits_for_jobs"]
         wait_for_voters(n2, "n2 n3 n4")
         status = work_of(n1)
         assert ([node["name"] for node in status["leaving"]], status["drained"]) == (["n1"], [])

@@ -442,16 +442,12 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("warnings", "[text]", "problems that prevent `polity agent` from sending notifications"),
     ),
     "leave": (
-        Key(
-            "outcome",
-            "left|waiting_for_jobs",
-            "`waiting_for_jobs`: `--drain` ended while a job or lock was running",
-        ),
-        Key("node", "text", "the node that is leaving"),
+        Key("outcome", "left"),
+        Key("node", "text", "the node that has left"),
         Key("released", "[text]", "the elected roles that it released"),
         Key("moved", "[text]", "the services that `--drain` moved"),
         Key("warnings", "[text]", "results of `--drain` that could not be verified"),
-        Key("was_voter", "yes/no", "whether it had a vote"),
+        Key("was_voter", "yes/no", "whether it gave up a vote"),
         _SECONDS,
     ),
     "undrain": (
@@ -892,6 +888,7 @@ print one object per change. `polity run` writes its object to the file that you
 - Every command's object has a `command` key with the name of the command, or null if none was given.
 - If the exit code is not 0, the object also has `error` (what happened), `hint` (what to do) and `exit_code`.
   If the command failed before it had a result, the only other key is `outcome`, with the value `error`.
+  `polity leave --drain` adds `"waits_for_jobs": true` if a job or lock is still running.
 - Cluster and voter IDs are hexadecimal. Times are in UTC, for example `2026-01-31T12:00:00Z`.
 - Explanations, such as `reason`, `error` and `hint`, may be empty.
 - Unless stated otherwise, null means that the value is unknown or does not apply.

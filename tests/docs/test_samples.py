@@ -42,7 +42,7 @@ def _commands(name: str) -> list[str]:
         for line in lines
         if re.search(r"(^|[\s=/])polity (run|agent|found|voters|watch)", line)
     ]
-    return [re.sub(r"\{\{.*?\}\}|\"\$\w+\"", "3", line) for line in found]
+    return [re.sub(r"\{\{.*?\}\}|\"\$\w+\"|\$\{.*?\}", "3", line.removesuffix(" &")) for line in found]
 
 
 @pytest.mark.parametrize("name", [name for name in _FILES if _commands(name)])
@@ -99,7 +99,7 @@ def test_cron_and_timer_schedules_match_the_schedule_passed_to_polity() -> None:
 
 def test_sample_files_have_the_right_modes_and_names_for_installation() -> None:
     executable = [name for name in _FILES if Path(SAMPLES / name).stat().st_mode & 0o100]
-    assert executable == ["serf/on-deploy"]
+    assert executable == ["polity-entrypoint", "serf/on-deploy"]
     assert [name for name in _FILES if "." in Path(name).name and name.startswith("cron")] == [
         "cron.d-backup"
     ]

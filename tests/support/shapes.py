@@ -15,7 +15,8 @@ def mismatches(answer: object) -> list[str]:
     if not isinstance(answer, dict) or "command" not in answer:
         return ["no object with a command"]
     if answer.get("outcome") == "error":
-        return list(_check({k: v for k, v in answer.items() if k != "command"}, FAILURE, "", {}))
+        extra = {"waits_for_jobs": Key("waits_for_jobs", "yes/no")} if answer["command"] == "leave" else {}
+        return list(_check({k: v for k, v in answer.items() if k != "command"}, FAILURE, "", extra))
     command = answer["command"]
     if command not in COMMANDS:
         return [f"no shape for the command {command!r}"]

@@ -42,18 +42,17 @@ def leave(drain: bool, options: Options) -> int:
     """
     with open_invocation("leave", options) as invocation:
         retirement = NodeRetirement(invocation.settings, invocation.deadline, drain=drain)
-        failure = None
         try:
             retirement.run(invocation.retry_loop())
         except PolityError as error:
             if not (drain and retirement.has_jobs):
                 raise
-            failure = error
+            return invocation.report(Answer({"outcome": "error", "waits_for_jobs": True}, error=error))
         evacuation = retirement.evacuation
         moved = evacuation.moved if evacuation else []
         warnings = evacuation.doubts if evacuation else []
         data = {
-            "outcome": "waiting_for_jobs" if failure else "left",
+            "outcome": "left",
             "node": retirement.node,
             "released": retirement.released,
             "moved": moved,
@@ -61,8 +60,6 @@ def leave(drain: bool, options: Options) -> int:
             "was_voter": retirement.was_voter,
             "seconds": invocation.seconds(),
         }
-        if failure:
-            return invocation.report(Answer(data, error=failure))
         lines = [f"released {role}" for role in retirement.released]
         lines += [f"moved {role}" for role in moved]
         lines.append(f"{retirement.node} has no roles and no vote, and can be terminated")
