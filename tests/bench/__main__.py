@@ -37,7 +37,7 @@ from tests.bench.etcd import measure_beside_etcd, three_voters
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
 from tests.bench.fleet import FEWEST_NODES, PARTS, measure_fleet
-from tests.bench.hold import measure_holds
+from tests.bench.hold import measure_holds, measure_waiting_tasks
 from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.idle import measure_idle_services
 from tests.bench.idle_agent import measure_idle_agents
@@ -73,6 +73,7 @@ _BENCHMARKS = {
     "loss": "unwanted stops during packet loss (needs root)",
     "queue": "how quickly and fairly a lock passes between commands, compared with etcd",
     "hold": "the same for locks in Python",
+    "tasks": "1,000 asyncio tasks that wait for one lock, compared with 100",
     "load": "throughput with 1 to 64 clients, compared with etcd",
     "links": "slow networks, busy agents and partitions (needs root)",
     "jobs": "many cron jobs that start in the same second",
@@ -154,6 +155,8 @@ def main() -> None:
         measure_queue(report, 6 if options.quick else 30)
     elif options.what == "hold":
         measure_holds(report, *((3, 8) if options.quick else (15, 20)))
+    elif options.what == "tasks":
+        measure_waiting_tasks(report, 1 if options.quick else 3)
     elif options.what == "load":
         measure_load(report, 3 if options.quick else 8)
     elif options.what == "links":
