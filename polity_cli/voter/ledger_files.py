@@ -10,10 +10,9 @@ import sqlite3
 from contextlib import closing
 from urllib.parse import unquote
 
-from polity_cli.config.paths import escaped, file_of
+from polity_cli.config.paths import escaped
 from polity_cli.errors import Unfit
 from polity_cli.system.disks import is_on_network
-from polity_cli.transport.direct import is_served
 from polity_cli.voter.identity import Identity
 from polity_cli.voter.schema import FAULTS, ledger_error, ledger_path
 
@@ -44,7 +43,7 @@ def check_not_remote(state_dir: str, namespace: str, node: str) -> None:
 
     Call this before opening a ledger whose node name does not come from the local Serf agent.
     """
-    if not is_on_network(state_dir) or is_served(file_of(state_dir, namespace, node, "socket")):
+    if not is_on_network(state_dir):
         return
     is_own = Identity(state_dir, namespace, node).is_this_machine()
     if is_own or (is_own is None and len(ledgers_in(state_dir, namespace)) <= 1):
@@ -52,7 +51,7 @@ def check_not_remote(state_dir: str, namespace: str, node: str) -> None:
     raise Unfit(
         f"cannot open the ledger of {node}: it is on a network file system, and another machine may be "
         "using it",
-        hint=f"run this command on {node}. If that machine is permanently lost, move the files "
+        hint=f"run this command on {node}. Otherwise make sure that {node} is stopped, move the files "
         f"{ledger_path(state_dir, namespace, node)}* to a local disk, and pass that directory as --state-dir",
     )
 

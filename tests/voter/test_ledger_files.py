@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from polity_cli.cli.membership.rescue import _choose_ledger
 from polity_cli.config.settings import Settings
 from polity_cli.doctor.node import check_state_dir, former_names
 from polity_cli.errors import Unfit
@@ -79,3 +80,13 @@ def test_a_rescue_opens_a_ledger_on_nfs_only_on_its_own_machine(mount, tmp_path,
     assert files_of(state_dir, "web2") == before
     monkeypatch.setattr(identity, "_host", lambda: "second")
     assert find_ledger(state_dir, "polity", named)[0] == "web2"
+
+
+def test_among_ledgers_on_nfs_a_rescue_takes_that_of_the_local_serf_node(mount, cluster, tmp_path):
+    (node,) = cluster(1, voters="none").nodes
+    settings = Settings(node.rpc_addr, None, mount("nfs"), "polity", None)
+    for name in ("n1", "web2"):
+        add_remote_ledger(settings.state_dir, name, tmp_path)
+    assert _choose_ledger(settings, None)[0] == "n1"
+    with pytest.raises(Unfit, match="another machine may be using it"):
+        _choose_ledger(settings, "web2")

@@ -10,8 +10,10 @@ from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
 from polity_cli.cli.common.terminal import printable, say
 from polity_cli.client.broadcast import SystemRandomness
-from polity_cli.client.local import voter_nodes
+from polity_cli.client.connect import connect_to_serf
+from polity_cli.client.local import node_name, voter_nodes
 from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.rescue import TERM_JUMP
 from polity_cli.consensus.term_floor import floor_of
@@ -23,6 +25,8 @@ from polity_cli.membership.recovery.notes import NoteStore
 from polity_cli.membership.recovery.survey import Surveyor
 from polity_cli.membership.rescue import Inheritance, LatestTenure, LedgerContent, Rescued
 from polity_cli.system.clock import Deadline
+from polity_cli.system.disks import is_on_network
+from polity_cli.voter.ledger import ledger_path
 
 _CONFIRM_FLAG = "--i-know-that-decisions-may-be-lost"
 
@@ -101,7 +105,7 @@ def rescue(
         if show and confirmed:
             raise BadInput(f"--show and {_CONFIRM_FLAG} cannot be used together", hint="use --show first")
         settings = location.settings()
-        name, path = rescuing.find_ledger(settings.state_dir, settings.namespace, node)
+        name, path = _choose_ledger(settings, node)
         if show:
             return invocation.report(_show(rescuing.show(path, name)))
         rescuing.check_exists(path, name)
@@ -123,6 +127,16 @@ def rescue(
             on_wait=lambda reason: say(f"polity: waiting: {reason}"),
         )
         return invocation.report(_rescue_answer(coordinator.run(Deadline(TIMEOUT_S))))
+
+
+def _choose_ledger(settings: Settings, node: str | None) -> tuple[str, str]:
+    """Return the node name and the path. In a directory that machines share, Serf knows which is ours."""
+    if is_on_network(settings.state_dir):
+        with suppress(SerfError), connect_to_serf(settings) as serf:
+            own = node_name(serf)
+            if node in (None, own):
+                return own, ledger_path(settings.state_dir, settings.namespace, own)
+    return rescuing.find_ledger(settings.state_dir, settings.namespace, node)
 
 
 def _others(path: str, node: str) -> str:
