@@ -397,17 +397,19 @@ def _is_unused(stat: os.stat_result) -> bool:
 
 def paths(state_dir: str, namespace: str, node: str) -> list[str]:
     """Return the files of the roles that are in use on this node."""
-    prefix = file_of(state_dir, namespace, node, "")
     suffix = ".run"
     try:
-        files = [os.path.join(state_dir, name) for name in sorted(os.listdir(state_dir))]
+        files = sorted(
+            os.path.join(state_dir, name) for name in os.listdir(state_dir) if name.endswith(suffix)
+        )
     except OSError:
         return []
+    if not files:  # the usual case for the agent, which looks every second
+        return []
+    prefix = file_of(state_dir, namespace, node, "")
     # Check the length as well, because the name of another node may start with this node's name.
     length = len(prefix) + _ROLE_HASH_LENGTH + len(suffix)
-    return [
-        file for file in files if file.startswith(prefix) and file.endswith(suffix) and len(file) == length
-    ]
+    return [file for file in files if file.startswith(prefix) and len(file) == length]
 
 
 def is_left_behind(path: str) -> bool:
