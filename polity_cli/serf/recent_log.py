@@ -21,10 +21,12 @@ class RecentLog:
         self._serf = serf
         self._pause_s = pause_s
         self._lines: list[str] = []
+        self._previous: list[str] = []
 
     def read(self) -> list[str]:
         """Return the lines that the previous call did not find. Raises SerfError."""
-        seen = Counter(self._lines)
+        self._previous = self._lines
+        seen = Counter(self._previous)
         with _one_at_a_time:
             self._lines = self._serf.recent_log(pause_s=self._pause_s)
         new = []
@@ -39,6 +41,9 @@ class RecentLog:
         if len(self._lines) < BUFFERED_LOG_LINES:
             return True
         first, last = timestamp(self._lines[0]), timestamp(self._lines[-1])
+        # An overlap is proof even if the clock was set back. Within one second, however, lines can repeat.
+        if self._lines[0] in self._previous and first != timestamp(self._previous[-1]):
+            return True
         return first is not None and last is not None and (last - first).total_seconds() - 1 >= seconds
 
 

@@ -43,16 +43,20 @@ def check_not_remote(state_dir: str, namespace: str, node: str) -> None:
 
     Call this before opening a ledger whose node name does not come from the local Serf agent.
     """
-    if not is_on_network(state_dir):
-        return
     is_own = Identity(state_dir, namespace, node).is_this_machine()
-    if is_own or (is_own is None and len(ledgers_in(state_dir, namespace)) <= 1):
+    is_shared = len(ledgers_in(state_dir, namespace)) > 1
+    if is_on_network(state_dir):
+        is_remote = is_shared if is_own is None else not is_own
+    else:  # this machine may be the file server; SQLite removes the -shm file when it closes a ledger
+        is_open = os.path.exists(f"{ledger_path(state_dir, namespace, node)}-shm")
+        is_remote = is_shared and is_open and is_own is False
+    if not is_remote:
         return
     raise Unfit(
-        f"cannot open the ledger of {node}: it is on a network file system, and another machine may be "
+        f"cannot open the ledger of {node}: the state directory is shared, and another machine may be "
         "using it",
         hint=f"run this command on {node}. Otherwise make sure that {node} is stopped, move the files "
-        f"{ledger_path(state_dir, namespace, node)}* to a local disk, and pass that directory as --state-dir",
+        f"{ledger_path(state_dir, namespace, node)}* to a new local directory, and pass that as --state-dir",
     )
 
 

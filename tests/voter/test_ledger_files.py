@@ -67,9 +67,11 @@ def test_a_local_file_system_is_not_on_the_network(mount, kind):
     assert not disks.is_on_network(mount(kind))
 
 
-@pytest.mark.parametrize("named", [None, "web2"])
-def test_a_rescue_opens_a_ledger_on_nfs_only_on_its_own_machine(mount, tmp_path, monkeypatch, named):
-    state_dir = mount("nfs")
+@pytest.mark.parametrize(("kind", "named"), [("nfs", None), ("nfs", "web2"), ("ext4", "web2")])
+def test_a_rescue_opens_a_shared_ledger_only_on_its_own_machine(mount, tmp_path, monkeypatch, kind, named):
+    state_dir = mount(kind)
+    if named:
+        add_remote_ledger(state_dir, "web1", tmp_path)
     add_remote_ledger(state_dir, "web2", tmp_path)
     before = files_of(state_dir, "web2")
     monkeypatch.setattr(identity, "_host", lambda: "second")
