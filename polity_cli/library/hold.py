@@ -359,7 +359,7 @@ class Hold:
 
     def _begin(self, task: "asyncio.Task[object] | None") -> None:
         self._thread, self._task, self._pid = threading.current_thread(), task, os.getpid()
-        self._wait_list.waiters.append(self)
+        self._wait_list.add(self)
         if self._frontend.stop.is_set():
             self._fail_if_queued(self._aborted_error())
         self._start_front()
@@ -380,12 +380,16 @@ class Hold:
                 hold._has_thread = True
 
     def _fail_if_queued(self, error: BaseException) -> None:
-        if self._acquire_once.acquire(blocking=False):
-            self._error = error
+        """Decide a hold that has not begun to acquire. An interrupted call is completed by the next."""
+        if not self._start_decision.setdefault("acquires", False):
+            self._error = self._error or error
             self._decided.set()
 
     def _acquire_in_background(self) -> None:
         if not self._acquire_once.acquire(blocking=False):
+            return
+        if not self._start_decision.setdefault("acquires", True):
+            self._decided.set()
             return
         _open_holds.add(self)
         try:
@@ -486,8 +490,7 @@ class Hold:
         if not self._end_once.acquire(blocking=False):
             return
         try:
-            if self._acquire_once.acquire(blocking=False):
-                self._decided.set()
+            self._fail_if_queued(self._aborted_error())
             self._decided.wait()
             self._wait_list.discard(self)
             self._start_front()

@@ -29,6 +29,11 @@ class WaitList(Generic[W]):
     def front(self) -> list[W]:
         return self.waiters[: self._seats]
 
+    def add(self, waiter: W) -> None:
+        if not self.waiters:
+            self.last_cause = None  # it may be hours old
+        self.waiters.append(waiter)
+
     def discard(self, waiter: W) -> None:
         with suppress(ValueError):
             self.waiters.remove(waiter)

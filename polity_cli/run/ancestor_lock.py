@@ -5,6 +5,7 @@ to the whole cluster.
 """
 
 import os
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -22,6 +23,11 @@ from polity_cli.system.clock import Deadline
 GRACE_S = 20.0
 """How long an ancestor may keep the lock. A script may start its successor with `&`, and then exit."""
 _ADVICE = "locks are not re-entrant: remove the inner lock or give it another name. To wait anyway, "
+_FORKED_WITHOUT_EXEC = 0x40
+"""The kernel's flag PF_FORKNOEXEC."""
+
+_deadlocked_terms: dict[str, list[int]] = {}
+"""By role, the terms for which this process has waited in vain. Its other waiters get no new grace period."""
 
 
 class AncestorCheck:
@@ -38,11 +44,12 @@ class AncestorCheck:
         terms = [seat.last_held.term for seat in seats]
         if terms != self._terms or any(seat.is_open for seat in seats):
             self._terms, self._due = terms, Deadline(GRACE_S)
-        if self._due.left_s():
+        if self._due.left_s() and _deadlocked_terms.get(job.role) != terms:
             return None
         self._due = Deadline(inf)  # a process gets no new ancestors
         for seat in seats:
             if seat.is_held_by(session.node) and (pid := _holding_ancestor(session, job, seat.role)):
+                _deadlocked_terms[job.role] = terms
                 return Busy(
                     f"{seat.role} is held by process {pid}, an ancestor of this process, so waiting for it "
                     "could deadlock",
@@ -63,11 +70,18 @@ def _holding_ancestor(session: Session, job: Job, role: str) -> int | None:
         for pid in _ancestors_in_session():
             if has_lock(pid, is_block=False) and _passes_through_command(lineage):
                 return pid
-            # A Python program's workers compete with their parent as equals, so they may wait for its block.
-            if has_lock(pid, is_block=True) and not job.is_block:
+            if has_lock(pid, is_block=True) and not _is_python_worker(job):
                 return pid
             lineage.append(pid)
     return None
+
+
+def _is_python_worker(job: Job) -> bool:
+    """Return whether this is a standby or a worker process, which competes with its parent as an equal."""
+    multiprocessing = sys.modules.get("multiprocessing")
+    is_spawned = multiprocessing is not None and multiprocessing.parent_process() is not None
+    is_forked = bool(_stat_field(os.getpid(), 9) & _FORKED_WITHOUT_EXEC)
+    return job.is_block and (job.is_service or is_spawned or is_forked)
 
 
 def _passes_through_command(lineage: Sequence[int]) -> bool:
@@ -83,5 +97,10 @@ def _ancestors_in_session() -> Iterator[int]:
     pid = os.getppid()
     while pid and os.getsid(pid) == os.getsid(0):
         yield pid
-        with open(f"/proc/{pid}/stat", "rb") as file:
-            pid = int(file.read().rpartition(b")")[2].split()[1])
+        pid = _stat_field(pid, 4)
+
+
+def _stat_field(pid: int, number: int) -> int:
+    """Return a field of /proc/PID/stat, numbered as in proc(5): 4 is the parent, and 9 has the flags."""
+    with open(f"/proc/{pid}/stat", "rb") as file:
+        return int(file.read().rpartition(b")")[2].split()[number - 3])

@@ -70,6 +70,8 @@ def test_an_unsupported_guessed_command_points_to_the_right_one(typed, suggested
         ("run -n 3 db dump", "db --max 3 --wait -- dump"),
         ("lock db dump --all", "db --wait -- dump --all"),
         ("lock -n db dump", "db -- dump"),
+        ("lock --wait 10 db dump", "db --wait-for 10 -- dump"),
+        ("lock --timeout=10 db dump", "db --wait-for 10 -- dump"),
         ("lock -w 0 db dump", "db -- dump"),
         ("lock -n=3 -timeout=1m -child-exit-code db 'a; b'", "db --max 3 --wait-for 1m -- sh -c 'a; b'"),
         ("--namespace b lock 'a && polity x' dump", "'a && polity x' --namespace b --wait -- dump"),

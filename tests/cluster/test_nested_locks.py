@@ -18,6 +18,8 @@ MAIN = "from polity_cli.cli.main import main; main()"
 ACQUIRE = "from polity_cli import Polity; Polity().hold(sys.argv[1]).acquire().release()"
 RUN = shlex.join([sys.executable, "-c", PREAMBLE + MAIN, "run"]) + ' "$0"'
 HOLD = shlex.join([sys.executable, "-c", PREAMBLE + ACQUIRE]) + ' "$0"'
+FORK = "import os; os.fork() and sys.exit(bool(os.wait()[1])); "
+WORKER = shlex.join([sys.executable, "-c", PREAMBLE + FORK + ACQUIRE]) + ' "$0"'
 UNTIL_QUEUED = """until polity who "$0" --json | grep -q '"waiting": .[^]]'; do sleep 0.2; done"""
 REASON = "an ancestor of this process"
 
@@ -66,8 +68,15 @@ def test_below_a_python_hold_a_command_fails_but_a_worker_waits(nodes, polities,
         return subprocess.Popen(["sh", "-c", script, role], env=nodes["n1"].env, stderr=subprocess.PIPE)
 
     with polities[0].hold(role):
-        assert REASON in start(f"{RUN} --wait -- true").communicate(timeout=100)[1].decode()
-        worker = start(HOLD)
+        for script in (f"{RUN} --wait -- true", HOLD):
+            assert REASON in start(script).communicate(timeout=100)[1].decode()
+        worker = start(WORKER)
         start(f"{UNTIL_QUEUED}; sleep 2").communicate(timeout=100)
     errors = worker.communicate(timeout=100)[1]
     assert worker.returncode == 0, errors
+
+
+def test_the_waiters_of_one_process_share_one_grace_period(nodes, role):
+    again = f"\ntry: {ACQUIRE}\nexcept Exception: ancestor_lock.GRACE_S = 600; {ACQUIRE}"
+    done = under_lock(nodes, role, shlex.join([sys.executable, "-c", PREAMBLE + again, role]))
+    assert done.stderr.count(REASON) == 2, done.stderr

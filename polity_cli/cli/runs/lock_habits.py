@@ -72,6 +72,9 @@ class _LockTranslation:
         name, has_value, value = word.partition("=")
         if has_value:
             self._words.appendleft(value)
+        is_timed_wait = name == "--wait" and re.fullmatch(r"[\d.]+", self._words[0])
+        if is_timed_wait or (name == "--timeout" and self._waits):  # flock's long forms
+            name = "-w"
         if word == "--":
             self._has_seen_separator = True
         elif name in _SHELL:
