@@ -41,6 +41,7 @@ class LogCopier:
 
     def run(self) -> None:
         failures = 0
+        self.check_soon()  # the agent may have stopped during a copy
         while not self._stop.is_set():
             self._is_due.wait(backoff_s(failures, *_RETRY_S) if failures else None)
             self._is_due.clear()

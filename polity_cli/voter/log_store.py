@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.consensus import log_copy
+from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import MAX_TERM
@@ -42,7 +43,7 @@ class LogStore:
 
     def page(self, after: str) -> LogPage:
         """Return the logs of the next roles after a name."""
-        is_complete = self.pending() is None
+        is_complete = self._is_complete()
         logs: dict[str, list[HistoryEntry]] = {}
         count = 0
         while count < PAGE_ENTRIES:
@@ -64,8 +65,7 @@ class LogStore:
         copied_epoch = self._copied_epoch(me.polity, me.voter)
         if electorate.goal.node_of(me.voter) is None or copied_epoch >= me.epoch:
             return None
-        stored = map(electorate_codec.decode_record, self._ledger.all_records())
-        lists = [record for record in stored if record.polity == me.polity and record.epoch <= me.epoch]
+        lists = self._voter_lists(me)
         gap = log_copy.last_gap([electorate, *lists], me.voter)
         if gap <= copied_epoch:
             return None
@@ -82,6 +82,16 @@ class LogStore:
         with suppress(OSError), open(self._path, encoding="ascii", errors="replace") as file:
             return file.read()
         return ""
+
+    def _is_complete(self) -> bool:
+        """Return whether this node is or was a voter, and has made every copy that it needed as one."""
+        me = self._ledger.me()
+        lists = [record for record in self._voter_lists(me) if record.goal.node_of(me.voter)]
+        return bool(lists) and log_copy.last_gap(lists, me.voter) <= self._copied_epoch(me.polity, me.voter)
+
+    def _voter_lists(self, me: VoterIdentity) -> list[Electorate]:
+        stored = map(electorate_codec.decode_record, self._ledger.all_records())
+        return [record for record in stored if record.polity == me.polity and record.epoch <= me.epoch]
 
     def _copied_epoch(self, polity: bytes, voter: bytes) -> int:
         owner, _, epoch = self.last_copy().strip().rpartition(" ")

@@ -15,7 +15,7 @@ LOGS_COPIED = "logs copied"
 
 
 class LogPage(NamedTuple):
-    """The logs of some consecutive roles. `is_complete` is False if their sender is still copying."""
+    """The logs of some consecutive roles. `is_complete` is False if their sender lacks its own copy."""
 
     logs: Mapping[str, Sequence[HistoryEntry]]
     more: bool

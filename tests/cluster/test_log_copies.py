@@ -60,6 +60,12 @@ def test_a_new_voter_copies_the_log_from_the_last_release(cluster, tmp_path):
     new = made.add_node()
     wait_for(lambda: reasons(log_of(new, "--cached")) == reasons(expected), TIMEOUT_S, "the copy")
 
+    (marker,) = wait_for(lambda: list(new.state_dir.glob("*.logs-copied")), TIMEOUT_S, "the end of the copy")
+    new.kill_voter()
+    marker.unlink()
+    new.start_voter()
+    wait_for(marker.exists, TIMEOUT_S, "the restarted agent to resume the copy")
+
 
 @pytest.mark.release
 def test_a_new_hook_copies_the_log_when_it_checks_the_voter_list(cluster):
