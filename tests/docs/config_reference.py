@@ -46,7 +46,7 @@ Command line options override environment variables, which override the configur
 | `POLITY_RPC_USER` | | `rpc_user` |
 | `POLITY_STATE_DIR` | `--state-dir` | `state_dir` |
 | `POLITY_NAMESPACE` | `--namespace` | `namespace` |
-| `POLITY_ZONE` | `polity agent --zone` | `zone` |
+| `POLITY_ZONE` | `polity agent --zone NAME` | `zone` |
 | `POLITY_TEND` | | `tend_every_s` |
 | `POLITY_JOIN_WAIT` | | set to 0 if no node has a `member-join` handler, so that agents set tags at once |
 | `POLITY_LOG_LEVEL` | | `log_level`, also for `polity run`, other commands and the hook |

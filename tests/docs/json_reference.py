@@ -353,7 +353,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _more("disk_fault", "text", "why it cannot write"),
     ),
     "zone": (
-        Key("zone", "text", "the name from `polity agent --zone`"),
+        Key("zone", "text", "the name from `polity agent --zone NAME`"),
         Key("voters", "[text]", "its nodes on the voter list"),
         Key("spares", "[text]", "its live nodes that can replace a voter"),
     ),

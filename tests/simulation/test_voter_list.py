@@ -5,6 +5,7 @@ import pytest
 from polity_cli.membership import policy, readiness
 from polity_cli.membership.policy import _use_spares, next_change
 from tests.simulation import voter_list as simulation
+from tests.simulation.voter_list import with_facts
 
 SEEDS = range(40)
 
@@ -12,10 +13,6 @@ SEEDS = range(40)
 @pytest.mark.parametrize("scenario", simulation.SCENARIOS)
 def test_the_voter_list_converges_and_keeps_its_quorum(scenario):
     simulation.simulate(scenario, SEEDS)
-
-
-def with_facts(**changed):
-    return lambda facts, settings: next_change(facts._replace(**changed), settings)
 
 
 def with_settings(**changed):

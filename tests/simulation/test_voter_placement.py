@@ -6,10 +6,10 @@ from polity_cli.membership import policy
 from polity_cli.membership.placement import VoterPlacement
 from polity_cli.membership.policy import next_change
 from tests.simulation import voter_placement as scenarios
-from tests.simulation.test_voter_list import SEEDS, with_facts
-from tests.simulation.voter_list import simulate
+from tests.simulation.voter_list import simulate, with_facts
 
 pytestmark = pytest.mark.slow
+SEEDS = range(40)
 
 
 @pytest.mark.parametrize("scenario", scenarios.SCENARIOS)

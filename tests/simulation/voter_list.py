@@ -30,7 +30,7 @@ from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.voter_change import change_for
 from polity_cli.membership import policy, readiness
 from polity_cli.membership.placement import NodePosition
-from polity_cli.membership.policy import Absence, VoterFacts, failures_tolerated, nodes_of
+from polity_cli.membership.policy import Absence, VoterFacts, failures_tolerated, next_change, nodes_of
 from tests.support.releases import BEFORE_ZONES, exported
 
 SETTINGS = ReconcileSettings(leave_grace_s=200)
@@ -46,6 +46,11 @@ def released_policy(facts, settings):
     change = change_for(facts.voters, answering=answering, gone=frozenset(gone - facts.drained))
     change = change._replace(keeps_tolerance=True)
     return None if change.applied_to(facts.voters) == facts.voters else change
+
+
+def with_facts(**changed):
+    """Return a faulty policy, which gets these facts wrong."""
+    return lambda facts, settings: next_change(facts._replace(**changed), settings)
 
 
 @cache
