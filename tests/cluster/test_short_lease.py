@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from polity_cli.devcluster import DevNode, wait_for
+from tests.cluster.agent_tokens import logged
 from tests.cluster.runs import end, pid_in, running
 
 pytestmark = pytest.mark.slow
@@ -77,6 +78,7 @@ def test_renewals_use_serf_while_the_polity_agent_is_down(nodes, tmp_path):
         n2.kill_voter()
         survives(run, OUTAGE_S)
         n2.start_voter()
+        logged(n2, "voting as", 2)
         survives(run, 3)
         n2.pause_serf()  # the renewals have returned to the agent
         survives(run, 2)
