@@ -21,6 +21,8 @@ _QUICK_POLL_S = 0.2
 """The interval while a change is expected. It is one gossip tick."""
 _EXPECT_S = 5.0
 """An agent sets its tags within this time after a join or a restart."""
+_FULL_POLL_S = 30.0
+"""How often a non-voter looks at all members. One of them may belong to a rescued cluster."""
 _RECONNECT_S = 0.5
 
 
@@ -47,8 +49,8 @@ class MemberWatch:
     """Calls `on_change` when members that matter to this node have changed.
 
     All members matter to a voter. On a non-voter or a spare, `relies_on` returns the voter list. While Serf
-    shows a quorum of that list as alive, only its voters and the local node matter. The regular checks of
-    the agent's other threads find the remaining changes.
+    shows a quorum of that list as alive, only its voters and the local node matter. Other changes are then
+    reported late, and together.
     """
 
     def __init__(
@@ -60,6 +62,7 @@ class MemberWatch:
         self._on_change = on_change
         self._members: dict[str, Member] = {}
         self._expects_until_s = -inf
+        self._full_poll_at_s = -inf
         self._wakeup = Wakeup()
 
     def expect_change(self) -> None:
@@ -83,16 +86,17 @@ class MemberWatch:
     def poll(self, serf: SnapshotClient, node: str) -> None:
         """Report the changes since the previous poll. Raises SerfError."""
         relevant = self._relevant_nodes(node)
-        if relevant is not None:
+        if relevant is not None and monotonic() < self._full_poll_at_s:
             known = {name: self._members[name] for name in relevant if name in self._members}
             if serf.members_named(relevant) == known:
                 return
         members = {member.name: member for member in serf.members()}
+        self._full_poll_at_s = monotonic() + _FULL_POLL_S
         if members == self._members:
             return
         changes = MemberChanges.between(self._members, members)
         self._members = members
-        if changes.joined:
+        if any(relevant is None or name in relevant for name in changes.joined):
             self._expects_until_s = monotonic() + _EXPECT_S
         self._on_change(changes)
 

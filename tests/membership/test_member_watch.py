@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from polity_cli.membership import member_watch
 from polity_cli.membership.member_watch import MemberWatch
 from polity_cli.serf import member_snapshot
 from polity_cli.serf.member_snapshot import MemberSnapshot, SnapshotClient
@@ -43,6 +44,7 @@ class Serf(SnapshotClient):
 def serf(monkeypatch):
     serf = Serf()
     monkeypatch.setattr(member_snapshot, "monotonic", lambda: serf.now_s)
+    monkeypatch.setattr(member_watch, "monotonic", lambda: serf.now_s)
     return serf
 
 
@@ -76,7 +78,7 @@ def test_a_voter_notices_every_kind_of_change_at_the_next_poll(serf):
     assert poll() == ({"n5"}, set())
 
 
-def test_a_spare_ignores_other_spares_until_the_quorum_is_gone(serf):
+def test_a_spare_rarely_looks_at_other_spares_until_the_quorum_is_gone(serf):
     poll = watch_on(serf, "n5")
     serf.set("n5", polity="voter")
     assert poll() == ({"n5"}, set())
@@ -84,6 +86,8 @@ def test_a_spare_ignores_other_spares_until_the_quorum_is_gone(serf):
     assert poll() == ({"n1"}, set())
     serf.set("n6")
     assert (poll(), serf.commands) == (None, ["members-filtered"])
+    serf.now_s += 30
+    assert poll() == ({"n6"}, {"n6"})
     del serf.records["n2"]
     assert "n2" in poll()[0]
     serf.set("n7")
