@@ -28,7 +28,7 @@ def _parser():
     parser.add_argument("--play", nargs="+", choices=STEPS, metavar="STEP", help="take these steps instead")
     parser.add_argument("--release", metavar="COMMIT", help="test this commit instead of the checkout")
     parser.add_argument("--keep-going", action="store_true", help="start a new group after a finding")
-    parser.add_argument("--limit", type=int, default=90, help="seconds for a recovery; default: %(default)s")
+    parser.add_argument("--limit", type=int, default=120, help="seconds for a recovery; default: %(default)s")
     return parser
 
 

@@ -7,7 +7,7 @@ F4  elections resume by themselves or, after the loss of most voters, with the c
 F5  no error recommends a rescue while most voters are running
 F6  a job's failure stays in `polity status` until the job succeeds or is forgotten
 F7  jobs and locks can run, and the commands of a lock never overlap
-F8  the group becomes ready to lose a node again, and a zone if the nodes allow that
+F8  the group regains its quorum rule, and can lose a node again, or a zone if the nodes allow that
 F9  `polity leave` succeeds if the vote can move, but not before the node's work has finished
 F10 no command hangs or reports an internal error, and neither Serf nor an agent exits by itself
 """
@@ -90,6 +90,7 @@ class History:
 
     def __init__(self):
         self.cluster = None
+        self.rule = None
         self.predecessor = None
         """The cluster that the latest rescue has replaced."""
         self.failed_jobs = set()

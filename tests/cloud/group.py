@@ -196,4 +196,7 @@ class Group:
         self.history.check_cluster(
             {member.name: self.voter_list(member)["polity"] for member in self.members}
         )
+        rule = self.history.rule = self.history.rule or self.voter_list()["rule"]
+        if self.history.predecessor and len(self.members) >= 3:
+            self.wait_until(lambda: self.voter_list()["rule"] == rule, "F8: the quorum rule does not return")
         self.history.check_status(self.status(self.rng.choice(self.members)))

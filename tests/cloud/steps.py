@@ -197,15 +197,19 @@ def zone_loss(group):
 
 @step()
 def majority_loss(group):
-    """Most voters lose power. Replacements may start before the rescue, and one disk may return later."""
+    """Most voters lose power during a job. New instances may start before the rescue."""
     voters = group.voters()
     first, *others = group.rng.sample(voters, len(voters) // 2 + 1)
+    role = group.rng.choice(JOBS)
+    command = LongCommand(group, group.rng.choice(voters), role)
     group.park(first)
     group.fleet.terminate(*others)
     group.launch(group.rng.randint(0, 2))
     group.resume_elections(RESCUE)
     # A spare may have got a vote just before, so that the quorum has survived with dead voters on the list.
     group.launch(max(0, group.voter_list()["population"] - len(group.members)))
+    command.let_exit()
+    run_job(group, role, fails=True)
 
 
 @step()
@@ -224,6 +228,11 @@ def only_a_non_voter(group):
 @step(3)
 def returning_disk(group):
     """A stopped instance starts again, with a ledger of this cluster, a rescued one or an unrelated one."""
+
+    def is_reported_or_has_joined():  # a node also follows a series of rescues
+        kinds = {problem["kind"] for problem in group.status(group.members[0])["problems"]}
+        return "stale_node" in kinds or group.fleet.run(instance, "who report").code == 0
+
     if not group.parked:
         group.rng.choice((crash, scale_to_zero))(group)
         group.settle()
@@ -239,6 +248,7 @@ def returning_disk(group):
         group.repeat(instance, "who report", "F2: an old node does not follow the rescue")
     else:
         group.settle()
+        group.wait_until(is_reported_or_has_joined, "F2: the status does not warn of the stale node")
         group.fleet.terminate(instance)
     group.stale = None
 

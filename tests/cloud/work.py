@@ -71,11 +71,15 @@ class LongCommand:
             if self.process is None or not alive(self.process):
                 self.process = group.fleet.spawn(instance, _line(group, role, script))
 
-    def finish(self):
+    def let_exit(self):
         """Let the command exit, and return the exit status of `polity run`."""
         self._marker.unlink()
         self._group.wait_until(lambda: not alive(self.process), f"F10: {self._role} does not exit")
-        code = self.process.wait()
+        return self.process.wait()
+
+    def finish(self):
+        """Like `let_exit`, but also expect a job's result in the status."""
+        code = self.let_exit()
         if self._role in JOBS:
             _record_result(self._group, self._role, has_failed=code != 0)
         return code
