@@ -9,6 +9,7 @@ The command reads the roles again after that cache has expired, so at least one 
 
 from collections.abc import Mapping
 from contextlib import suppress
+from time import monotonic
 from typing import NoReturn
 
 from polity_cli.client import leave_tags
@@ -41,7 +42,7 @@ from polity_cli.transport.port import Node
 _SETTLE_S = MEMBERS_CACHE_S + 2.0
 """The time allowed for other processes to see the tag, and for a pending election or addition to finish."""
 _SPARE_WAIT_S = 60.0
-"""The longest wait for a spare, or for another node's turn, before the command does without them."""
+"""The longest wait for a spare before the list shrinks to one voter, where the quorum rule allows that."""
 _LAST_CHANGE_S = 5.0
 """The part of the timeout that is reserved for the change after that wait."""
 _REASON = "the node is leaving the cluster"
@@ -74,11 +75,15 @@ class NodeRetirement:
             min(_SPARE_WAIT_S, max(_SETTLE_S, deadline.left_s() - _LAST_CHANGE_S))
         )
         self._settle_deadline = Deadline(_SETTLE_S)
+        self._cache_deadline = Deadline(MEMBERS_CACHE_S)
+        self._due_since_s: dict[int, float] = {}
+        """When a change was first found to be due, for each version of the voter list."""
 
     def run(self, retry_loop: RetryLoop) -> None:
         """Return when the node can be terminated. Raises StillWorking, Unfit and the errors of a query."""
         retry_loop.until(self._announce_leaving)
         self._settle_deadline = Deadline(_SETTLE_S)
+        self._cache_deadline = Deadline(MEMBERS_CACHE_S)
         try:
             retry_loop.until(self._give_up_roles_and_vote)
         except _MoveFailed as error:
@@ -129,7 +134,7 @@ class NodeRetirement:
         )
 
     def _give_up_roles_and_vote(self, session: Session) -> Obstacle | None:
-        if obstacle := self._release_all(session):
+        if obstacle := self._release_for_good(session):
             return obstacle
         if self.was_voter:
             wait_for_log_copies(session, self._deadline)
@@ -144,6 +149,15 @@ class NodeRetirement:
                 answering_voters(session, deadline=operation_deadline()),
                 deadline=operation_deadline(),
             )
+        return self._release_all(session)
+
+    def _release_for_good(self, session: Session) -> Obstacle | None:
+        """Like `_release_all`, but look again if a process with cached members could still start work."""
+        if self._cache_deadline.left_s():
+            if obstacle := self._release_all(session):
+                return obstacle
+            if session.stop.wait(self._cache_deadline.left_s()):
+                return Obstacle(f"{self.node} is leaving")
         return self._release_all(session)
 
     def _release_all(self, session: Session) -> Obstacle | None:
@@ -180,30 +194,35 @@ class NodeRetirement:
         if not self._is_on_voter_list(electorate):
             return None
         self.was_voter = True
-        if not self._settle_deadline.left_s() and self._change_voters(session):
+        if not self._settle_deadline.left_s() and self._change_voters(session, electorate):
             electorate = reread_electorate(session)
         return self._why_still_listed(electorate) if self._is_on_voter_list(electorate) else None
 
-    def _change_voters(self, session: Session) -> bool:
+    def _change_voters(self, session: Session, electorate: Electorate) -> bool:
         """Make the change in this process, since the agents may be stopped, older or configured not to.
 
-        Returns True if the voter list was changed.
+        Returns True if the voter list was changed. It does not sleep until this node's turn, because services
+        have to move in the meantime.
         """
         if not self._deadline.left_s():
             return False
+        turn_s = 0.0
 
-        def wait(seconds: float) -> bool:
-            is_over = session.stop.wait(seconds) or not self._spare_deadline.left_s()
-            return is_over or not self._is_on_voter_list(reread_electorate(session))
+        def is_too_early(seconds: float) -> bool:
+            nonlocal turn_s
+            turn_s += seconds
+            return monotonic() < self._due_since_s.setdefault(electorate.epoch, monotonic()) + turn_s
 
+        voters = electorate.current
+        must_shrink_to_one = voters.rule(1) == 1 and not can_shrink(voters)
         settings = self._settings
         return reconcile(
             session,
             settings.reconcile,
             state_dir=settings.state_dir,
-            wait=wait,
+            wait=is_too_early,
             deadline=self._deadline,
-            may_shrink_to_one=not self._spare_deadline.left_s(),
+            may_shrink_to_one=must_shrink_to_one and not self._spare_deadline.left_s(),
         )
 
     def _is_on_voter_list(self, electorate: Electorate) -> bool:

@@ -71,9 +71,17 @@ BUGS = {
     "a leaving node is a standby": LeaveBug(
         "X6", _script(service("n1"), service("n0", 2.0)), (View, "leaving", {})
     ),
-    "a job is not awaited": LeaveBug("D1", _script(_LONG_JOB), (LeaveEvacuation, "step", _nothing)),
+    "cached members are ignored": LeaveBug(
+        "X7",
+        _script(
+            Incident(0.1, "n1", Kind.REPLACE, ("n1", "n2", "n3", "n4")),
+            job("n0", 4.9, 5.0, stalls=(Stall("elect", 0.5),)),
+        ),
+        (NodeRetirement, "_release_for_good", NodeRetirement._release_all),
+    ),
+    "a job is not awaited": LeaveBug("X7", _script(_LONG_JOB), (LeaveEvacuation, "step", _nothing)),
     "the winner of a slow election ignores the leave": LeaveBug(
-        "D1",
+        "X7",
         _script(job("n0", 4.9, 5.0, stalls=(Stall("elect", 8.0),))),
         (DrainWatch, "check", _check_only_before_the_win),
     ),

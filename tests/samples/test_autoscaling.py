@@ -155,3 +155,18 @@ def test_an_instance_keeps_its_role_when_the_agent_restarts_or_crashes(site_of):
     db1.do("polity elect report; systemctl restart polity; systemctl kill -s KILL polity")
     wait_for(lambda: db1.property("polity", "NRestarts") == "1", LIMIT_S, "the agent to restart")
     assert ask(hosts[1], "who report")["holder"] == "db1"
+
+
+@pytest.mark.release
+def test_an_instance_tries_again_after_a_refusal(site_of):
+    db1, *_, db4 = hosts = site_of(4).hosts
+    at_once(lambda host: Instance.start(host, PATIENT), hosts)
+    wait_for_voters(db1, hosts)
+    db4.do(
+        "systemd-run -u web polity run web --wait --take-over -- sh -c 'echo up >/run/web; exec sleep 600'"
+    )
+    wait_for(lambda: db4.read("/run/web"), LIMIT_S, "the service to start")
+    db4.do("systemctl stop --no-block polity")
+    wait_for(lambda: "web has no standby" in db4.log(), LIMIT_S, "the refusal")
+    db4.do("systemctl stop web polity", timeout_s=LIMIT_S)
+    assert ask(db1, "voters")["population"] == 3

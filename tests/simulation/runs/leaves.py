@@ -6,6 +6,7 @@
     X4    a leave interrupts no job or lock
     X5    after a refused or cancelled leave, the node is not leaving and runs its service
     X6    a node that is leaving is not listed as a standby
+    X7    nothing runs on a node whose tags show that it has left
 
 A leave counts as a drain, so D1, D3 and N of `maintenance.py` hold too. The agents do not change the voter
 list here, which leaves that to the command. `python -m tests.simulation.runs.leaves SEED` prints a log.
@@ -105,6 +106,8 @@ class Leaves(Maintenance):
     def _gossip(self, _=None):
         for node, agent in self._agents.items():
             self._tag(node, agent.changes(self._tags[node]))
+            if "polity" not in self._tags[node] and node in self._holders():
+                raise Violation(f"X7: {node} shows that it has left, but runs work")
         self._gossiped = dict(self._tags)
         self._net.call_at(self._net.now_s + _GOSSIP_S, self._gossip)
 
