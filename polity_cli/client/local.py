@@ -57,6 +57,8 @@ def entered_record(ledger: Ledger) -> Electorate | None:
     """Return the voter list that the local voter uses, or None if it belongs to no cluster."""
     me = ledger.me()
     data = ledger.record(me.digest) if me.polity != NO_POLITY else None
+    if data is None and me.polity != NO_POLITY and ledger.me().digest != me.digest:
+        return entered_record(ledger)  # the node has followed a rescue between the two reads
     return electorate_codec.decode_record(data) if data else None
 
 

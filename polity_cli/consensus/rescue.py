@@ -126,18 +126,21 @@ def rescue(
     jump: int = TERM_JUMP,
     floor: int = 0,
     polity: bytes | None = None,
-    keeps_failover: bool = False,
+    is_group: bool = False,
     rng: Randomness,
     codec: Codec,
 ) -> Rescue:
     """Return the ledger of a new cluster whose only voter is on `node`.
 
     It contains the roles in `registers` and `also`. Terms below the old cluster's `floor` jump from there.
-    With a `polity` from `successor_id`, the terms of all other roles jump too. With `keeps_failover`, leased
-    roles stay leased, so that standbys replace a lost holder. Work locks always wait for an operator.
+    `polity` is the result of `successor_id`, if that has already been announced.
+
+    `is_group` means that all voters were replaceable. Unknown roles then jump too, and leased roles stay
+    leased, so that standbys replace a lost holder. Work locks always wait for an operator.
     """
-    voter, random_id, claim, proposer = (rng.id() for _ in range(4))
-    electorate = first_record(polity or random_id, [Enrolled(voter, node)], RESCUE_RULE)
+    voter, claim, proposer = (rng.id() for _ in range(3))
+    polity = polity or successor_id(registers, floor, jump, rng)
+    electorate = first_record(polity, [Enrolled(voter, node)], RESCUE_RULE)
     data = codec.encode_record(electorate)
     digest = codec.digest(data)
     rounds = [b.round for r in registers.values() for b in (r.promised, r.confirmed_ballot)]
@@ -148,15 +151,14 @@ def rescue(
     }
     decided = {}
     for role, register in sorted(roles.items()):
-        is_leased = keeps_failover and newest(register)[0].is_leased and not is_lock(role)
+        is_leased = is_group and newest(register)[0].is_leased and not is_lock(role)
         decided[role] = _decided(
             role, register, ballot, leased_claim(claim) if is_leased else claim, floor, jump
         )
     # The same register as after a normal bootstrap.
     founded = Register(ballot, ballot, Tenure(electorate.epoch, digest.hex(), claim))
-    if polity or known != ZERO:  # the terms of unknown and forgotten roles jump too
-        term = floor_of(polity) if polity else horizon.term_of(known) + jump + jump % 2
-        above = horizon.at(max(known.round, _HORIZON_ROUND), term)
+    if is_group or floor or known != ZERO:  # the terms of unknown and forgotten roles jump too
+        above = horizon.at(max(known.round, _HORIZON_ROUND), floor_of(polity))
         founded = founded._replace(confirmed_ballot=above, confirmed=horizon.vacancy(above))
     identity = VoterIdentity(voter, electorate.polity, electorate.epoch, digest)
     return Rescue(identity, electorate, data, ((ELECTORATE, founded), *decided.items()))

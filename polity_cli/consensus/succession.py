@@ -101,6 +101,7 @@ class Survivor(NamedTuple):
     has_quorum: bool = False
     has_work: bool = False
     has_pin: bool = False
+    held_roles: tuple[str, ...] = ()
 
     @property
     def polity(self) -> bytes:

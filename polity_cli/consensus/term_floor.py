@@ -1,4 +1,4 @@
-"""Stores in the ID of a rescued cluster the term above which all its new roles start: the *floor*.
+"""Stores in the ID of a rescued cluster how far its terms have jumped: the *floor*.
 
 The next rescue must jump beyond that floor, even if only spares or new nodes survive. Such a node has no
 registers, but it knows the cluster ID, whatever its version.
@@ -6,8 +6,6 @@ registers, but it knows the cluster ID, whatever its version.
 The ID consists of four random bytes, the floor as a decimal exponent (4 bits) and a mantissa (12 bits), and a
 fixed suffix. If a random ID happens to look like this, a rescue only jumps further than necessary.
 """
-
-from polity_cli.errors import BadInput
 
 _SUFFIX = b"\xa7r"
 _RANDOM_BYTES = 4
@@ -17,7 +15,10 @@ _MAX_EXPONENT = 12
 
 
 def cluster_id_with(floor: int, random_id: bytes) -> bytes:
-    """Return a cluster ID whose floor is even, like the term of any vacancy, and at least `floor`."""
+    """Return a cluster ID whose floor is even, like the term of any vacancy, and at least `floor`.
+
+    The floor stops rising at about 4 * 10**15, which takes 4,000 rescues with the largest jump.
+    """
     floor += floor % 2
     for exponent in range(_MAX_EXPONENT + 1):
         mantissa, remainder = divmod(floor, 10**exponent)
@@ -26,7 +27,7 @@ def cluster_id_with(floor: int, random_id: bytes) -> bytes:
         if mantissa < _MANTISSAS:
             number: int = exponent * _MANTISSAS + mantissa
             return random_id[:_RANDOM_BYTES] + number.to_bytes(2) + _SUFFIX
-    raise BadInput(f"terms cannot be raised to {floor}", hint="use a smaller --jump")
+    return cluster_id_with((_MANTISSAS - 1) * 10**_MAX_EXPONENT, random_id)
 
 
 def floor_of(cluster_id: bytes) -> int:

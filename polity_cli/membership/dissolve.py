@@ -12,12 +12,16 @@ from time import gmtime, strftime
 from typing import NamedTuple
 
 from polity_cli.client import own_voter
+from polity_cli.client.affiliations import read_affiliations
 from polity_cli.client.electorate import roll_call
+from polity_cli.client.reports import alive_nodes
 from polity_cli.client.session import Session
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.drain_marks import is_reserved
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import LedgerError, NoQuorum, Unfit
+from polity_cli.membership.recovery.notes import NoteStore
 from polity_cli.membership.rescue import archive_before_following, reports_on
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
@@ -64,6 +68,21 @@ def archive_if_followed(session: Session) -> str | None:
     """Return the path of the old ledger if this node has joined a rescued cluster by itself."""
     me = own_voter.identity(session)
     return None if me is None else archive_before_following(session.file_of("ledger"), me.polity)
+
+
+def may_give_up_rescued(session: Session, settings: Settings, deadline: Deadline) -> bool:
+    """Return whether the rescued cluster that this node follows has lost its quorum, or has a working rival.
+
+    A cluster that it has replaced is no rival, because that is the one to dissolve after a rescue.
+    """
+    answers = read_affiliations(session.ask_agents, alive_nodes(session), deadline)
+    own = answers.get(session.node)
+    if own is None:
+        return False
+    succession = NoteStore(settings, session.node).read().succession_of(own.polity)
+    replaced = set(succession.predecessors if succession else ())
+    working = {answer.polity for answer in answers.values() if answer.has_quorum}
+    return working - replaced != {own.polity}
 
 
 def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:

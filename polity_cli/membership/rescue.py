@@ -176,7 +176,7 @@ def carry_out(
             before = _read_content(ledger, node)
             _check_may_rescue_alone(before)
             floor = floor_of(before.me.polity)
-            polity = rules.successor_id(registers, floor, jump, rng) if floor else None
+            polity = None
         else:
             registers = rules.merged([registers, inheritance.registers])
             me = transaction.me._replace(polity=inheritance.old.polity, epoch=inheritance.old.epoch)
@@ -191,7 +191,7 @@ def carry_out(
             jump=jump,
             floor=floor,
             polity=polity,
-            keeps_failover=inheritance is not None,
+            is_group=inheritance is not None,
             rng=rng,
             codec=electorate_codec,
         )

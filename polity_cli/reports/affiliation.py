@@ -51,13 +51,15 @@ class AffiliationReporter:
         # The probe comes first, so that work which started under the last quorum is seen below.
         has_quorum = electorate is not None and self._has_quorum(electorate)
         services = self._report_store.connected_services()
+        held_roles = self._running_work.roles()
         return Affiliation(
             polity=electorate.polity if electorate else NO_POLITY,
             epoch=electorate.epoch if electorate else 0,
             is_replaceable=self._is_replaceable(),
             has_quorum=has_quorum,
-            has_work=any(work.phase in _ACTIVE_PHASES for work in services) or self._running_work.exists(),
+            has_work=any(work.phase in _ACTIVE_PHASES for work in services) or bool(held_roles),
             has_pin=has_stored_pin or any(work.is_pinned for work in services),
+            held_roles=tuple(sorted(held_roles)),
         )
 
     def _answer(self, request: Body) -> Body:

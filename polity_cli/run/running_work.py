@@ -22,11 +22,15 @@ class RunningWork:
 
     def exists(self) -> bool:
         """Return whether a live process holds a role. Raises OSError."""
+        return bool(self.roles())
+
+    def roles(self) -> set[str]:
+        """Return the roles that live processes hold. Raises OSError."""
         with self._lock:
             self._abandoned.update((role, term) for role, term, _ in orphans(*self._state_location))
             recorded = self._recorded_terms()
             self._abandoned &= recorded
-            return recorded != self._abandoned
+            return {role for role, _ in recorded - self._abandoned}
 
     def _recorded_terms(self) -> set[tuple[str, int]]:
         recorded = set()

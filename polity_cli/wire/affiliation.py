@@ -24,6 +24,8 @@ class Affiliation(NamedTuple):
     """Whether a job, a service or a Python block may be running on the node."""
     has_pin: bool
     """Whether a service is pinned to the node, whether or not it is running."""
+    held_roles: tuple[str, ...] = ()
+    """The roles that live processes on the node hold."""
 
     def data(self) -> dict[str, object]:
         return self._asdict()
@@ -31,8 +33,12 @@ class Affiliation(NamedTuple):
     @staticmethod
     def of(data: Mapping[str, Any]) -> "Affiliation | None":
         """Parse an answer. Returns None if a field is missing or invalid, because no default is safe."""
-        if any(type(data.get(name)) is not kind for name, kind in Affiliation.__annotations__.items()):
+        roles = data.get("held_roles")
+        if not isinstance(roles, list | tuple) or not all(isinstance(role, str) for role in roles):
             return None
-        answer = Affiliation(*(data[name] for name in Affiliation._fields))
+        scalars = {name: kind for name, kind in Affiliation.__annotations__.items() if name != "held_roles"}
+        if any(type(data.get(name)) is not kind for name, kind in scalars.items()):
+            return None
+        answer = Affiliation(**{name: data[name] for name in scalars}, held_roles=tuple(roles))
         has_valid_id = answer.polity == NO_POLITY or len(answer.polity) == ID_BYTES
         return answer if has_valid_id and answer.epoch >= 0 else None

@@ -107,6 +107,10 @@ def test_one_of_several_rescues_on_spares_succeeds_and_all_nodes_follow(group):
     wait_until_followed(rescuer, n1)
     ok(ask(n1, "voters", "--ready", "--wait", "--timeout", "60"))
 
+    for node in spares:
+        node.kill()
+    wait_for(lambda: ask(n1, "dissolve", "--yes").data["outcome"] == "dissolved", TIMEOUT_S, "no quorum")
+
 
 @pytest.mark.release
 def test_a_new_instance_rescues_a_cluster_that_was_rescued_before(group):
@@ -181,7 +185,8 @@ def test_a_voter_is_rescued_without_serf_but_a_spare_is_not(group):
     lose(made, "n1", "n2", "n3", "n4")
     refused = ask(n4, *RESCUE)
     assert (refused.code, "start Serf" in refused.data["hint"]) == (UNFIT, True), refused
-    ok(ask(n1, *RESCUE))
+    alone = n1.polity(*RESCUE)
+    assert (alone.returncode, "no other survivor was asked" in alone.stderr) == (OK, True), alone
     n1.start()
     n4.start()
     ok(ask(n5, "dissolve", "--yes"))

@@ -159,9 +159,15 @@ def test_the_confirmed_winner_of_a_fast_round_outweighs_a_vote_for_the_loser():
         assert rules.newest(rules.merged(ledgers)["db"]) == (winner, rules.CONFIRMED)
 
 
-@pytest.mark.parametrize("keeps_failover", [False, True])
-def test_a_role_may_stay_leased_but_its_work_lock_never_does(keeps_failover):
+@pytest.mark.parametrize("is_group", [False, True])
+def test_a_role_may_stay_leased_but_its_work_lock_never_does(is_group):
     held = Register(Ballot(5, b"p"), Ballot(5, b"p"), Tenure(3, "n2", LEASED + b"1234"))
     registers = {"db": held, lock_of("db"): held}
-    new = rules.rescue(registers, "n1", keeps_failover=keeps_failover, rng=Seeded(1), codec=electorate_codec)
-    assert [role for role, each in new.registers if each.tenure.is_leased] == ["db"] * keeps_failover
+    new = rules.rescue(registers, "n1", is_group=is_group, rng=Seeded(1), codec=electorate_codec)
+    assert [role for role, each in new.registers if each.tenure.is_leased] == ["db"] * is_group
+
+
+def test_a_rescue_of_permanent_voters_records_its_floor_but_creates_no_horizon():
+    new = rules.rescue({}, "n1", rng=Seeded(1), codec=electorate_codec)
+    assert floor_of(new.me.polity) == rules.TERM_JUMP
+    assert horizon.accepted(dict(new.registers)[ELECTORATE]) == ZERO

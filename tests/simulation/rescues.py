@@ -125,7 +125,13 @@ class _Group(SessionCluster):
         heard = {self.ledger(other).me().voter for other in self.up if self.reaches(node, other)}
         has_quorum = me.polity != NO_POLITY and self.list_of(node).is_quorum(heard)
         return Affiliation(
-            me.polity, me.epoch, node != NON_VOTER, has_quorum, node in self.working, node in self.pinned
+            me.polity,
+            me.epoch,
+            node != NON_VOTER,
+            has_quorum,
+            node in self.working,
+            node in self.pinned,
+            ("known", "unheard-of") if node in self.working else (),
         )
 
     def _send_directly(self, settings, serf, agent, nodes, message, deadline):
@@ -363,6 +369,7 @@ def inheritance(group):
     with group.without(*SPARES, NON_VOTER):
         group.do("n2", lambda s: s.renew("report", group.terms["report"], 500, deadline=Deadline(5)))
     expiry_s = group.now_s + 499
+    group.do("n6", lambda s: s.renew("known", 1, 100, deadline=Deadline(5)))
     group.kill("n2", "n3")
     group.old_agents = group.chance.choice([set(), {"n1"}])
     group.working = {"n6"}

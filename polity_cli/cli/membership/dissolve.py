@@ -36,24 +36,35 @@ def dissolve(yes: bool, options: Options) -> int:
     to no cluster. No restart is needed. Run it on each node of the cluster that you are giving up, and then
     run `polity voters sync` on a node of the cluster that you are keeping.
 
-    On a node that has joined a rescued cluster by itself, the command changes nothing.
+    On a node that has joined a rescued cluster by itself, the command changes nothing, unless that cluster
+    has lost its quorum or conflicts with an unrelated one.
     """
     with open_invocation("dissolve", options) as invocation:
         session = invocation.connect()
         session.suppress_hook_checks()
+        obsolete = dissolution.archive_if_followed(session)
+        if obsolete and not dissolution.may_give_up_rescued(
+            session, invocation.settings, invocation.deadline
+        ):
+            obsolete = None
+
+        def protecting_archive() -> str | None:
+            archive = dissolution.archive_if_followed(session)
+            return None if archive == obsolete else archive
+
         inventory = kept = error = None
         try:
-            if not dissolution.archive_if_followed(session):
+            if not protecting_archive():
                 inventory = dissolution.take_inventory(session, deadline=invocation.deadline)
             # The agent may follow a rescue at any moment, so the inventory may be that of the new cluster.
-            if yes and inventory is not None and not dissolution.archive_if_followed(session):
+            if yes and inventory is not None and not protecting_archive():
                 state_dir = invocation.settings.state_dir
                 with closing(open_ledger(state_dir, session.namespace, session.node)) as ledger:
                     kept = dissolution.leave(ledger, session.node, inventory)
         except PolityError:
-            if not dissolution.archive_if_followed(session):
+            if not protecting_archive():
                 raise
-        if kept is None and (archive := dissolution.archive_if_followed(session)):
+        if kept is None and (archive := protecting_archive()):
             inventory = None
             outcome = "nothing_to_do"
             text = f"{session.node} has already joined the rescued cluster, so nothing was changed"

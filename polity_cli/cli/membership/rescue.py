@@ -118,15 +118,22 @@ def rescue(
                 f"{_CONFIRM_FLAG}. Unless all voters used `polity agent --vote`, first compare the "
                 "survivors with --show, and follow the steps in `polity voters rescue --help`",
             )
+        session = _session_of(invocation, name)
         coordinator = RescueCoordinator(
-            Surveyor(NoteStore(settings, name), _session_of(invocation, name)),
+            Surveyor(NoteStore(settings, name), session),
             also=also,
             jump=jump,
             rng=SystemRandomness(),
             stop=invocation.interruption,
             on_wait=lambda reason: say(f"polity: waiting: {reason}"),
         )
-        return invocation.report(_rescue_answer(coordinator.run(Deadline(TIMEOUT_S))))
+        done = coordinator.run(Deadline(TIMEOUT_S))
+        if session is None and done.inheritance is not None:
+            say(
+                f"polity: warning: no other survivor was asked or reserved, because the Serf agent of {name} "
+                f"could not be used at {settings.rpc_addr}. Do not run a rescue on any other node"
+            )
+        return invocation.report(_rescue_answer(done))
 
 
 def _choose_ledger(settings: Settings, node: str | None) -> tuple[str, str]:

@@ -14,6 +14,7 @@ from polity_cli.consensus.messages import Register, RunningLease
 from polity_cli.consensus.places import is_place
 from polity_cli.consensus.succession import Census, Succession
 from polity_cli.consensus.tenure import check_role
+from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import ElectionAborted, PolityError, Unfit
 from polity_cli.membership.recovery.notes import RESERVATION_S
 from polity_cli.membership.recovery.survey import Surveyor
@@ -207,11 +208,12 @@ def _check_work_is_known(
     census: Census, registers: Mapping[str, Register], leases: Collection[RunningLease]
 ) -> None:
     """Wait for work whose lease or pin only the lost voters knew. The new cluster would start it again."""
-    tenures = [ledger_rules.newest(register)[0] for register in registers.values()]
-    pinned = {tenure.holder for tenure in tenures if tenure.is_pinned}
-    leased = {lease.node for lease in leases}
+    tenures = {role: ledger_rules.newest(register)[0] for role, register in registers.items()}
     for node, survivor in sorted(census.survivors.items()):
-        if survivor.has_work and node not in (pinned if survivor.has_pin else leased):
+        pinned = {role for role, tenure in tenures.items() if tenure.is_pinned and tenure.holder == node}
+        leased = {lease.role for lease in leases if lease.node == node}
+        unknown = [role for role in survivor.held_roles if role not in leased and lock_of(role) not in pinned]
+        if unknown or (survivor.has_work and not (pinned if survivor.has_pin else leased)):
             raise _NotYet(
                 f"a job or service is still running on {node}, and no survivor knows when it will stop",
                 hint=f"stop it, {_AGAIN}. To stop a pinned service, run `systemctl restart "

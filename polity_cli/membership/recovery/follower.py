@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection
 
 from polity_cli.client.client import Client
+from polity_cli.client.drains import seems_drained
 from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.session import Session
 from polity_cli.consensus import succession as rules
@@ -189,7 +190,13 @@ class RescueFollower:
         voters = electorate.current
         succession = self._save(rules.remaining_steps(succession, voters))
         alive = {entry.node: entry.voter for entry in voters.voters if entry.node in surveyor.alive()}
-        has_spare = any(member.may_be_spare and member.name not in alive for member in session.members())
+        has_spare = any(
+            member.may_be_spare
+            and member.auto == cluster_label(electorate)
+            and member.name not in alive
+            and not seems_drained(session, member.name)
+            for member in session.members()
+        )
         target = rules.restored(succession, voters, alive.values(), has_spare=has_spare)
         if self._node not in alive or target == voters:
             return True

@@ -96,7 +96,10 @@ class Surveyor:
                 incomplete.add(node)
             else:
                 survivors[node] = survivors[node]._replace(
-                    has_quorum=state.has_quorum, has_work=state.has_work, has_pin=state.has_pin
+                    has_quorum=state.has_quorum,
+                    has_work=state.has_work,
+                    has_pin=state.has_pin,
+                    held_roles=state.held_roles,
                 )
 
         if self._session is not None:
