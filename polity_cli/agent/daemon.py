@@ -13,6 +13,7 @@ from functools import partial
 
 from polity_cli.agent.components import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, Components
 from polity_cli.agent.dialer import AgentDialer
+from polity_cli.agent.jobs import job_reports, output_topics
 from polity_cli.agent.startup_checks import check_address, check_ledger
 from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf, destination, open_client
@@ -23,8 +24,6 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.errors import LedgerError, PolityError, SerfError, SerfUnreachable
-from polity_cli.jobs.inventory import added_jobs
-from polity_cli.jobs.output import output_topics
 from polity_cli.membership.bootstrapper import Bootstrapper
 from polity_cli.membership.log_copier import LogCopier
 from polity_cli.membership.maintainer import MembershipMaintainer
@@ -337,6 +336,7 @@ class Agent:
         elif voters & changes.nodes or any(map(self._has_voter_tag, changes.records)):
             self._check_for_rescue()
             self._maintainer.on_new_members()
+            self._bootstrapper.on_new_members()
         if not self._is_voter and voters & changes.joined:
             self._voter_list_follower.fetch_soon()
 
@@ -443,7 +443,7 @@ class Agent:
             on_behind=self._voter_list_follower.fetch_soon,
         )
         self._heartbeat_thread = start_thread("beats", self._heartbeat_voter.run, path, node, self._stopping)
-        added = partial(added_jobs, self._settings)
+        added = partial(job_reports, self._settings)
         inspector = Inspector(self._report_store, self._settings, node, self._load_settings, added)
         self._inspector_thread = start_thread("inspector", inspector.run, self._stopping)
 

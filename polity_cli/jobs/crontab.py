@@ -12,7 +12,8 @@ from pathlib import Path
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definition import JobDefinition, option_args
 from polity_cli.jobs.program import PATH, account_of, with_environment
-from polity_cli.run.slots.cron import schedule_of, zone_name
+from polity_cli.run.slots.cron import schedule_of
+from polity_cli.run.slots.time_zone import zone_name
 
 
 def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:

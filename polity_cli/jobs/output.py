@@ -8,7 +8,6 @@ import os
 import re
 from contextlib import suppress
 from enum import StrEnum
-from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -16,15 +15,15 @@ from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.inventory import belongs_to
+from polity_cli.jobs.names import OUTPUT_TOPIC
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.questions import Body, Topic, decode, encode
+from polity_cli.transport.questions import Body, decode, encode
 
 TAIL_BYTES = 32 << 10
 """How much output is kept per attempt. It is small, because it shares a connection with lease heartbeats."""
 KEPT_ATTEMPTS = 20
-_TOPIC = "output"
 _SLOT = re.compile(r"\d[\w:+-]{0,40}", re.ASCII)
 
 
@@ -98,15 +97,6 @@ def read(settings: Settings, role: str, slot: str, *, with_private: bool = False
     return output
 
 
-def output_topics(settings: Settings) -> dict[str, Topic]:
-    """Return the topic through which this node's agent serves job output."""
-    return {_TOPIC: Topic(partial(_answer, settings), reads_disk=True)}
-
-
-def _answer(settings: Settings, question: Body) -> Body:
-    return read(settings, str(question.get("role")), str(question.get("slot")))._asdict()
-
-
 def fetch(
     session: Session, settings: Settings, node: str, role: str, slot: str, deadline: Deadline
 ) -> Output:
@@ -118,6 +108,6 @@ def fetch(
     if node == session.node:
         output = read(settings, role, slot, with_private=True)
     if output.state is not OutputState.SHOWN:
-        for _, answer in session.ask_agents([node], _TOPIC, {"role": role, "slot": slot}, deadline):
+        for _, answer in session.ask_agents([node], OUTPUT_TOPIC, {"role": role, "slot": slot}, deadline):
             output = Output.of(answer)
     return output

@@ -12,11 +12,11 @@ import os
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from glob import glob
 from typing import NamedTuple
 
 from polity_cli.consensus.names import composed
 from polity_cli.jobs.definition import JobDefinition
+from polity_cli.jobs.names import UNIT_PREFIX, installed_names
 from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.program import PATH
 from polity_cli.system import systemd
@@ -26,7 +26,6 @@ OUTPUT_FOLDER = "/var/log/polity-jobs"
 _HEADER = "# Written by `polity job add`. `polity job remove` deletes it.\n"
 _STOP_TIMEOUT_S = 90
 """systemd's default stop timeout. --kill-grace is added to it, so that the job is not killed early."""
-_PREFIX = "polity-job@"
 
 
 class JobUnits(NamedTuple):
@@ -49,16 +48,15 @@ class JobUnits(NamedTuple):
     @staticmethod
     def all() -> list["JobUnits"]:
         """List the jobs of this machine."""
-        names = sorted(glob(f"{_PREFIX}*.service", root_dir=systemd.FOLDER))
-        return [JobUnits(name.removeprefix(_PREFIX).removesuffix(".service")) for name in names]
+        return [JobUnits(name) for name in installed_names()]
 
     @property
     def timer(self) -> str:
-        return f"{_PREFIX}{self.name}.timer"
+        return f"{UNIT_PREFIX}{self.name}.timer"
 
     @property
     def service(self) -> str:
-        return f"{_PREFIX}{self.name}.service"
+        return f"{UNIT_PREFIX}{self.name}.service"
 
     @property
     def manual(self) -> str:
@@ -70,7 +68,7 @@ class JobUnits(NamedTuple):
 
     @property
     def journal_command(self) -> str:
-        return f"journalctl -t {_PREFIX}{self.name}"
+        return f"journalctl -t {UNIT_PREFIX}{self.name}"
 
     @property
     def output_folder(self) -> str:
@@ -152,7 +150,7 @@ KillMode=mixed
 TimeoutStopSec={stop_s:.0f}
 # polity must live to record a command that has run out of memory.
 OOMPolicy=continue
-SyslogIdentifier={_PREFIX}{self.name}
+SyslogIdentifier={UNIT_PREFIX}{self.name}
 SyslogLevelPrefix=no
 LogRateLimitBurst=1000000
 """

@@ -14,7 +14,7 @@ from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError, PolityError
 from polity_cli.reports.store import ReportStore
-from polity_cli.run.slots.cron import zone_name
+from polity_cli.run.slots.time_zone import zone_name
 from polity_cli.system import files
 from polity_cli.system.stop import Stop
 from polity_cli.transport.questions import decode, encode

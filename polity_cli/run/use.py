@@ -12,7 +12,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.errors import PolityError
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
-from polity_cli.run.slots.cron import zone_name
+from polity_cli.run.slots.time_zone import zone_name
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 

@@ -116,3 +116,21 @@ def test_new_voters_join_the_cluster_that_a_non_voter_of_an_older_release_knows(
     with non_voter.serf() as serf:
         wait_for(lambda: "polity-direct" in tags_of(serf, non_voter.name), TIMEOUT_S, "the agent")
     assert cluster_id([made.add_node() for _ in range(3)]) == polity
+
+
+def test_expected_agents_bootstrap_when_serf_joins_long_after_their_start(cluster):
+    script = "from polity_cli.membership import bootstrapper; bootstrapper.REMINDER_S = 8; "
+    script += "from polity_cli.cli.main import main; main()"
+    made = cluster(3, **OPTIONS | {"voters": "none"})
+    for node in made.nodes:
+        node.kill()
+        (node.folder / "serf.snapshot").unlink()
+    for node in made.nodes:
+        command = (AGENT[0], "-c", script, "agent", "--vote", "--expect", "3")
+        node.settings = replace(node.settings, voters="non-voter", agent_command=command)
+        node.spawn_serf()
+        node.start_voter()
+    for node in made.nodes:
+        wait_for(lambda log=node.voter_log: "only 1 of 3" in log.read_text(), TIMEOUT_S, "the reminder")
+    made["n1"].join([node.bind_addr for node in made.nodes[1:]])
+    assert cluster_id(made.nodes)

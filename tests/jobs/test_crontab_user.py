@@ -10,7 +10,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.jobs import crontab
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.schedule import Schedule
-from polity_cli.run.slots.cron import zone_name
+from polity_cli.run.slots.time_zone import zone_name
 
 USER = pwd.getpwuid(os.geteuid() or 65534)
 

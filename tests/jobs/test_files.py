@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from polity_cli.agent.jobs import output_topics
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.group import cli
 from polity_cli.cli.jobs import add as job_add
@@ -22,7 +23,7 @@ from polity_cli.jobs.inventory import added_jobs, problems_of
 from polity_cli.jobs.output import KEPT_ATTEMPTS, Output, OutputState
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.run.slots.cron import zone_name
+from polity_cli.run.slots.time_zone import zone_name
 from polity_cli.system import systemd
 from polity_cli.units.managed_service import ManagedService
 from tests.support import releases
@@ -50,7 +51,7 @@ def write(job: JobDefinition) -> None:
 
 
 def ask(slot: object = SLOT, role: object = "backup") -> Output:
-    (topic,) = output.output_topics(SETTINGS).values()
+    (topic,) = output_topics(SETTINGS).values()
     return Output.of(topic.answer({"role": role, "slot": slot}))
 
 

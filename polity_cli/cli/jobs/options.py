@@ -27,7 +27,8 @@ from polity_cli.jobs.definition import JobDefinition, shell_command
 from polity_cli.jobs.environment import check_assignment
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.run.job import Bounds, Job
-from polity_cli.run.slots.cron import slot_of, zone_name
+from polity_cli.run.slots.cron import slot_of
+from polity_cli.run.slots.time_zone import zone_name
 
 _RUN_OPTIONS = (
     "retries",

@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from cronsim import CronSim, CronSimError
 
 from polity_cli.errors import BadInput
+from polity_cli.run.slots.time_zone import ZONE_FILE
 
 _FIELDS = ("minute", "hour", "day-of-month", "month", "day-of-week")
 _ALIASES = {
@@ -30,7 +31,6 @@ _MINUTE = timedelta(minutes=1)
 _DAY = timedelta(days=1)
 _SEARCHED_YEARS = 50
 """The search limit, as in CronSim. A schedule might match only times that a clock change skips."""
-_ZONE_FILE = "/etc/localtime"
 _CRONIE_PATH = "/usr/sbin/crond"
 """The path of cronie's daemon. Debian's cron is /usr/sbin/cron instead."""
 _DUE_WINDOW = timedelta(minutes=5)
@@ -179,16 +179,6 @@ def cron_zone() -> tzinfo:
         ) from None
 
 
-def zone_name() -> str:
-    """Return the name of cron's time zone, such as Europe/Berlin, or "" if it is a copied file."""
-    name = os.environ.get("CRON_TZ", "").removeprefix(":") or _ZONE_FILE
-    if os.path.isabs(name):
-        if not os.path.exists(name):
-            return "UTC"
-        name = os.path.realpath(name).partition("/zoneinfo/")[2]
-    return "UTC" if name == "Etc/UTC" else name
-
-
 def zone_named(name: str) -> tzinfo | None:
     """Return the zone of a `zone_name`, perhaps of another node, or None if this node does not know it."""
     if name == "UTC":
@@ -203,7 +193,7 @@ def zone_named(name: str) -> tzinfo | None:
 
 def _system_zone() -> tzinfo:
     try:
-        return _load_zone_file(_ZONE_FILE)
+        return _load_zone_file(ZONE_FILE)
     except (OSError, ValueError):
         return UTC
 

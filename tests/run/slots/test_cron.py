@@ -141,9 +141,9 @@ def test_the_time_zone_is_that_of_the_machine_or_utc_whatever_tz_a_job_has(
 ) -> None:
     monkeypatch.delenv("CRON_TZ", raising=False)
     monkeypatch.setenv("TZ", "Asia/Tokyo")
-    monkeypatch.setattr("polity_cli.run.slots.cron._ZONE_FILE", "/usr/share/zoneinfo/Europe/Berlin")
+    monkeypatch.setattr("polity_cli.run.slots.cron.ZONE_FILE", "/usr/share/zoneinfo/Europe/Berlin")
     assert slot_of("0 3 * * *")[-6:] in ("01:00Z", "02:00Z")
-    monkeypatch.setattr("polity_cli.run.slots.cron._ZONE_FILE", f"{tmp_path}/none")
+    monkeypatch.setattr("polity_cli.run.slots.cron.ZONE_FILE", f"{tmp_path}/none")
     assert cron_zone() is UTC
 
 
@@ -172,6 +172,6 @@ def test_a_range_up_to_sunday_gets_a_warning_unless_cronie_is_installed(monkeypa
 )
 def test_cron_tz_gets_a_warning_if_cron_has_fired_by_the_zone_of_the_system(monkeypatch, line, now, warns):
     monkeypatch.setenv("CRON_TZ", "Europe/Berlin")
-    monkeypatch.setattr(cron, "_ZONE_FILE", "/nonexistent")  # so UTC
+    monkeypatch.setattr(cron, "ZONE_FILE", "/nonexistent")  # so UTC
     found = warnings_about(line, at(f"2026-11-24 {now}"))
     assert ["Debian's cron ignores CRON_TZ" in text for text in found] == [True] * warns

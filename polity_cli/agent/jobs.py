@@ -1,0 +1,26 @@
+"""Reports this node's jobs, and serves their output. A node without jobs never loads their code."""
+
+from polity_cli.config.settings import Settings
+from polity_cli.jobs.names import OUTPUT_TOPIC, installed_names
+from polity_cli.transport.questions import Body, Topic
+from polity_cli.wire.report import WorkReport
+
+
+def job_reports(settings: Settings) -> list[WorkReport]:
+    """Report the jobs that were set up with `polity job add`."""
+    if not installed_names():
+        return []
+    from polity_cli.jobs.inventory import added_jobs  # noqa: PLC0415 - takes memory
+
+    return added_jobs(settings)
+
+
+def output_topics(settings: Settings) -> dict[str, Topic]:
+    """Return the topic through which the agent serves job output."""
+
+    def answer(question: Body) -> Body:
+        from polity_cli.jobs import output  # noqa: PLC0415 - takes memory
+
+        return output.read(settings, str(question.get("role")), str(question.get("slot")))._asdict()
+
+    return {OUTPUT_TOPIC: Topic(answer, reads_disk=True)}
