@@ -63,10 +63,12 @@ class StaleNodes:
         """Return the nodes that the cluster `mine` must not ignore, with their cluster IDs. Raises SerfError.
 
         One stale node does not vouch for the rest of its cluster, so the nodes that have not replied to the
-        operation are asked too. The local node is never ignored, because a holder depends on its ledger.
+        operation must answer too. The local node is never ignored, because a holder depends on its ledger.
         """
         others = in_other_clusters(mine, cluster_id_by_node)
         answers = self._answers_of(others.keys() | tagged_for_other_clusters(mine, members))
+        if any(answer is None for node, answer in answers.items() if node not in others):
+            return others
         # A node may have left its cluster since it replied.
         others |= {node: answer.polity for node, answer in answers.items() if answer is not None}
         return {

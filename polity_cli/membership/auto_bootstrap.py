@@ -50,7 +50,8 @@ def second_cluster_error(existing: ExistingCluster) -> SecondClusterRefused:
     error = SecondClusterRefused(
         f"a new cluster would be the second, because one is already known on {', '.join(existing.nodes)}",
         hint=f"the old voters may be partitioned; run `polity voters` on {existing.nodes[0]}. If they are "
-        "permanently gone, see `polity voters rescue --help`, or `polity dissolve --help` to start again",
+        "permanently gone, see `polity voters rescue --help`. To start again instead, run `polity dissolve` "
+        "there, and then `polity found` here",
     )
     error.nodes = existing.nodes
     return error

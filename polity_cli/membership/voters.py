@@ -195,11 +195,13 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
         tuple(spares),
         tuple(sorted(stale)),
         zones,
-        rescue_advice(session, electorate),
     )
     if result.quorum_margin < 0:
         answers = dict(present) | dict.fromkeys(stale, b"")
-        return result._replace(is_quorum_heard=is_quorum_heard(session, electorate, answers))
+        return result._replace(
+            is_quorum_heard=is_quorum_heard(session, electorate, answers),
+            rescue_advice=rescue_advice(session, electorate),
+        )
     return result
 
 

@@ -136,6 +136,6 @@ def test_a_drain_notices_a_mirror_that_has_degraded_meanwhile(monkeypatch):
 def test_after_a_rescue_it_is_unknown_which_copy_is_current():
     copy = marks.Copy("db1", "A")
     tenure = Tenure(3, copy.holder, marked_claim(bytes(8), marks._BY_RULE))
-    rescued = rescue._decided("mark", Register(tenure=tenure, confirmed=tenure), ZERO, b"12345678", 100)
+    rescued = rescue._decided("mark", Register(tenure=tenure, confirmed=tenure), ZERO, b"12345678", 0, 100)
     assert marks.Mark("mark", tenure).seen_by(copy) is Current.OWN
     assert marks.Mark("mark", rescued.tenure).seen_by(copy) is Current.UNKNOWN

@@ -269,7 +269,7 @@ def active_nodes(fleet, seed):
     fleet.closed_ports = {"silent": {"n2"}, "quorum through Serf": {"n3"}}.get(case, set())
     if case == "work":
         _lock(fleet, "n2", "db").write("db", 3)
-    if case not in ("permanent", "silent"):
+    if case != "permanent" and (case != "silent" or seed % 12 > 6):
         fleet.tamper = _drop_refusals_except_of_n1
     fleet.start(LATE)
     for result in fleet.run_on([*NEW, LATE], _elect):
