@@ -63,10 +63,10 @@ def test_runs_with_different_state_directories_exclude_each_other(tmp_path: Path
         return lock is not None
 
     def lose_own_locks() -> int:
-        for fd in (lock.node_socket, lock.runner_socket):
+        for fd in (lock.node_socket, lock.runner_socket, lock.process_socket):
             assert fd is not None
             os.close(fd)
-        lock.node_socket = lock.runner_socket = None
+        lock.node_socket = lock.runner_socket = lock.process_socket = None
         assert not is_free()
         return signal.SIGTERM
 

@@ -100,7 +100,8 @@ def test_a_job_gets_the_expected_state_and_errors(state, facts, now_s):
     work = evaluate([facts], now_s)
     assert work.jobs[0].state == state
     assert kinds(work, Level.ERROR) == [state] * (state not in ("done", "running", "unknown"))
-    assert kinds(work, Level.WARNING) == []
+    is_result_lost = facts is JOBS["forgotten end"][1]
+    assert kinds(work, Level.WARNING) == ["unknown_result"] * is_result_lost
 
 
 WARNINGS = {

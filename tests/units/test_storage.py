@@ -187,7 +187,7 @@ def test_the_fence_test_passes_only_if_each_path_is_refused(monkeypatch):
 def test_only_the_last_node_with_the_fence_frees_the_disk(fence_of_a, news, writers, monkeypatch):
     site = _Site(monkeypatch)
     site.on("b")
-    session = Mock(node="b", members=lambda: [SimpleNamespace(name="a")])
+    session = Mock(node="b", members=lambda: [SimpleNamespace(name="a", is_retired=False)])
     session.electorate().voters = []
     reports = {"a": NodeReport(work=(WorkReport("db", fence=fence_of_a),))} if fence_of_a else {}
     monkeypatch.setattr(disk_fence, "session_for", lambda line: nullcontext(session))
