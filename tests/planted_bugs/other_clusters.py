@@ -31,42 +31,42 @@ class OtherClusters:
         return Finding(f"{len(simulation.SEEDS)} schedules")
 
 
-@bug(OtherClusters("F1", simulation.expected_agents))
+@bug(OtherClusters("Y1", simulation.expected_agents))
 def an_election_ignores_the_expected_number(patch):
     patch.setattr(founding, "expected_voters", lambda members: 0)
 
 
-@bug(OtherClusters("F2", simulation.expected_agents))
+@bug(OtherClusters("Y2", simulation.expected_agents))
 def expect_counts_as_a_plan_of_init(patch):
     patch.setattr(founding, "has_plan", founding.expected_voters)
 
 
-@bug(OtherClusters("F3", simulation.replacements))
+@bug(OtherClusters("Y3", simulation.replacements))
 def a_bootstrap_asks_no_non_voter(patch):
     patch.setattr(auto_bootstrap, "find_existing_cluster", lambda *_: None)
 
 
-@bug(OtherClusters("F3", simulation.replacements))
+@bug(OtherClusters("Y3", simulation.replacements))
 def a_bootstrap_overlooks_a_non_voter_behind_a_firewall(patch):
     patch.setattr(existing_cluster, "_ask_through_serf", lambda *_: None)
 
 
-@bug(OtherClusters("F3", simulation.replacements))
+@bug(OtherClusters("Y3", simulation.replacements))
 def an_agent_retries_until_the_non_voter_is_silent(patch):
     patch.setattr(bootstrapper, "SecondClusterRefused", ())
 
 
-@bug(OtherClusters("F4", simulation.replacements))
+@bug(OtherClusters("Y4", simulation.replacements))
 def a_silent_agent_counts_as_knowing_a_cluster(patch):
     patch.setattr(existing_cluster, "_ask_through_serf", lambda _, nodes, __: min(nodes, default=None))
 
 
-@bug(OtherClusters("F5", simulation.dead_node))
+@bug(OtherClusters("Y5", simulation.dead_node))
 def candidates_blame_each_other_for_a_dead_node(patch):
     patch.setattr(client_founding, "_missing_nodes", lambda *_: ())
 
 
-@bug(OtherClusters("X1", simulation.stale_nodes))
+@bug(OtherClusters("Y6", simulation.stale_nodes))
 def an_abandoned_run_file_counts_as_work(patch):
     patch.setattr(RunningWork, "exists", lambda work: bool(work._recorded_terms()))
 
@@ -76,47 +76,47 @@ def _assume(patch, **fields):
     patch.setattr(stale_nodes, "is_stale", lambda answer: shipped(answer and answer._replace(**fields)))
 
 
-@bug(OtherClusters("X2", simulation.active_nodes))
+@bug(OtherClusters("Y7", simulation.active_nodes))
 def a_permanent_voter_can_be_stale(patch):
     _assume(patch, is_replaceable=True)
 
 
-@bug(OtherClusters("X2", simulation.active_nodes), OtherClusters("X3", simulation.stale_nodes))
+@bug(OtherClusters("Y7", simulation.active_nodes), OtherClusters("Y8", simulation.stale_nodes))
 def a_node_with_a_quorum_can_be_stale(patch):
     _assume(patch, has_quorum=False)
 
 
-@bug(OtherClusters("X2", simulation.active_nodes))
+@bug(OtherClusters("Y7", simulation.active_nodes))
 def a_node_with_running_work_can_be_stale(patch):
     _assume(patch, has_work=False)
 
 
-@bug(OtherClusters("X2", simulation.active_nodes))
+@bug(OtherClusters("Y7", simulation.active_nodes))
 def a_node_with_a_pin_can_be_stale(patch):
     _assume(patch, has_pin=False)
 
 
-@bug(OtherClusters("X2", simulation.active_nodes))
+@bug(OtherClusters("Y7", simulation.active_nodes))
 def a_silent_node_is_stale(patch):
     shipped = stale_nodes.is_stale
     patch.setattr(stale_nodes, "is_stale", lambda answer: answer is None or shipped(answer))
 
 
-@bug(OtherClusters("X2", simulation.active_nodes))
+@bug(OtherClusters("Y7", simulation.active_nodes))
 def one_stale_node_vouches_for_its_cluster(patch):
     patch.setattr(stale_nodes, "tagged_for_other_clusters", lambda *_: set())
 
 
-@bug(OtherClusters("X2", simulation.active_nodes))
+@bug(OtherClusters("Y7", simulation.active_nodes))
 def an_agent_overlooks_a_quorum_that_needs_serf(patch):
     patch.setattr(quorum_probe, "_ask_through_serf", lambda *_: {})
 
 
-@bug(OtherClusters("X4", simulation.stale_nodes))
+@bug(OtherClusters("Y9", simulation.stale_nodes))
 def a_new_node_joins_the_cluster_that_answers_first(patch):
     patch.setattr(records, "choose_cluster", lambda voters, fetched: fetched)
 
 
-@bug(OtherClusters("X4", simulation.stale_nodes))
+@bug(OtherClusters("Y9", simulation.stale_nodes))
 def a_new_node_does_not_wait_for_a_slow_cluster(patch):
     patch.setattr(cluster_choice, "tagged_for_other_clusters", lambda *_: set())

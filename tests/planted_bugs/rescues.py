@@ -50,7 +50,7 @@ def _follow_despite(patch, reason):
     patch.setattr(succession, "successor_to_follow", decide)
 
 
-@bug(Rescues("C1", rescues.concurrent))
+@bug(Rescues("Q1", rescues.concurrent))
 def a_rescue_reserves_only_its_own_node(patch):
     shipped = RescueCoordinator._reserve
     patch.setattr(
@@ -59,27 +59,27 @@ def a_rescue_reserves_only_its_own_node(patch):
     patch.setattr(succession, "has_agreed", lambda *_: True)
 
 
-@bug(Rescues("C1", rescues.stalled))
+@bug(Rescues("Q1", rescues.stalled))
 def a_rescue_commits_after_it_has_lost_its_reservation(patch):
     patch.setattr(RescueCoordinator, "_check_still_reserved", lambda *_: None)
 
 
-@bug(Rescues("C1", rescues.stalled))
+@bug(Rescues("Q1", rescues.stalled))
 def a_rescue_overlooks_an_announcement_after_its_survey(patch):
     patch.setattr(succession, "has_agreed", lambda _, now, attempt, __: now.attempt == attempt)
 
 
-@bug(Rescues("C1", rescues.overtaken_survey))
+@bug(Rescues("Q1", rescues.overtaken_survey))
 def a_rescue_overlooks_a_commit_after_its_survey(patch):
     patch.setattr(RescueCoordinator, "_check_unchanged", lambda *_: None)
 
 
-@bug(Rescues("C1", rescues.concurrent), Rescues("C1", rescues.healthy))
+@bug(Rescues("Q1", rescues.concurrent), Rescues("Q1", rescues.healthy))
 def a_rescue_takes_a_silent_node_for_dead(patch):
     patch.setattr(succession, "awaited_nodes", lambda census: [])
 
 
-@bug(Rescues("C1", rescues.healthy))
+@bug(Rescues("Q1", rescues.healthy))
 def a_rescue_ignores_a_quorum_that_another_agent_hears(patch):
     def has_quorum(census, polity):
         return census.clusters[polity].is_quorum(census.responding(census.clusters[polity]))
@@ -87,81 +87,81 @@ def a_rescue_ignores_a_quorum_that_another_agent_hears(patch):
     patch.setattr(Census, "has_quorum", has_quorum)
 
 
-@bug(Rescues("C1", rescues.new_addresses))
+@bug(Rescues("Q1", rescues.new_addresses))
 def a_rescue_takes_voters_with_new_addresses_for_dead(patch):
     patch.setattr(Surveyor, "hears_quorum", lambda *_: False)
 
 
-@bug(Rescues("C2", rescues.concurrent))
+@bug(Rescues("Q2", rescues.concurrent))
 def unknown_roles_start_again_after_a_rescue(patch):
     patch.setattr(rescue, "floor_of", lambda polity: 0)
 
 
-@bug(Rescues("C2", rescues.twice))
+@bug(Rescues("Q2", rescues.twice))
 def a_second_rescue_jumps_from_zero(patch):
     patch.setattr(succession, "highest_floor", lambda census: 0)
 
 
-@bug(Rescues("C2", rescues.crashed))
+@bug(Rescues("Q2", rescues.crashed))
 def a_rescue_reuses_the_terms_of_an_announced_cluster(patch):
     patch.setattr(succession, "highest_floor", lambda census: max(map(floor_of, census.clusters)))
 
 
-@bug(Rescues("C3", rescues.inheritance))
+@bug(Rescues("Q3", rescues.inheritance))
 def a_rescue_prefers_its_own_registers(patch):
     patch.setattr(rescue, "_merge", lambda role, one, other: one)
 
 
-@bug(Rescues("C3", rescues.inheritance))
+@bug(Rescues("Q3", rescues.inheritance))
 def a_rescue_drops_the_leases_of_other_survivors(patch):
     _alter_result(patch, Surveyor, "extract", lambda extract: extract._replace(leases=()))
 
 
-@bug(Rescues("C3", rescues.inheritance))
+@bug(Rescues("Q3", rescues.inheritance))
 def a_rescue_ignores_work_without_a_known_lease(patch):
     patch.setattr(coordinator, "_check_work_is_known", lambda *_: None)
 
 
-@bug(Rescues("C4", rescues.returning_voters))
+@bug(Rescues("Q4", rescues.returning_voters))
 def a_node_leaves_a_cluster_with_a_quorum(patch):
     _follow_despite(patch, succession.ReasonToStay.OLD_QUORUM)
 
 
-@bug(Rescues("C4", rescues.returning_voters))
+@bug(Rescues("Q4", rescues.returning_voters))
 def a_node_follows_with_running_work(patch):
     _follow_despite(patch, succession.ReasonToStay.WORK)
 
 
-@bug(Rescues("C4", rescues.returning_voters))
+@bug(Rescues("Q4", rescues.returning_voters))
 def a_node_follows_with_a_pin(patch):
     _follow_despite(patch, succession.ReasonToStay.PIN)
 
 
-@bug(Rescues("C4", rescues.two_successors))
+@bug(Rescues("Q4", rescues.two_successors))
 def a_node_follows_one_of_two_successors(patch):
     _follow_despite(patch, succession.ReasonToStay.TWO_SUCCESSORS)
 
 
-@bug(Rescues("C4", rescues.twice))
+@bug(Rescues("Q4", rescues.twice))
 def a_node_follows_a_lost_successor(patch):
     _follow_despite(patch, succession.ReasonToStay.NO_NEW_QUORUM)
 
 
-@bug(Rescues("C5", rescues.crashed))
+@bug(Rescues("Q5", rescues.crashed))
 def the_reservation_of_a_killed_rescue_never_expires(patch):
     patch.setattr(notes, "RESERVATION_S", inf)
 
 
-@bug(Rescues("C5", rescues.twice))
+@bug(Rescues("Q5", rescues.twice))
 def a_rescue_forgets_the_old_quorum_rule(patch):
     _alter_result(patch, succession, "new_succession", lambda new: new._replace(rule=None))
 
 
-@bug(Rescues("C6", rescues.returning_voters))
+@bug(Rescues("Q6", rescues.returning_voters))
 def the_old_quorum_rule_is_restored_again_and_again(patch):
     patch.setattr(succession, "remaining_steps", lambda steps, voters: steps)
 
 
-@bug(Rescues("C7", rescues.permanent_voter))
+@bug(Rescues("Q7", rescues.permanent_voter))
 def a_forgotten_voter_counts_as_replaceable(patch):
     patch.setattr(Census, "permanent_voters", lambda *_: [])

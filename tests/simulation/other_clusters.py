@@ -2,15 +2,15 @@
 
 Messages are repeated and delayed. They are also lost, until the round in which an outcome is required.
 
-    F1  with --expect N, no cluster exists before N agents are up
-    F2  then there is one without any election, and it may be trimmed; without --expect, there is none
-    F3  no automatic bootstrap succeeds beside a non-voter that knows a cluster and answers
-    F4  a silent non-voter does not block the first election
-    F5  every candidate's error names the dead node that blocks the bootstrap
-    X1  stale nodes make no election of the working cluster fail, and the voter list reports them
-    X2  a node of another cluster that is permanent or silent, or has a quorum, work or a pin, is an error
-    X3  a command on a stale node fails, with the hint to dissolve that node
-    X4  a new node joins the working cluster, and never a stale node's
+    Y1  with --expect N, no cluster exists before N agents are up
+    Y2  then there is one without any election, and it may be trimmed; without --expect, there is none
+    Y3  no automatic bootstrap succeeds beside a non-voter that knows a cluster and answers
+    Y4  a silent non-voter does not block the first election
+    Y5  every candidate's error names the dead node that blocks the bootstrap
+    Y6  stale nodes make no election of the working cluster fail, and the voter list reports them
+    Y7  a node of another cluster that is permanent or silent, or has a quorum, work or a pin, is an error
+    Y8  a command on a stale node fails, with the hint to dissolve that node
+    Y9  a new node joins the working cluster, and never a stale node's
 """
 
 import random
@@ -168,18 +168,18 @@ def expected_agents(fleet, seed):
     fleet.start(*early)
     fleet.run_on(early, partial(_run_agent, fleet))
     if not fleet.expect:
-        _require(not fleet.cluster_ids(OLD), "F2: agents without --expect have bootstrapped")
+        _require(not fleet.cluster_ids(OLD), "Y2: agents without --expect have bootstrapped")
         return
     fleet.run_on(early, _elect)
-    _require(not fleet.cluster_ids(OLD), f"F1: {len(early)} of {fleet.expect} agents have bootstrapped")
+    _require(not fleet.cluster_ids(OLD), f"Y1: {len(early)} of {fleet.expect} agents have bootstrapped")
     fleet.start(*OLD)
     fleet.run_on(OLD, partial(_run_agent, fleet))
     cluster_ids = fleet.cluster_ids(OLD)
-    _require(len(cluster_ids) == 1, f"F2: the agents have bootstrapped {len(cluster_ids)} clusters")
-    _require(is_automatic(*cluster_ids), "F2: the first voter list will not be trimmed")
+    _require(len(cluster_ids) == 1, f"Y2: the agents have bootstrapped {len(cluster_ids)} clusters")
+    _require(is_automatic(*cluster_ids), "Y2: the first voter list will not be trimmed")
     fleet.kill("n1")
     fleet.disturb(loss=0)
-    _require(_has_one_winner(fleet.run_on(OLD[1:], _elect)), "F2: the election after a failure has failed")
+    _require(_has_one_winner(fleet.run_on(OLD[1:], _elect)), "Y2: the election after a failure has failed")
 
 
 def replacements(fleet, seed):
@@ -191,7 +191,7 @@ def replacements(fleet, seed):
     fleet.disturb(loss=0)
     if case == "silent":
         fleet.down.add("n5")
-        _require(_has_one_winner(fleet.run_on(NEW, _elect)), "F4: a silent agent has blocked the election")
+        _require(_has_one_winner(fleet.run_on(NEW, _elect)), "Y4: a silent agent has blocked the election")
         return
     fleet.closed_ports = {"n5"} if case == "closed port" else set()
     fleet.permanent = set(NEW) if case == "permanent" else set()
@@ -201,7 +201,7 @@ def replacements(fleet, seed):
     fleet.revive("n5")
     fleet.run_on(NEW, _elect)
     expected = {OLD_ID} if case == "answers" else set()
-    _require(fleet.cluster_ids(NEW) == expected, f"F3: {case}: the new nodes are in {fleet.cluster_ids(NEW)}")
+    _require(fleet.cluster_ids(NEW) == expected, f"Y3: {case}: the new nodes are in {fleet.cluster_ids(NEW)}")
 
 
 def dead_node(fleet, seed):
@@ -210,7 +210,7 @@ def dead_node(fleet, seed):
     fleet.status["n5"] = ("failed", "alive")[seed % 2]
     fleet.disturb(loss=0.1)
     for error in fleet.run_on(OLD[:4], _elect):
-        _require("n5" in str(error), f"F5: {error}")
+        _require("n5" in str(error), f"Y5: {error}")
 
 
 def _return_old_nodes(fleet, nodes):
@@ -236,19 +236,19 @@ def stale_nodes(fleet, seed):
     _lock(fleet, "n1", "report").write("report", 0)  # as during an election
     fleet.disturb(loss=0.2)
     results = fleet.run_on(NEW, _elect)
-    _require(not any(isinstance(result, TwoPolities) for result in results), f"X1: {results}")
+    _require(not any(isinstance(result, TwoPolities) for result in results), f"Y6: {results}")
     fleet.disturb(loss=0)
-    _require(_has_one_winner(fleet.run_on(NEW, _elect)), "X1: the elections have failed")
+    _require(_has_one_winner(fleet.run_on(NEW, _elect)), "Y6: the elections have failed")
     (voters,) = fleet.run_on(["n6"], lambda session: answering_voters(session, deadline=Deadline(15)))
-    _require((voters.stale, voters.spares) == (stale, ()), f"X1: {voters}")
+    _require((voters.stale, voters.spares) == (stale, ()), f"Y6: {voters}")
     for node, error in zip(stale, fleet.run_on(stale, _elect), strict=True):
-        _require(isinstance(error, TwoPolities) and f"dissolve` on {node}" in error.hint, f"X3: {error!r}")
+        _require(isinstance(error, TwoPolities) and f"dissolve` on {node}" in error.hint, f"Y8: {error!r}")
 
     fleet.start(LATE)
     with fleet.without(*NEW[: seed % 4]):
         fleet.run_on([LATE], lambda session: fetch_electorate(session, Deadline(15)))
     fleet.run_on([LATE], lambda session: fetch_electorate(session, Deadline(15)))
-    _require(fleet.cluster_ids([LATE]) == {NEW_ID}, f"X4: the new node is in {fleet.cluster_ids([LATE])}")
+    _require(fleet.cluster_ids([LATE]) == {NEW_ID}, f"Y9: the new node is in {fleet.cluster_ids([LATE])}")
 
 
 def _pin(session):
@@ -273,8 +273,8 @@ def active_nodes(fleet, seed):
         fleet.tamper = _drop_refusals_except_of_n1
     fleet.start(LATE)
     for result in fleet.run_on([*NEW, LATE], _elect):
-        _require(isinstance(result, TwoPolities), f"X2: {case}: {result!r}")
-    _require(not fleet.cluster_ids([LATE]), f"X4: {case}: the new node has chosen a cluster")
+        _require(isinstance(result, TwoPolities), f"Y7: {case}: {result!r}")
+    _require(not fleet.cluster_ids([LATE]), f"Y9: {case}: the new node has chosen a cluster")
 
 
 def _drop_refusals_except_of_n1(node, data):

@@ -3,13 +3,13 @@
 The voters are n1 to n3, n4 to n6 are spares, and n7 is a non-voter. The rescue's requests are lost, delayed
 and repeated much later. Only the agents' reports on their quorum and their work are imitated.
 
-    C1  no rescue succeeds while a reachable cluster has a quorum, so only one of several rescues succeeds
-    C2  each term that is won exceeds all earlier terms of its role, in whichever cluster
-    C3  a rescue keeps the newest holder that a survivor knows, and outlasts the survivors' leases and work
-    C4  a node does not follow if its cluster has a quorum, if it is busy, or if there are two successors
-    C5  otherwise all nodes end up in one cluster, with the old quorum rule and without the non-voter's vote
-    C6  a rule that the operator sets afterwards stays
-    C7  with a permanent voter on the list, only a voter can be rescued, and no node follows by itself
+    Q1  no rescue succeeds while a reachable cluster has a quorum, so only one of several rescues succeeds
+    Q2  each term that is won exceeds all earlier terms of its role, in whichever cluster
+    Q3  a rescue keeps the newest holder that a survivor knows, and outlasts the survivors' leases and work
+    Q4  a node does not follow if its cluster has a quorum, if it is busy, or if there are two successors
+    Q5  otherwise all nodes end up in one cluster, with the old quorum rule and without the non-voter's vote
+    Q6  a rule that the operator sets afterwards stays
+    Q7  with a permanent voter on the list, only a voter can be rescued, and no node follows by itself
 """
 
 import random
@@ -168,7 +168,7 @@ class _Group(SessionCluster):
         working += self.moved
         rescued = commit(path, node, **options)
         if working:
-            raise Violation(f"C1: {node} has rescued the cluster although {working} had a quorum")
+            raise Violation(f"Q1: {node} has rescued the cluster although {working} had a quorum")
         self.rescuers.append(node)
         return rescued
 
@@ -200,9 +200,9 @@ class _Group(SessionCluster):
         session.recall(role)
         outcome = session.elect(role)
         if outcome.verdict is not Verdict.WON:
-            raise Violation(f"C5: {session.node} cannot win {role}: {outcome.verdict}")
+            raise Violation(f"Q5: {session.node} cannot win {role}: {outcome.verdict}")
         if outcome.tenure.term <= self.terms.get(role, 0):
-            raise Violation(f"C2: {role} has term {outcome.tenure.term} after term {self.terms[role]}")
+            raise Violation(f"Q2: {role} has term {outcome.tenure.term} after term {self.terms[role]}")
         self.terms[role] = outcome.tenure.term
 
     def win_unseen(self, node, *roles):
@@ -231,24 +231,24 @@ class _Group(SessionCluster):
         before = {node: self.cluster_of(node) for node in nodes}
         self.let_agents_check()
         if moved := [node for node in nodes if self.cluster_of(node) != before[node]]:
-            raise Violation(f"C4: {moved} followed although {why}")
+            raise Violation(f"Q4: {moved} followed although {why}")
 
     def check_recovers(self):
         """Without further faults, the agents must follow, and every role must continue in a higher term."""
         self.loss, self.cuts, self.before_request = 0.0, set(), lambda node, step: None
         if not self.rescuers or self.rescuers[-1] in self.down:
-            raise Violation("C5: no rescue has succeeded")
+            raise Violation("Q5: no rescue has succeeded")
         rescuer = self.rescuers[-1]
         self.let_agents_check(2)
         if behind := [node for node in self.up if self.cluster_of(node) != self.cluster_of(rescuer)]:
-            raise Violation(f"C5: {behind} have not followed {rescuer}")
+            raise Violation(f"Q5: {behind} have not followed {rescuer}")
         candidates = [node for node in self.up if node != NON_VOTER]
         if len(candidates) >= 3:
             self.change_list(rescuer, sorted(candidates, key=lambda node: node != rescuer)[:3])
             self.let_agents_check(2)
             voters = self.list_of(rescuer).current
             if (voters.rule, voters.n) != (RULE, 3):
-                raise Violation(f"C5: the rescue has ended with {voters}")
+                raise Violation(f"Q5: the rescue has ended with {voters}")
         self.win_unseen(self.chance.choice(self.list_of(rescuer).voters).node, *self.terms)
 
 
@@ -378,9 +378,9 @@ def inheritance(group):
     group.do(node, group.rescue)
     ledger = group.ledger(node)
     if group.working or group.now_s + ledger.lease("report").older_s < expiry_s:
-        raise Violation("C3: the new cluster can start work that is still running")
+        raise Violation("Q3: the new cluster can start work that is still running")
     if ledger.register("report").tenure.holder != "n2":
-        raise Violation(f"C3: the rescue has kept {ledger.register('report').tenure}")
+        raise Violation(f"Q3: the rescue has kept {ledger.register('report').tenure}")
     group.old_agents = set()
     group.check_recovers()
 
@@ -403,9 +403,9 @@ def returning_voters(group):
         busy.clear()
         group.let_agents_check()
         if group.cluster_of(node) != group.cluster_of("n4"):
-            raise Violation(f"C5: {node} has not followed")
+            raise Violation(f"Q5: {node} has not followed")
     if group.list_of("n4").goal.rule != RESCUE_RULE:
-        raise Violation("C6: the operator's rule was undone")
+        raise Violation("Q6: the operator's rule was undone")
 
 
 def two_successors(group):
@@ -433,7 +433,7 @@ def permanent_voter(group):
     group.let_agents_check()
     rescued = [node for node in group.up if group.cluster_of(node) != group.record.polity]
     if rescued != ["n1"]:
-        raise Violation(f"C7: {rescued} have left the cluster")
+        raise Violation(f"Q7: {rescued} have left the cluster")
 
 
 SEEDS = {
