@@ -86,7 +86,7 @@ BUGS = {
         (DrainWatch, "check", _check_only_before_the_win),
     ),
     "a running job gets no lock": LeaveBug(
-        "N",
+        "D4",
         _script(_LONG_JOB, nests=(Nest(_LONG_JOB, step("n0", 8.0, 1.0), is_awaited=True),)),
         (Session, "ignoring_leave", lambda _: nullcontext()),
     ),

@@ -105,7 +105,7 @@ def the_supervisor_undoes_an_adoption(patch):
     patch.setattr(PendingChange, "adopted", [])
 
 
-@bug(RollbackRuns(draw_late_failure(0), "N1"))
+@bug(RollbackRuns(draw_late_failure(0), "I1"))
 def an_adoption_stays_pending_without_its_command(patch):
     patch.setattr(changes, "_is_adoption_final", lambda *_: False)
 
@@ -115,12 +115,12 @@ def a_standby_is_added_during_an_undo(patch):
     patch.setattr(failed_adoption, "_wait_for_node", lambda *_: None)
 
 
-@bug(RollbackRuns(draw_appended_adoption(1), "N3"))
+@bug(RollbackRuns(draw_appended_adoption(1), "I3"))
 def an_undo_ignores_the_definitions_of_standbys(patch):
     patch.setattr(failed_adoption, "read_reports", lambda *_, **__: {})
 
 
-@bug(RollbackRuns(draw_warm_up(0), "N2"))
+@bug(RollbackRuns(draw_warm_up(0), "I2"))
 def a_rollback_ignores_the_start_period(patch):
     patch.setattr(PendingChange, "must_stay_healthy", True)
 

@@ -304,9 +304,7 @@ def drains(count: int, *, with_bugs: bool, jobs: int) -> Iterator[Row]:
     if failure:
         print(failure)
     result = "BROKEN" if failure else "kept"
-    yield Row(
-        "D1-D3, P1, P2, N, L: random drains and pauses", f"{2 * count:,} schedules", result, not failure
-    )
+    yield Row("D1-D4, P1, P2, L: random drains and pauses", f"{2 * count:,} schedules", result, not failure)
 
 
 def _find(planted: tuple[str, int], *, with_trace: bool) -> Finding:

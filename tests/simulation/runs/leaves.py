@@ -8,7 +8,7 @@
     X6    a node that is leaving is not listed as a standby
     X7    nothing runs on a node whose tags show that it has left
 
-A leave counts as a drain, so D1, D3 and N of `maintenance.py` hold too. The agents do not change the voter
+A leave counts as a drain, so D1, D3 and D4 of `maintenance.py` hold too. The agents do not change the voter
 list here, which leaves that to the command. `python -m tests.simulation.runs.leaves SEED` prints a log.
 """
 
@@ -153,7 +153,7 @@ class Leaves(Maintenance):
         if not self._comes_true(lambda: all(command.process.is_over for command in self.operators)):
             raise Violation("L: a leave does not end")
         if self._awaited_steps():
-            raise Violation(f"N: work waits for ever for {', '.join(self._awaited_steps())}")
+            raise Violation(f"D4: work waits for ever for {', '.join(self._awaited_steps())}")
         self._evaluate_events()
         stays = self._stays
         if stays and (stays not in self._holders() or self._is_leaving(stays)):

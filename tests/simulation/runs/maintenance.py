@@ -6,7 +6,7 @@
     D3    a drain without --force cuts no job off, and stops no service that has no fit standby
     P1    from the success of a pause until a resume begins, nothing of the role runs, on any seat
     P2    a pause without --force cuts no job off
-    N     after the faults, work that waits for a nested run ends, and so does the drain that waits for it
+    D4    after the faults, work that waits for a nested run ends, and so does the drain that waits for it
     L     after the faults, the undrains and the resumes, the service runs again: on a node that was drained
 
 The rules of `tests/checkers/runs.py` and `takeovers.py` hold too.
@@ -330,7 +330,7 @@ class Maintenance(Simulation):
             net.resume(node)
             self._apply_incident(Incident(0.0, node, Kind.RESTART))
         if not self._comes_true(lambda: not self._awaited_steps()):
-            raise Violation(f"N: work waits for ever for {', '.join(self._awaited_steps())}")
+            raise Violation(f"D4: work waits for ever for {', '.join(self._awaited_steps())}")
         if not self._comes_true(lambda: all(it.process.is_over for it in self.operators)):
             raise Violation("L: an operator's command does not end")
         if self.steps:  # a step that nobody awaits may start long after the drain

@@ -241,7 +241,7 @@ def a_drain_overlooks_a_command_without_a_role(patch: Patch) -> None:
 
 
 @bug(
-    "N",
+    "D4",
     nested(
         job("n0", 1.0, 1.0), step("n0", 4.0, 1.0), drain_of("n0", 3.0, limit_s=ENDLESS_S), is_awaited=True
     ),

@@ -1,8 +1,8 @@
 """Simulates ties with `--fence disk` over a shared disk: `python -m tests.simulation.runs.reserved SEED`.
 
-D1  once a later mount exists, no earlier one can write, unless the storage has just forgotten its keys
-D2  no deposed node shuts out the holder
-D3  once all faults are over, the holder can write over each path, and no other node over any
+Z1  once a later mount exists, no earlier one can write, unless the storage has just forgotten its keys
+Z2  no deposed node shuts out the holder
+Z3  once all faults are over, the holder can write over each path, and no other node over any
 
 These take the place of G1 and G7 in `managed_services.py`, whose other claims hold too.
 """
@@ -127,7 +127,7 @@ class Reserved(ServiceSimulation):
         if action == "--register-ignore" and node == lock.holder:
             self._registered_in[node] = lock.term
         if could_write and node != lock.holder and not self.target.writing_paths(lock.holder):
-            self.accuse(f"D2: {node} shuts out {lock.holder}")
+            self.accuse(f"Z2: {node} shuts out {lock.holder}")
         self._check_mounts()
         self._pass(node, f"after {action}")
         return done
@@ -205,7 +205,7 @@ class Reserved(ServiceSimulation):
         self._has_forgotten &= self.target.reserved_by is None
         for node in sorted(self._stale - self._paused.keys()):
             if self.target.writing_paths(node) and not self._has_forgotten:
-                self.accuse(f"D1: the earlier mount of {node} can write")
+                self.accuse(f"Z1: the earlier mount of {node} can write")
 
     def _finish(self):
         for node in list(self._paused):
@@ -219,7 +219,7 @@ class Reserved(ServiceSimulation):
 
         self._net.run(self._net.now_s + 2 * Storage.check_s, done=is_fenced)
         if not is_fenced():
-            raise Violation("D3: the disk is not reserved for the holder alone")
+            raise Violation("Z3: the disk is not reserved for the holder alone")
 
 
 def play(scene):

@@ -2,9 +2,9 @@
 
 An undone adoption leaves its resources running, so G1 and G10 keep watching them.
 
-N1  an adoption is final as soon as `service add` has exited
-N2  a change is kept if its unit becomes healthy within the start period, and is rolled back if it never does
-N3  `service add` decides to unmanage an appended unit only if no standby would start that unit
+I1  an adoption is final as soon as `service add` has exited
+I2  a change is kept if its unit becomes healthy within the start period, and is rolled back if it never does
+I3  `service add` decides to unmanage an appended unit only if no standby would start that unit
 """
 
 from enum import Enum
@@ -70,7 +70,7 @@ class Rollbacks(ServiceSimulation):
             case Step.CHECK_UNDO:
                 self._run_add(self._check_undo, machine, number)
             case Step.COUNT_UNITS if len(machine.stored_units) != number or len(self.starts) > 1:
-                self.accuse(f"N2: the units are {machine.stored_units}, after the starts {self.starts}")
+                self.accuse(f"I2: the units are {machine.stored_units}, after the starts {self.starts}")
 
     def _run_add(self, command, machine, seconds):
         def run():
@@ -121,11 +121,11 @@ class Rollbacks(ServiceSimulation):
         self.may_undo = True
         for other in self._machines.values():
             if other is not machine and APPENDED in other.stored_units:
-                self.accuse(f"N3: {other.node} would start a unit that runs unmanaged on {machine.node}")
+                self.accuse(f"I3: {other.node} would start a unit that runs unmanaged on {machine.node}")
 
     def _check_final(self, machine):
         if machine.record.has_pending_change:
-            self.accuse("N1: the adoption is still pending")
+            self.accuse("I1: the adoption is still pending")
 
     def _add_standby(self, machine, install_s):
         with self.environment.session(machine.node) as session:

@@ -64,7 +64,7 @@ def test_a_pause_while_a_blocked_path_is_restored_harms_neither_the_disk_nor_the
 
 def test_a_registration_delayed_by_a_pause_while_mounted_is_a_known_limit():
     """The manual names this limit."""
-    with pytest.raises(Violation, match="D1"):
+    with pytest.raises(Violation, match="Z1"):
         play(Scene((FORGETS,), (Pause("n0", 3.0, "before --register-ignore"),)))
 
 
