@@ -86,14 +86,15 @@ def type_in(site, commands):
 def follow_tutorial(site):
     """The steps after the set-up."""
     page, (db1, db2, db3) = "docs/getting-started/tutorial.md", site.hosts
-    type_in(site, [*steps(page, "2. Add a job"), *steps(page, "3. Keep a service running")])
+    type_in(site, steps(page, "2. Elect a leader"))
+    type_in(site, [*steps(page, "3. Add a job"), *steps(page, "4. Keep a service running")])
     assert [host.property("clock", "ActiveState") for host in (db1, db2)] == ["active", "inactive"]
     site.pull_plug(db1)
     wait_for(lambda: db2.property("clock", "ActiveState") == "active", _LIMIT_S, "a take-over", seen=db2.log)
-    type_in(site, steps(page, "4. Pull the plug"))
+    type_in(site, steps(page, "5. Pull the plug"))
     site.plug_in(db1)
     status = partial(db3.run, "polity status --strict")
     wait_for(lambda: not status().returncode, _LIMIT_S, "db1's return", seen=lambda: status().stdout)
     assert db3.do("polity who -q clock") == "db2\n"
-    type_in(site, [*steps(page, "5. Move the service for maintenance"), *steps(page, "6. Clean up")])
+    type_in(site, [*steps(page, "6. Move the service for maintenance"), *steps(page, "7. Clean up")])
     db3.do("polity status --strict")
