@@ -84,3 +84,19 @@ def test_renewals_use_serf_while_the_polity_agent_is_down(nodes, tmp_path):
         survives(run, 2)
         n2.resume()
         releases(run, "without-agent", n3)
+
+
+@pytest.mark.release
+def test_a_command_survives_a_restart_of_both_agents_within_its_grace(nodes, tmp_path):
+    n1, n2, _ = nodes
+    grace_s = 30
+    script = f"echo $$ >{tmp_path / 'pid'}; exec sleep 600"
+    with running(n1, "both", "--check", "1", "--grace", str(grace_s), "--", "sh", "-c", script) as run:
+        pid_in(tmp_path / "pid")
+        n1.kill_voter()
+        n1.kill_serf()
+        survives(run, 2)
+        n1.spawn_serf()
+        n1.start_voter()
+        survives(run, grace_s)
+        releases(run, "both", n2)
