@@ -2,6 +2,7 @@ site_name: polity
 site_dir: build/site
 use_directory_urls: false
 exclude_docs: __pycache__/
+not_in_nav: /operations/upgrading-snapshots.md
 theme:
   name: readthedocs
   highlightjs: false # it would be loaded from another host; Pygments highlights the code during the build
@@ -83,7 +84,6 @@ nav:
       - reference/notifications.md
       - reference/serf-rpc.md
       - reference/compatibility.md
-      - operations/upgrading-snapshots.md
       - changelog.md
       - licence.md
   - Internals:
