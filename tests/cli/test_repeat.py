@@ -6,6 +6,8 @@ import json
 import signal
 import subprocess
 import sys
+import time
+from itertools import pairwise
 
 import pytest
 
@@ -29,13 +31,17 @@ def test_voters_watch_prints_each_voter_set_once(cluster: ClusterFactory) -> Non
         assert (first["epoch"], first["population"]) == (1, 3)
         add_nodes(nodes, 1)
         ok(ask(n1, "voters", "sync"))
-        for line in watcher.stdout:
-            shown = json.loads(line)
-            if shown["epoch"] == 3:
-                break
-        assert shown["population"] == 4
+        shown = [first]
+        while shown[-1]["epoch"] != 3:
+            shown.append(json.loads(watcher.stdout.readline()))
+        assert shown[-1]["population"] == 4
+        time.sleep(3)  # several polls without a change
         watcher.send_signal(signal.SIGTERM)
+        shown += map(json.loads, watcher.stdout)
         assert watcher.wait(10) == 143
+    for answer in shown:
+        answer.pop("seconds", None)
+    assert [later for earlier, later in pairwise(shown) if earlier == later] == []
 
 
 def test_roles_watch_prints_each_change_once(cluster: ClusterFactory) -> None:

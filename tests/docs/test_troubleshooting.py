@@ -18,7 +18,12 @@ PAGE = ROOT / "docs/operations/troubleshooting.md"
 RULES = ROOT / "docs/samples/prometheus-rules.yml"
 
 
-def test_alert_rules_cover_exactly_the_known_problem_kinds():
+def test_the_alert_rules_select_problems_of_every_kind_at_both_levels():
+    selectors = re.findall(r"expr: .*\bpolity_problem\{(.*?)\}", RULES.read_text())
+    assert sorted(selectors) == ['level="error"', 'level="warning"']
+
+
+def test_the_status_package_uses_exactly_the_known_problem_kinds():
     used = set()
     for path in (ROOT / "polity_cli/status").glob("*.py"):
         source = path.read_text()
