@@ -2,8 +2,6 @@
 
 One voter's queue can be wrong for a minute or more: it lacks the places that were renewed while it was away
 or before it rebooted, and keeps those that were given up in the meantime.
-
-A *place* is the entry of one waiting process in that queue.
 """
 
 from collections.abc import Callable, Iterable, Sequence

@@ -1,8 +1,6 @@
 """Reads the local voter's state, which may be out of date, without contacting other nodes.
 
 If this user cannot write to the ledger, the functions return empty results. All may raise LedgerError.
-
-A role's *register* is all that the voter stores about it, and a *tenure* is one term with its holder.
 """
 
 from polity_cli.client.local import entered_record, known_roles, stored_name, tenure_in

@@ -1,7 +1,4 @@
-"""Reads the queue of standbys for a role from one voter. To act on it, use `merged_queues.py`.
-
-A *place* is the entry of one waiting process in that queue.
-"""
+"""Reads the queue of standbys for a role from one voter. To act on it, use `merged_queues.py`."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial

@@ -16,8 +16,6 @@ complete; if their clusters are joined later, the cluster ids distinguish the tw
 
 The value of the register is a tenure of term 1, whose holder is the record's digest in hex and whose claim is
 the cluster's id. The record itself is sent separately, because it may not fit into one message.
-
-A *record* is one version of the voter list. A voter *enters* a record when it starts to use it.
 """
 
 from collections.abc import Collection, Iterable

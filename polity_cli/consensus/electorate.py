@@ -61,7 +61,7 @@ class VoterSet(NamedTuple):
 
 
 class Electorate(NamedTuple):
-    """A membership record.
+    """A membership record: the version `epoch` of the voter list of the cluster with the ID `polity`.
 
     `voter_sets` has one voter set, or in a joint record the old and the new voter set.
     """

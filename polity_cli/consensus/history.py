@@ -8,8 +8,6 @@ and older tenures that they did not copy when they were added (`log_copy.py`).
 
 An entry is known to be chosen if it was announced, or if a later chosen tenure names it as a predecessor. The
 current tenure is known from a query.
-
-A *tenure* is one term of a role with its holder, and its *claim* is the ID of the operation that created it.
 """
 
 from collections import defaultdict

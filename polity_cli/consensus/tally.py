@@ -3,8 +3,6 @@
 Each function takes the newest state of each voter, all in reply to the same attempt, and returns only what
 these states make certain. If nothing is certain, the function returns None or False. A voter that has not
 replied may have voted for anything.
-
-A *tenure* is one term of a role with its holder. A *stand* is a request for votes in a fast round.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence

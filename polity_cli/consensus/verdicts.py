@@ -5,8 +5,6 @@ attempts proposed (`pending`), and uses one claim for all attempts, by which it 
 the current term is above the lowest pending term, the operation's tenure may have come and gone, so the
 outcome is unknown. The exception is a current tenure of the very next term, because that tenure names the
 claim of its predecessor.
-
-A *tenure* is one term of a role with its holder, and its *claim* is the ID of the operation that created it.
 """
 
 from polity_cli.consensus import tally

@@ -1,7 +1,4 @@
-"""Checks the voter list: the quorum, this node's place on it, and copied or rolled-back ledgers.
-
-The *electorate* is the voter list, its `epoch` is its version, and its `polity` is the cluster ID.
-"""
+"""Checks the voter list: the quorum, this node's place on it, and copied or rolled-back ledgers."""
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 

@@ -11,9 +11,6 @@ it was recorded as a job or a service, it releases the role.
 The manager runs one operation at a time, and observes every role again before the next. Observations are kept
 only in memory, so a restarted manager waits for the full delay again, which is safe. Its clock keeps running
 while the machine is suspended, so observations from before a suspend count as old.
-
-A *tenure* is one term of a role with its holder. A *run* is a process that holds a role for a job, a service
-or a lock, as `polity run` does.
 """
 
 import logging

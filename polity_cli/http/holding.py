@@ -8,9 +8,6 @@ decision. It waits for WAIT_S from the *end* of the first read that showed eithe
 The rule does not depend on any message arriving: a node that is partitioned or hung stops returning 200 on
 its own. It does require that no clock runs more than 10% fast or slow, which is also the largest correction
 that Linux allows (adjtimex(2)).
-
-A *tenure* is one term of a role, with its holder or its vacancy. Its *claim* is a random value that
-identifies it.
 """
 
 from typing import NamedTuple

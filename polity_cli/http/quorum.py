@@ -1,7 +1,4 @@
-"""Queries a quorum about roles on behalf of HTTP clients, without accessing the local disk.
-
-A *tenure* is one term of a role, with its holder or its vacancy.
-"""
+"""Queries a quorum about roles on behalf of HTTP clients, without accessing the local disk."""
 
 from collections.abc import Collection, Iterator, Mapping
 from concurrent.futures import wait

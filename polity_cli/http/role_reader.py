@@ -3,8 +3,6 @@
 A role is read on demand, and about once a second at most, however many clients ask. An agent without clients
 sends the voters no queries. Only roles that exist get here (see `unknown_names.py`), so they all fit into the
 cache.
-
-A *tenure* is one term of a role, with its holder or its vacancy.
 """
 
 import asyncio

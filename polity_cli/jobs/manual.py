@@ -2,8 +2,6 @@
 
 systemd runs the job, so that it has the same environment as a scheduled run and survives the loss of the
 terminal. The unit sends its output back through a named pipe, and writes its result to a file.
-
-A *tenure* is the voters' record of one term of a role or work lock, including its holder.
 """
 
 import fcntl

@@ -2,8 +2,6 @@
 
 Each node asks its own `polity agent` for the state of the service. That only decides which node requests the
 job's role. As with any job, the voters allow each attempt only once.
-
-The *permit* is a file that exists only while this node may run the service's resources.
 """
 
 import os

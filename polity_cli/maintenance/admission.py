@@ -2,10 +2,6 @@
 
 Two concurrent drains may both pass the checks and both write their marks. A drain therefore repeats the
 checks after writing its mark. If they now fail, it *steps back*: it removes the mark and tries again later.
-
-A node's *drain mark* is an internal role that it holds for as long as it is drained. A *tenure* is the state
-of a role during one term: its holder, or the fact that it is vacant. An `Obstacle` is the reason why a step
-has to be retried.
 """
 
 from collections.abc import Mapping

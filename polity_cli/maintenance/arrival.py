@@ -2,10 +2,6 @@
 
 The new holder's status report shows whether the service is up. If a node has never reported the service, for
 example because it votes through a hook, keeping its lease for the same period is accepted instead.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A `WorkReport`
-(`work`) is one node's status report on one service or job. An `Obstacle` is the reason why a step has to be
-retried.
 """
 
 from collections.abc import Collection

@@ -4,8 +4,6 @@ A place in the queue proves little, because its process may have died or become 
 However, a standby runs its `only_if` check just before it renews its place. This module therefore asks the
 first standbys to renew now (`places.ASKER`), and waits for a renewal. Older versions ignore the request, but
 renew within a minute anyway.
-
-A *place* is a waiting process's entry in the role's queue.
 """
 
 from math import inf

@@ -1,8 +1,4 @@
-"""Waits until the commands on a drained node have exited, which happens some time after their roles move.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. An `Obstacle` is
-the reason why a step has to be retried.
-"""
+"""Waits until the commands on a drained node have exited, which happens some time after their roles move."""
 
 from collections.abc import Mapping
 from contextlib import suppress

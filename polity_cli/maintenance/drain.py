@@ -8,9 +8,6 @@ A drain has three phases:
 
 A drain writes its mark and then reads the roles, whereas a process acquires its role and then reads the mark.
 At least one of them therefore sees the other. In the same way, the later of two drains sees the earlier one.
-
-A node's *drain mark* is an internal role that it holds for as long as it is drained. A *tenure* is the state
-of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from collections.abc import Collection

@@ -3,10 +3,6 @@
 Roles move one at a time. The next one moves when the previous command has exited (`departures.py`) and its
 service is up elsewhere (`moved_services.py`). Each move is a recall rather than a transfer, so that the queue
 can skip a standby that has just failed.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A *run* is one
-process's attempt to acquire a role, work while holding it, and release it. An `Obstacle` is the reason why a
-step has to be retried.
 """
 
 from collections.abc import Mapping

@@ -1,7 +1,4 @@
-"""Determines where services are running, which may move, and to which nodes, for `polity rebalance`.
-
-A `WorkReport` (`work`) is one node's status report on one service or job.
-"""
+"""Determines where services are running, which may move, and to which nodes, for `polity rebalance`."""
 
 from collections import Counter, defaultdict
 from collections.abc import Collection

@@ -3,9 +3,6 @@
 The move is a transfer whose tenure requires a lease. The standby on the target starts its own term and takes
 that lease. If it does not, for example because the node has died, the move expires and another standby takes
 over (`run/takeover.py`). This works even if the command that requested the move has exited.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A *guard* is a
-condition on the current holder or term.
 """
 
 from polity_cli.client.session import Session

@@ -2,9 +2,6 @@
 
 A drain is responsible for the services that it moved, for those moved by an earlier attempt at the same
 drain, and for those that leave the node for any other reason in the meantime.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A *run* is one
-process's attempt to acquire a role, work while holding it, and release it.
 """
 
 from collections.abc import Mapping, Sequence

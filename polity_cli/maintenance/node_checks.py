@@ -1,9 +1,6 @@
 """Checks whether the quorum or a service still needs a node that is being drained.
 
 A drained voter counts as unavailable even while it responds, because it may be about to reboot.
-
-A node's *drain mark* is an internal role that it holds for as long as it is drained. A *tenure* is the state
-of a role during one term: its holder, or the fact that it is vacant. The *electorate* is the voter list.
 """
 
 from collections.abc import Collection, Mapping

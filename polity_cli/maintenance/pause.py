@@ -3,9 +3,6 @@
 A role is paused while the pseudo-node PAUSED holds it. That tenure has no lease and uses no slot, so no
 version of polity takes it over. A pause takes seat 1 first, and a process that acquires any other seat checks
 seat 1 afterwards. The pause therefore also covers seats that have never been used.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. An `Obstacle` is
-the reason why a step has to be retried.
 """
 
 from polity_cli.client.drains import check_unreserved

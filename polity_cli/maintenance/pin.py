@@ -1,9 +1,6 @@
 """Implements `polity pin` and `polity unpin`, following the rules in `run/pins.py` and `run/disk_pins.py`.
 
 Each command changes the work lock, and then waits until the holder reports that it has acted on that term.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. An `Obstacle` is
-the reason why a step has to be retried.
 """
 
 from collections.abc import Callable, Iterator, Sequence

@@ -2,9 +2,6 @@
 
 A running service is pinned where it is. A service that is down gets a *disk pin*, under which one node mounts
 the disk without starting the service (`run/disk_pins.py`). These functions are pure.
-
-A `WorkReport` (`work`) is one node's status report on one service or job. An `Obstacle` is the reason why a
-step has to be retried.
 """
 
 from collections.abc import Sequence

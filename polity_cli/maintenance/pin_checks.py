@@ -1,8 +1,6 @@
 """Refuses attempts to move or stop a pinned role.
 
 These checks exist to give the user a clear error. It is the work lock that keeps the service in place.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,4 @@
-"""Undoes a drain if no standby can start one of the node's services. This is the third phase of a drain.
-
-A node's *drain mark* is an internal role that it holds for as long as it is drained.
-"""
+"""Undoes a drain if no standby can start one of the node's services. This is the third phase of a drain."""
 
 from contextlib import suppress
 from functools import partial

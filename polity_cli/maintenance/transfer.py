@@ -1,7 +1,6 @@
 """Implements `polity transfer` and `Polity.run_transfer`: check, transfer, and wait for the service.
 
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A *guard* is a
-condition on the current holder or term.
+A *guard* is a condition on the current holder or term.
 """
 
 from functools import partial

@@ -2,8 +2,6 @@
 
 Standbys of older versions do not join the queue. A node's absence from the queue therefore proves nothing,
 unless both its voter and the role's recent holders run a current version.
-
-A *place* is a waiting process's entry in the role's queue.
 """
 
 from collections.abc import Sequence

@@ -4,7 +4,7 @@ Each service or job process sends its state to the store (`run/reporter.py`), an
 its connection. After it disconnects, the store still remembers the role's definition, a failed start, and a
 double mount.
 
-Such a process is called a *run*. `Origin.TIE` is a managed service.
+Such a process is called a *run*.
 """
 
 import threading

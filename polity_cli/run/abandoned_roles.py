@@ -1,9 +1,4 @@
-"""Releases the roles that killed processes on this node still hold, or may still win.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. The *run file* is
-the local lock file that records which role and term a process holds. A *block* is the Python code inside
-`with polity.hold(...)`.
-"""
+"""Releases the roles that killed processes on this node still hold, or may still win."""
 
 import os
 from collections.abc import Container

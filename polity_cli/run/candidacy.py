@@ -1,10 +1,4 @@
-"""Runs the election for a role, and ensures that each run gets a term of its own.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
-state of a role during one term: its holder, or the fact that it is vacant. A `Job` holds the options of any
-run, including a service or a lock. The *run file* is the local lock file that records which role and term a
-process holds.
-"""
+"""Runs the election for a role, and ensures that each run gets a term of its own."""
 
 from polity_cli.client.explain import error_of, slot_taken
 from polity_cli.client.role_names import answered

@@ -1,7 +1,4 @@
-"""Creates a run for each attempt of a `polity run` command, and collects the results.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it.
-"""
+"""Creates a run for each attempt of a `polity run` command, and collects the results."""
 
 from collections.abc import Callable
 from enum import StrEnum

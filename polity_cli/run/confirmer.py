@@ -12,9 +12,6 @@ late heartbeat starts one depends on the cause:
 - If the agent itself does not respond, it may be hung. The renewer starts while the grace period still leaves
   enough time to retry Serf queries.
 - If the voters are only slow, no renewer starts, because voters handle heartbeats before anything else.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. The *electorate*
-is the voter list.
 """
 
 import os

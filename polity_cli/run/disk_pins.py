@@ -15,8 +15,6 @@ removed.
 The marker also records whether the pin blocks all starts (`polity pin --no-start`). An existing pin gets that
 block through a transfer with such a marker, and is a disk pin from then on. No other kind of pin directly
 follows a pin, so the random claim of an ordinary pin is never mistaken for that marker.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from polity_cli.client.session import Session

@@ -1,7 +1,4 @@
-"""Defines how a run interacts with its caller: stop requests and progress messages.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it.
-"""
+"""Defines how a run interacts with its caller: stop requests and progress messages."""
 
 import logging
 from collections.abc import Callable, Iterator

@@ -37,9 +37,6 @@ When the voter list changes, active leases are copied to the new voters (`consen
 they cannot all be listed, the rest share one expiry time, `older_s`. The next holder waits for that too,
 unless the command of the immediately preceding tenure is known to have exited. The exit of an older command
 is not enough, because the remaining voters may not know about a later one.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
-state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from typing import NamedTuple

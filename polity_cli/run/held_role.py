@@ -1,9 +1,4 @@
-"""Provides the operations on a held role: confirm it, record that its command has exited, and release it.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A *run* is one
-process's attempt to acquire a role, work while holding it, and release it. A `Job` holds the options of any
-run, including a service or a lock.
-"""
+"""Provides the operations on a held role: confirm it, record that its command has exited, and release it."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress

@@ -12,9 +12,6 @@ returns. The drivers are `runner.py` for a command, `units/supervisor/` for a ma
 - The lease is renewed only before the deadline. A hung driver does not extend the deadline, so its lease
   expires.
 - While the work is *pinned*, no other node can start it (`pins.py`), so the deadline does not apply.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. *Work* is the
-command, service or Python code that the role protects.
 """
 
 from enum import Enum

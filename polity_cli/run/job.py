@@ -1,8 +1,4 @@
-"""Defines the options of a run, and the timing limits that its command must observe.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. A `Job` holds the
-options of any run, including a service or a lock.
-"""
+"""Defines the options of a run, and the timing limits that its command must observe."""
 
 import signal
 from math import ceil, inf
@@ -117,7 +113,10 @@ class HealthCheck(NamedTuple):
 
 
 class Job(NamedTuple):
-    """A command to run while this node holds a role. With a `slot`, it runs only once in the cluster."""
+    """A command to run while this node holds a role. With a `slot`, it runs only once in the cluster.
+
+    It also holds the options of any other run, such as a service or a lock.
+    """
 
     role: str
     argv: tuple[str, ...]

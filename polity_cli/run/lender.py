@@ -1,7 +1,4 @@
-"""Gives other users' processes access to the agent's state directory (see `transport/lending.py`).
-
-The *run file* is the local lock file that records which role and term a process holds.
-"""
+"""Gives other users' processes access to the agent's state directory (see `transport/lending.py`)."""
 
 import os
 from contextlib import suppress

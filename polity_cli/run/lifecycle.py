@@ -16,10 +16,6 @@ Whenever this process might hold the role, the role is recorded in the run file 
 `polity agent` or the next run release it if the process is killed.
 
 Terminals and signals are handled by `Frontend` and `RunWork`, not here.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
-state of a role during one term: its holder, or the fact that it is vacant. A `Job` holds the options of any
-run, including a service or a lock. *Work* is the command, service or Python code that the role protects.
 """
 
 import signal

@@ -1,9 +1,6 @@
 """Acquires the node-local lock on a role, so that a node runs only one command for the role at a time.
 
 This is step 1 of `lifecycle.py`. `run_locks.py` implements the lock file itself.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *block* is the
-Python code inside `with polity.hold(...)`.
 """
 
 from functools import partial

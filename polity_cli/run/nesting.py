@@ -4,8 +4,6 @@ A drain waits for running work to finish, so that work must still be able to acq
 run first wins its role, and then checks that the enclosing work is still running. It therefore holds the role
 before that work finishes, and a drain that has seen the work finish finds the role in its next listing
 (`maintenance/evacuation.py`).
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it.
 """
 
 import os

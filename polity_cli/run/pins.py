@@ -13,8 +13,6 @@ previous tenure as released or records that its work has stopped.
 The lock can therefore expire only while its holder has a deadline. See
 `units/supervisor/work_lock_manager.py` for the holder's side, and `disk_pins.py` for pinning a service that
 is down.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from collections.abc import Collection

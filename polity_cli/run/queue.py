@@ -1,7 +1,4 @@
-"""Maintains a waiting run's entry in the role's queue (`consensus/places.py`), and computes its position.
-
-A *place* is a waiting process's entry in the role's queue.
-"""
+"""Maintains a waiting run's entry in the role's queue (`consensus/places.py`), and computes its position."""
 
 import os
 from contextlib import suppress

@@ -1,7 +1,4 @@
-"""Passes confirmation results from background threads to the thread that drives a `Holder`.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant.
-"""
+"""Passes confirmation results from background threads to the thread that drives a `Holder`."""
 
 from collections import deque
 from collections.abc import Callable

@@ -1,9 +1,6 @@
 """Confirms a role with `Renew` and `who` queries, as the fallback for heartbeats.
 
 These queries work with every voter and transport, but each renewal requires a commit to disk.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. The *electorate*
-is the voter list.
 """
 
 from collections.abc import Callable

@@ -2,9 +2,6 @@
 
 The agent replies with whether the node is `unfit`, and with the log level for a supervisor. A run also works
 without an agent, and its work never waits for this connection.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. A `WorkReport`
-(`work`) is one node's status report on one service or job.
 """
 
 import threading

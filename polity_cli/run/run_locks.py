@@ -9,9 +9,6 @@ A process with a different state directory gets the file from the agent (`transp
 A frozen Python block would keep its lock forever. Each role therefore has a *spare* lock, with its own file
 and sockets, which another block can take once the frozen block's lease has expired. The leases then provide
 mutual exclusion, as they do for two containers without a common lock (`run/handover.py`).
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *block* is the
-Python code inside `with polity.hold(...)`.
 """
 
 import errno

@@ -11,9 +11,6 @@ delay. Seats are always won by election, so an incorrect queue cannot produce tw
 Only the waiters *near* the front watch the seats: two per seat, plus one. The others refresh their hints
 rarely, or when notifications show enough handovers to bring them near the front. The cost of a failover is
 therefore independent of the queue length.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
-state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from collections.abc import Mapping, Sequence

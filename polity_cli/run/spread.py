@@ -7,9 +7,6 @@ priority would have at least two fewer, the successor moves to the end of the qu
 A failover to the successor does not change these counts. When a node fails or is drained, the queues are
 therefore already in the right order, and nothing has to be decided. Like the queue itself, this has no effect
 on safety.
-
-A *place* is a waiting process's entry in the role's queue. A *tenure* is the state of a role during one term:
-its holder, or the fact that it is vacant.
 """
 
 from collections import Counter

@@ -21,9 +21,6 @@ its lease.
 A live holder can still be replaced by mistake. Replies that are further apart than the lease's slack (13 s by
 default, or 24% of `--lease`) can come from voters that each missed different renewals. The only consequence
 is a restart of the command.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
-state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from collections import Counter

@@ -1,8 +1,4 @@
-"""Handles a standby that is ineligible or drained: reports why, and releases roles transferred to it.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *tenure* is the
-state of a role during one term: its holder, or the fact that it is vacant.
-"""
+"""Handles a standby that is ineligible or drained: reports why, and releases roles transferred to it."""
 
 from contextlib import suppress
 from math import inf

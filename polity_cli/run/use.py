@@ -1,8 +1,4 @@
-"""Records whether a role is a service, a job or a lock, so `polity status` knows what should be running.
-
-A `Job` holds the options of any run, including a service or a lock. A *block* is the Python code inside `with
-polity.hold(...)`.
-"""
+"""Records whether a role is a service, a job or a lock, so `polity status` knows what should be running."""
 
 from math import inf
 

@@ -3,10 +3,6 @@
 `Run.acquire` alternates between `choose_seat`, which examines the seats (`seats.py`), and `sleep`, which
 waits for a reason to check again. A waiting run joins the role's queue, and requests a seat when one is open
 and the run is next. A non-waiting run does not join the queue, and gives up once all seats have been refused.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. A *place* is a
-waiting process's entry in the role's queue. A *hint* is one voter's unconfirmed view of a role. A `Job` holds
-the options of any run, including a service or a lock.
 """
 
 import random

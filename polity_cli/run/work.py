@@ -1,8 +1,4 @@
-"""Defines the interface for the work that a run performs, and the result of that work.
-
-A *run* is one process's attempt to acquire a role, work while holding it, and release it. *Work* is the
-command, service or Python code that the role protects.
-"""
+"""Defines the interface for the work that a run performs, and the result of that work."""
 
 from typing import NamedTuple
 

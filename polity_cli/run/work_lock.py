@@ -2,8 +2,6 @@
 
 A work lock is a second role that records on which node a managed service may still be running. It has no run
 file and no queue, so the agent never releases it for a killed process, and a drain never moves it.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant.
 """
 
 from collections.abc import Callable, Collection, Iterator

@@ -1,7 +1,4 @@
-"""The agent's part in a shutdown: it announces the shutdown, and delays its exit while its vote is needed.
-
-The *electorate* is the voter list.
-"""
+"""The agent's part in a shutdown: it announces the shutdown, and delays its exit while its vote is needed."""
 
 from collections.abc import Callable, Collection
 from time import monotonic

@@ -1,7 +1,4 @@
-"""Decides how long a voter keeps voting while its machine shuts down. There is no clock or I/O here.
-
-The *electorate* is the voter list. A `WorkReport` (`work`) is one node's status report on one service or job.
-"""
+"""Decides how long a voter keeps voting while its machine shuts down. There is no clock or I/O here."""
 
 from collections.abc import Collection, Mapping
 from math import inf

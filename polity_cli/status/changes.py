@@ -5,8 +5,6 @@ voters. They are queried only if the local voter missed a role's latest tenure o
 catches up after booting or joining logs the tenure without a reason, and with the time of the catch-up. For a
 job, they are also queried if the local voter missed anything since the last success. Each update queries a
 few roles and leaves the rest to later updates.
-
-A *tenure* is one term of a role, with its holder or its vacancy.
 """
 
 import re

@@ -1,7 +1,4 @@
-"""Detects a crash loop from the log of a service's role.
-
-A *tenure* is one term of a role, with its holder or its vacancy.
-"""
+"""Detects a crash loop from the log of a service's role."""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -2,8 +2,6 @@
 
 Only the settings that a node reports are compared, so an older version causes no false warning. The commands
 of `polity run` are not compared, because they may differ on purpose, for example in a host name.
-
-`Origin.TIE` is a managed service. `Origin.TIMER` is a job from `polity job add`.
 """
 
 from collections.abc import Mapping, Sequence

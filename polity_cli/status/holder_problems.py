@@ -1,7 +1,4 @@
-"""Lists the holders of a role, and reports those that are down or are not running anything.
-
-`Origin.TIE` is a managed service. `Origin.BLOCK` is a program that uses the Python library.
-"""
+"""Lists the holders of a role, and reports those that are down or are not running anything."""
 
 from collections.abc import Iterator, Sequence
 

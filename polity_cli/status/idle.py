@@ -2,9 +2,6 @@
 
 A role from `polity elect` or `--keep` needs no process, so it counts as idle only if it is a service. A role
 is not idle while its new holder is waiting for the previous holder's command to stop.
-
-A *tenure* is one term of a role, with its holder or its vacancy. A *run* is the process that renews a role's
-lease and runs its command or service.
 """
 
 from collections.abc import Callable, Collection, Mapping, Sequence

@@ -2,7 +2,7 @@
 
 A failed job counts as healthy again only when a run succeeds, not when the next run starts.
 
-`Origin.TIMER` is a job from `polity job add`. A run's `fate` is its outcome.
+A run's `fate` is its outcome.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

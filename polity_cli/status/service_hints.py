@@ -3,8 +3,8 @@
 A hint is derived from the same cluster view as its problem. Each command in it must do what the hint says if
 it is pasted as it stands, even if the service has changed state since.
 
-`Origin.TIE` is a managed service. `Origin.BLOCK` is a program that uses the Python library. `work.members`
-are a service's resources, `view.members` are the nodes in Serf, and `facts.waiting` lists the standbys.
+`work.members` are a service's resources, `view.members` are the nodes in Serf, and `facts.waiting` lists the
+standbys.
 """
 
 import re

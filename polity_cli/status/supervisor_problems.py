@@ -1,7 +1,4 @@
-"""Reports problems with pins, missing mounts, local restarts and outdated supervisors.
-
-`Origin.TIE` is a managed service. Its `members` are its resources.
-"""
+"""Reports problems with pins, missing mounts, local restarts and outdated supervisors."""
 
 from collections.abc import Iterator, Mapping
 

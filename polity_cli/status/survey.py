@@ -1,8 +1,4 @@
-"""Gathers the facts that `evaluation.py` needs: the cluster view and the recent history of each role.
-
-A *tenure* is one term of a role, with its holder or its vacancy. A *register* is the voters' stored state for
-one name, a *mark* is the register that records a drain, and a *place* is an entry in a role's standby queue.
-"""
+"""Gathers the facts that `evaluation.py` needs: the cluster view and the recent history of each role."""
 
 import os
 from collections import defaultdict

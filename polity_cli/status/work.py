@@ -2,7 +2,7 @@
 
 The result types are part of the public API. docs/reference/json.md describes their JSON form.
 
-*Work* means services and jobs. A *tenure* is one term of a role, with its holder or its vacancy.
+*Work* means services and jobs.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence

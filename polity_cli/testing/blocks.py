@@ -1,7 +1,4 @@
-"""Implements holds for the fake cluster. `Hold` is the real class; only acquiring and releasing are faked.
-
-A *block* is the Python code inside `with polity.hold(...)`.
-"""
+"""Implements holds for the fake cluster. `Hold` is the real class; only acquiring and releasing are faked."""
 
 from collections.abc import Callable
 from math import inf

@@ -1,9 +1,6 @@
 """Presents the fake's blocks as the queues, leases and reports from which a cluster view is read.
 
 Transfers, drains and pauses then run the same code in the fake as in a real cluster.
-
-A *block* is the Python code inside `with polity.hold(...)`. A *place* is a waiting process's entry in the
-role's queue.
 """
 
 from collections.abc import Collection, Iterator

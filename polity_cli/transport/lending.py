@@ -2,8 +2,6 @@
 
 The agent passes an open file descriptor, which the process locks itself. The lock therefore does not depend
 on any connection. It lasts exactly as long as the process keeps it, even if the agent restarts.
-
-A *run file* is the file that a `polity run` process or a library user locks while it uses a role.
 """
 
 import socket

@@ -1,7 +1,4 @@
-"""Finds the reasons not to move or stop a service now. `policy.py` says what each command does about them.
-
-A `WorkReport` (`work`) is one node's status report on one service or job.
-"""
+"""Finds the reasons not to move or stop a service now. `policy.py` says what each command does about them."""
 
 from collections.abc import Iterator
 from enum import Enum, auto

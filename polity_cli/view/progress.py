@@ -1,8 +1,4 @@
-"""Decides whether a service is up, or how far its start or stop has come.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A `WorkReport`
-(`work`) is one node's status report on one service or job.
-"""
+"""Decides whether a service is up, or how far its start or stop has come."""
 
 from collections.abc import Mapping, Sequence
 from enum import Enum

@@ -1,7 +1,4 @@
-"""Reads the standby queues of the roles, for `reader.py` to add to a view.
-
-A *place* is a waiting process's entry in the role's queue.
-"""
+"""Reads the standby queues of the roles, for `reader.py` to add to a view."""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence

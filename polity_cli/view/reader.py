@@ -1,8 +1,4 @@
-"""Reads a view from the voters, from Serf and from the nodes' agents.
-
-A *register* is the voters' stored record of one role. A *tenure* is the state of a role during one term: its
-holder, or the fact that it is vacant.
-"""
+"""Reads a view from the voters, from Serf and from the nodes' agents."""
 
 from collections.abc import Collection, Mapping
 from enum import IntEnum

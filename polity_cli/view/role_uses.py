@@ -1,7 +1,4 @@
-"""Decides whether a role is a service, a job or a lock.
-
-A `WorkReport` (`work`) is one node's status report on one service or job.
-"""
+"""Decides whether a role is a service, a job or a lock."""
 
 from collections.abc import Iterable
 

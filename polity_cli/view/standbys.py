@@ -1,8 +1,4 @@
-"""Decides which nodes can take a seat over, and why the others cannot.
-
-A *place* is a waiting process's entry in the role's queue. A `WorkReport` (`work`) is one node's status
-report on one service or job.
-"""
+"""Decides which nodes can take a seat over, and why the others cannot."""
 
 from collections.abc import Sequence
 from enum import Enum

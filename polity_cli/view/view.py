@@ -1,9 +1,4 @@
-"""Defines `View`, the immutable set of facts that a command has read about the cluster.
-
-A *register* is the voters' stored record of one role. A *tenure* is the state of a role during one term: its
-holder, or the fact that it is vacant. A *place* is a waiting process's entry in the role's queue. A
-`WorkReport` (`work`) is one node's status report on one service or job.
-"""
+"""Defines `View`, the immutable set of facts that a command has read about the cluster."""
 
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence

@@ -1,7 +1,4 @@
-"""Handles the messages that send a voter list to a voter, or fetch one from it.
-
-A *record* is one encoded version of the voter list. A voter *enters* a record when it starts to use it.
-"""
+"""Handles the messages that send a voter list to a voter, or fetch one from it."""
 
 from polity_cli.consensus import acceptor, horizon
 from polity_cli.consensus import messages as m

@@ -1,7 +1,7 @@
 """Stores each role's register (table `register`) and history (table `seen`) in the ledger.
 
 A *register* is the role's Paxos state: the promised and accepted ballots, and the accepted and confirmed
-tenures. A *tenure* is one term with its holder.
+tenures.
 """
 
 from collections.abc import Collection, Mapping, Sequence

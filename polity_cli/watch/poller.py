@@ -6,8 +6,7 @@ Events may be lost, repeated, old or forged. So an event only triggers a query, 
 reported. The poller also queries at regular intervals, so a lost event only causes a delay. If a role has
 advanced by several terms since the last answer, the poller reads the missing terms from the voters' history.
 
-A *tenure* is one term of a role, with its holder or its vacancy. A field called `polity` holds the cluster
-ID.
+A field called `polity` holds the cluster ID.
 """
 
 import logging

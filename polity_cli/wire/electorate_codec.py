@@ -1,7 +1,4 @@
-"""Encodes voter lists, computes their digests, and splits them into pages.
-
-A *record* is one version of the voter list (`Electorate`).
-"""
+"""Encodes voter lists, computes their digests, and splits them into pages."""
 
 import hashlib
 

@@ -1,7 +1,4 @@
-"""Formats tenures and times, as text and for the JSON of docs/reference/json.md.
-
-A *tenure* is one term of a role, with its holder or its vacancy.
-"""
+"""Formats tenures and times, as text and for the JSON of docs/reference/json.md."""
 
 from collections.abc import Sequence
 from datetime import datetime

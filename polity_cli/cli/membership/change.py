@@ -1,7 +1,4 @@
-"""Implements `polity voters add`, `remove`, `replace`, `rule` and `sync`, which change the voter list.
-
-The *electorate* is the voter list, and its `epoch` is its version.
-"""
+"""Implements `polity voters add`, `remove`, `replace`, `rule` and `sync`, which change the voter list."""
 
 from collections.abc import Callable
 from typing import TypeVar

@@ -1,7 +1,4 @@
-"""Implements `polity log`, which shows the history of a role.
-
-A *tenure* is one term of a role, with its holder or its vacancy.
-"""
+"""Implements `polity log`, which shows the history of a role."""
 
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -1,6 +1,6 @@
 """Implements `polity who`, which shows the holder and the standbys of a role.
 
-A *tenure* is one term of a role, with its holder or its vacancy. `waiting` lists the standbys.
+`waiting` lists the standbys.
 """
 
 import sys

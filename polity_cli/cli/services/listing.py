@@ -1,7 +1,4 @@
-"""Implements `polity service list`, which shows the services in the nodes' status reports.
-
-`Origin.TIE` is a managed service. Its `members` are its resources.
-"""
+"""Implements `polity service list`, which shows the services in the nodes' status reports."""
 
 from collections.abc import Mapping
 from contextlib import suppress

@@ -13,9 +13,6 @@ attempt may start:
 
 If no attempt succeeds, the node that made the last one reports the failure. If that node is dead, the node
 that recalled the role reports it. If in doubt, every node does.
-
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A *register* is
-the voters' stored record of one role.
 """
 
 from collections.abc import Callable, Iterator, Sequence

@@ -3,8 +3,7 @@
 The reason that is recorded when a role is released contains the command's result. A crashed node records
 nothing, so for the current tenure the lease shows whether the command can still be running.
 
-A *tenure* is the state of a role during one term: its holder, or the fact that it is vacant. A `line` is a
-cron schedule.
+A `line` is a cron schedule.
 """
 
 from collections.abc import Callable, Sequence

@@ -2,8 +2,6 @@
 
 A run appends its schedule and a digest of its command to the reason of its tenure, which all voter versions
 store: `nightly [cron 0 3 * * *; command 5f1c]`. Older versions append nothing.
-
-A `line` is a cron schedule.
 """
 
 import hashlib

@@ -12,7 +12,7 @@ Messages may get lost here, as in Serf: they are dropped if a connection fails o
 process that sent a message then sends it through Serf as well (see `../direct.py`).
 
 An *announcement* tells all nodes about a decision. A *notice* tells a waiting local process which answers are
-overdue (`silence.py`). A *question* is a request outside the consensus protocol (`../questions.py`).
+overdue (`silence.py`).
 """
 
 import asyncio

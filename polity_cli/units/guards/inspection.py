@@ -2,12 +2,6 @@
 
 It finds anything that would let a unit start without the role, or would prevent this node from taking over.
 `neighbours.py` covers related units that are not part of the service.
-
-A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
-only while this node may run the service's resources. A *guard* is the part of a drop-in that makes the
-permit a start condition. A *companion* is a unit that needs the permit along with a resource, such as its
-socket or file system check. A *follower* is a unit that moves with a listed unit, such as its socket or a
-unit with BindsTo=.
 """
 
 import os

@@ -4,11 +4,8 @@ Each drop-in is installed twice. systemd can read the copy in /etc from the very
 /usr/local may not be mounted yet. `systemctl revert` deletes that copy, and the one in /usr/local then takes
 effect.
 
-A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
-only while this node may run the service's resources. A *guard* is the part of a drop-in that makes the
-permit a start condition. A *companion* is a unit that needs the permit along with a resource, such as its
-socket or file system check. A service's *stem* is the name after the @ in its supervisor's unit, without
-.service.
+A *companion* is a unit that needs the permit along with a resource, such as its socket or file system check.
+A service's *stem* is the name after the @ in its supervisor's unit, without .service.
 """
 
 import os

@@ -1,7 +1,4 @@
-"""Finds the dependencies and dependents of a managed service that would not move with it.
-
-A service's *resources* are its units and virtual IPs.
-"""
+"""Finds the dependencies and dependents of a managed service that would not move with it."""
 
 import re
 import shlex

@@ -4,9 +4,6 @@ systemd breaks an ordering cycle by dropping an arbitrary job, which during a bo
 the network. A managed service adds a single chain: the supervisor's dependencies, the supervisor, and then
 the units in the listed order. This creates a cycle only if systemd already orders two elements of the chain
 the other way round.
-
-A service's *resources* are its units and virtual IPs. A *follower* is a unit that moves with
-a listed unit, such as its socket or a unit with BindsTo=.
 """
 
 from collections import defaultdict

@@ -2,9 +2,7 @@
 
 `managed_service.py` explains how they work together, and `layout.py` decides where they are installed.
 
-A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
-only while this node may run the service's resources. A *guard* is the part of a drop-in that makes the
-permit a start condition. A *turn* file is a start condition for one unit, which enforces the start order.
+A *guard* is the part of a drop-in that makes the permit a start condition.
 """
 
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ A job that outlived the mount would write to the root disk, where the next mount
 A job registers before it checks the service's permit, and the supervisor removes the permit before it lists
 the jobs. So either the job does not start, or the supervisor sees it. A registration is a locked file outside
 the supervisor's runtime folder, because it must survive a crash of the supervisor.
-
-The *permit* is a file that exists only while this node may run the service's resources.
 """
 
 import fcntl

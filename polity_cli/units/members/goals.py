@@ -1,8 +1,4 @@
-"""Defines the requests that a supervisor sends to its `Group`, and the observations that it gets back.
-
-The *permit* is a file that exists only while this node may run the service's resources. A *stray* is a
-resource that is active on a node that does not hold the role.
-"""
+"""Defines the requests that a supervisor sends to its `Group`, and the observations that it gets back."""
 
 from collections.abc import Mapping
 from enum import Enum, auto

@@ -2,11 +2,6 @@
 
 This module makes no decisions. Calls to systemd may hang, so one background thread performs all starts and
 snapshots, and each `Removal` has its own threads.
-
-A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
-only while this node may run the service's resources. A *turn* file is a start condition for one unit,
-which enforces the start order. A *stray* is a resource that is active on a node that does not hold the
-role.
 """
 
 import os

@@ -3,8 +3,6 @@
 A *follower* moves with a listed unit: a socket, a part (`parts.py`), or a unit with BindsTo=. Any call to
 `systemctl` may hang while systemd is busy, so the thread that enforces the deadlines must not use the methods
 that make such calls.
-
-The *permit* is a file that exists only while this node may run the service's resources.
 """
 
 import os

@@ -2,9 +2,7 @@
 
 One thread polls their state and chooses the next step. Each potentially slow command runs in its own thread.
 
-The *permit* is a file that exists only while this node may run the service's resources. A *follower* is a
-unit that moves with a listed unit, such as its socket or a unit with BindsTo=. A *stage* is a listed unit
-together with its followers.
+A *stage* is a listed unit together with its followers.
 """
 
 import os

@@ -1,7 +1,6 @@
 """Defines a snapshot of a service's units, and pure functions that interpret a single snapshot.
 
-A *follower* is a unit that moves with a listed unit, such as its socket or a unit with BindsTo=. That
-listed unit is its `leader`.
+A follower's `leader` is the listed unit that it moves with.
 """
 
 from collections.abc import Mapping

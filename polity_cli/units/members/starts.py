@@ -11,9 +11,8 @@
 All state is in `StartProgress`. A first start, an adoption, a supervisor reload and an unpin therefore use
 the same rules, and differ only in what they observe. All times use systemd's clock.
 
-A unit's *mark* (`StartMark`) is its start stage and the time at which it entered that stage. A *turn*
-file is a start condition for one unit, which enforces the start order. A *follower* is a unit that moves
-with a listed unit, such as its socket or a unit with BindsTo=.
+A unit's *mark* (`StartMark`) is its start stage and the time at which it entered that stage. A *turn* file is
+a start condition for one unit, which enforces the start order.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,8 +1,4 @@
-"""Determines whether a unit of a running service has crashed, failed or been stopped. The rules are pure.
-
-A service's *resources* are its units and virtual IPs. A *follower* is a unit that moves with
-a listed unit, such as its socket or a unit with BindsTo=.
-"""
+"""Determines whether a unit of a running service has crashed, failed or been stopped. The rules are pure."""
 
 from enum import Enum, auto
 from typing import NamedTuple

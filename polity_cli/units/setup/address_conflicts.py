@@ -1,7 +1,4 @@
-"""Prevents `polity service add` from taking an IP address that is in use. A failover skips this check.
-
-A service's *members* are its resources: its units and virtual IPs.
-"""
+"""Prevents `polity service add` from taking an IP address that is in use. A failover skips this check."""
 
 from collections import defaultdict
 from collections.abc import Sequence

@@ -1,8 +1,4 @@
-"""Validates a definition for `polity service add`: on its own, against this node, and against the cluster.
-
-A service's *members* are its resources: its units and virtual IPs. A *tenure* is the voters' record of
-one term of a role or work lock, including its holder.
-"""
+"""Validates a definition for `polity service add`: on its own, against this node, and against the cluster."""
 
 import shutil
 from collections.abc import Collection, Mapping

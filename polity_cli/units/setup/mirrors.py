@@ -1,8 +1,4 @@
-"""Checks a DRBD node for `polity service add`, and implements `polity service accept-loss`.
-
-The *mark* is the voters' record of which DRBD replicas are up to date. A replica is *proven* if its DRBD
-state UpToDate can be trusted.
-"""
+"""Checks a DRBD node for `polity service add`, and implements `polity service accept-loss`."""
 
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,4 @@
-"""Chooses how `polity service add` applies a definition. `install.py` carries out the plan.
-
-A service's *resources* are its units and virtual IPs.
-"""
+"""Chooses how `polity service add` applies a definition. `install.py` carries out the plan."""
 
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum

@@ -1,8 +1,4 @@
-"""Checks that no job uses the role of a new service, and that no other role uses its disk or address.
-
-A service's *members* are its resources: its units and virtual IPs. A `WorkReport` is one node's status
-report on one service or job.
-"""
+"""Checks that no job uses the role of a new service, and that no other role uses its disk or address."""
 
 import os
 from collections.abc import Collection, Iterator, Mapping

@@ -1,8 +1,4 @@
-"""Stops a supervisor, its resources and its fence for `add` and `remove`, and deletes their runtime files.
-
-A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
-only while this node may run the service's resources.
-"""
+"""Stops a supervisor, its resources and its fence for `add` and `remove`, and deletes their runtime files."""
 
 import os
 import shutil

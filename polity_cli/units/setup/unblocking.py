@@ -1,8 +1,6 @@
 """Implements `polity service unblock`, with which an operator confirms that a blocked service has stopped.
 
 It releases the work lock, and informs the local supervisor if that is the one that is blocked.
-
-A *tenure* is the voters' record of one term of a role or work lock, including its holder.
 """
 
 from contextlib import suppress

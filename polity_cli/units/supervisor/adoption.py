@@ -4,8 +4,6 @@ Only `polity service add` requests an adoption, and the request is valid once, b
 no way to know what the resources have missed. A service is adopted only if it ran nowhere else in the
 meantime. If another node has used the disk, this node's caches are stale, so the resources are stopped as on
 any standby.
-
-A *tenure* is the voters' record of one term of a role or work lock, including its holder.
 """
 
 import os

@@ -4,9 +4,6 @@ No lease is renewed while Python starts. The old program therefore first has a q
 (`prolong`); voters keep the longer of two leases for the same term. It then passes on the time at which that
 lease expires. The new program derives its deadline from that time using its own bounds, so a deadline is
 never extended without a confirmation.
-
-A *tenure* is the voters' record of one term of a role or work lock, including its holder. The
-*electorate* is the list of voters.
 """
 
 from math import ceil

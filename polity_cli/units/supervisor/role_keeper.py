@@ -1,7 +1,6 @@
 """Acquires, renews and releases the role of a managed service.
 
-A *run* (`ServiceRun`) is one cycle of waiting for the role, holding it and releasing it. A *tenure* is
-the voters' record of one term of a role or work lock, including its holder.
+A *run* (`ServiceRun`) is one cycle of waiting for the role, holding it and releasing it.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,4 @@
-"""Acquires, renews and releases the work lock, which this node holds until its resources have stopped.
-
-A *tenure* is the voters' record of one term of a role or work lock, including its holder.
-"""
+"""Acquires, renews and releases the work lock, which this node holds until its resources have stopped."""
 
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,6 @@
 """Manages a unit that runs a Docker or Podman container. `members/containers.py` talks to the engine.
 
-A service's *resources* are its units and virtual IPs. A unit's *workload* is the container
-or Compose stack that it starts.
+A unit's *workload* is the container or Compose stack that it starts.
 """
 
 from collections.abc import Iterator

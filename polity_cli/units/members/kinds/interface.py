@@ -1,9 +1,4 @@
-"""Defines the interface of a kind of resource, from the checks in `polity service add` to a verified stop.
-
-A service's *resources* are its units and virtual IPs. The *permit* is a file that exists
-only while this node may run the service's resources. A *companion* is a unit that needs the permit along
-with a resource, such as its socket or file system check.
-"""
+"""Defines the interface of a kind of resource, from the checks in `polity service add` to a verified stop."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping

@@ -1,8 +1,4 @@
-"""Manages a service unit as a resource. The same rules apply to sockets and other followers except mounts.
-
-A *follower* is a unit that moves with a listed unit, such as its socket or a unit with BindsTo=. The
-*permit* is a file that exists only while this node may run the service's resources.
-"""
+"""Manages a service unit as a resource. The same rules apply to sockets and other followers except mounts."""
 
 import re
 import signal

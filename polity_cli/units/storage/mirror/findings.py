@@ -1,7 +1,4 @@
-"""Describes the state of the local DRBD replica in the node's status report.
-
-The *mark* is the voters' record of which DRBD replicas are up to date.
-"""
+"""Describes the state of the local DRBD replica in the node's status report."""
 
 from typing import NamedTuple
 

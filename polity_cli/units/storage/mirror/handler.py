@@ -3,9 +3,6 @@
 While it runs, writes are suspended and a promotion holds DRBD's locks. The handler therefore runs no other
 program. It reads what it needs from a file (`Note`) that the supervisor writes, and that remains if the
 supervisor exits.
-
-The *mark* is the voters' record of which DRBD replicas are up to date. A replica is *proven* if its DRBD
-state UpToDate can be trusted.
 """
 
 import json

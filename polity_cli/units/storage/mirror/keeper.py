@@ -2,8 +2,8 @@
 
 Only the supervisor's storage thread calls this module.
 
-The *mark* is the voters' record of which DRBD replicas are up to date. A replica is *proven* if its DRBD
-state UpToDate can be trusted. The *note* is a file with the state that DRBD's fence-peer handler needs.
+A replica is *proven* if its DRBD state UpToDate can be trusted. The *note* is a file with the state that
+DRBD's fence-peer handler needs.
 """
 
 from contextlib import suppress

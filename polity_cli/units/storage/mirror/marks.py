@@ -5,8 +5,6 @@
 - Its holder identifies a disk rather than a node, so a drain ignores it and a new disk does not inherit it.
 - It never becomes vacant, because only a transfer can be made conditional on a term.
 - Its claim has a known prefix. `polity voters rescue` replaces the claim, which makes the mark unknown.
-
-A *tenure* is the voters' record of one term of a role or work lock, including its holder.
 """
 
 from itertools import takewhile

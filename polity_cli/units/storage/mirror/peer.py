@@ -1,7 +1,4 @@
-"""Checks that the peer still has the disk recorded as up to date, before this node discards any data.
-
-The *mark* is the voters' record of which DRBD replicas are up to date.
-"""
+"""Checks that the peer still has the disk recorded as up to date, before this node discards any data."""
 
 from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.session import Session

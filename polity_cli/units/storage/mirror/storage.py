@@ -1,7 +1,4 @@
-"""Implements the `Storage` interface for a disk that DRBD replicates between two nodes.
-
-The *mark* is the voters' record of which DRBD replicas are up to date.
-"""
+"""Implements the `Storage` interface for a disk that DRBD replicates between two nodes."""
 
 import errno
 import os

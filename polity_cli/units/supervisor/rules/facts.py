@@ -1,8 +1,6 @@
 """Defines the input of the rules: everything a supervisor knows at one moment. Times use `boottime_s`.
 
-A *tenure* is the voters' record of one term of a role or work lock, including its holder. A *stray* is a
-resource that is active on a node that does not hold the role. An `order` is a request from a local
-command, such as a reload.
+An `order` is a request from a local command, such as a reload.
 """
 
 from collections.abc import Collection

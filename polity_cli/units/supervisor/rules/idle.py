@@ -1,8 +1,6 @@
 """Defines the rules for the modes before a term.
 
 A node is a standby only while none of the service's resources is active on it, and it is able to run them.
-
-A *stray* is a resource that is active on a node that does not hold the role.
 """
 
 from logging import INFO, WARNING

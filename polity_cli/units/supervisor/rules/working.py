@@ -2,9 +2,6 @@
 
 A pin (`run/pins.py`) is a tenure of the work lock, and PINNED means that it has taken effect on this node.
 After an unpin, the node first restarts its timers, and only then proposes a lock that can expire.
-
-A *tenure* is the voters' record of one term of a role or work lock, including its holder. The *permit* is
-a file that exists only while this node may run the service's resources.
 """
 
 from logging import INFO, WARNING
