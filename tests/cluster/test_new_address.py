@@ -30,7 +30,8 @@ def restart_at_another_port(node):
 
 def test_the_voters_know_that_a_holder_with_a_new_address_is_alive(cluster):
     # With this profile, Serf ignores the new address for longer than even a loaded machine needs.
-    made = cluster(3, **OPTIONS, serf_config={"profile": "wan"})
+    # The node returns before it is declared dead, so Serf's vote on the name conflict would shut it down.
+    made = cluster(3, **OPTIONS, serf_config={"profile": "wan", "disable_name_resolution": True})
     n1, n2, n3 = made.nodes
     wait_for_agents(made)
     ok(ask(n1, "elect", "report", "--wait", "--timeout", "60"))

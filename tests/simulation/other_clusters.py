@@ -265,11 +265,13 @@ def active_nodes(fleet, seed):
         assert fleet.run_on(["n2"], _pin) == [Verdict.WON]
         fleet.terminate(*OLD)
     _return_old_nodes(fleet, OLD[:3] if case.startswith("quorum") else OLD[:2])
-    fleet.permanent = {"n2"} if case == "permanent" else set()
+    fleet.permanent = {"permanent": {"n2"}, "quorum through Serf": {"n3"}}.get(case, set())
     fleet.closed_ports = {"silent": {"n2"}, "quorum through Serf": {"n3"}}.get(case, set())
     if case == "work":
         _lock(fleet, "n2", "db").write("db", 3)
-    if case != "permanent" and (case != "silent" or seed % 12 > 6):
+    if case == "silent" and seed % 12 < 6:
+        fleet.terminate("n1")
+    elif case != "permanent":
         fleet.tamper = _drop_refusals_except_of_n1
     fleet.start(LATE)
     for result in fleet.run_on([*NEW, LATE], _elect):

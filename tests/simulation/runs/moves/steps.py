@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from polity_cli.client.client import Client
 from polity_cli.consensus import messages
+from polity_cli.transport.sightings import WON
 from polity_cli.wire import codec
 from tests.simulation.runs.process import current
 from tests.simulator.ports import SimLink
@@ -32,7 +33,7 @@ class StepCounter:
         ask_agents = Client.dialer.ask_agents
 
         def counting_ask_voters(link, data, *arguments, **options):
-            if self.is_counting:
+            if self.is_counting and data != WON:
                 self._note_message(codec.decode_message(data))
             return ask_voters(link, data, *arguments, **options)
 
