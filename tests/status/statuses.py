@@ -27,7 +27,7 @@ STATUS = {
         "population": 3,
         "may_fail": 0,
         "spares": [],
-        "zones": {},
+        "zones": [],
         "may_fail_at_most": 1,
         "has_quorum": True,
         "is_changing": False,
