@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 
+from polity_cli.consensus.shell import shell_word
 from polity_cli.transport.port import Node
 
 JOIN_HINT = (
@@ -21,7 +22,7 @@ def missing_voters_hint(members: Collection[Node]) -> str:
     if expected := max((node.expects for node in members), default=0):
         if sum(node.is_live_voter for node in members) >= expected:
             return "the agents are bootstrapping it. If that takes long, `polity found` shows the cause"
-        return f"start `polity agent --vote --expect {expected}` on more nodes"
+        return f"start `polity agent --vote --expect {shell_word(str(expected))}` on more nodes"
     if len(members) > 1:
         return "start `polity agent --vote` on each node that should vote, and try again"
     if not any(node.votes for node in members):
