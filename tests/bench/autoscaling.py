@@ -16,6 +16,8 @@ from tests.cluster.commands import NO, OK, ask_all
 _SIZES = 12, 48
 _JOIN_EVERY_S = 2
 _SWAP_EVERY_S = 3
+_CRON_LINES_AT_ONCE = 3
+"""A hundred Python processes at once starve the Serf agents on two cores, which then report failures."""
 _LOCK_LOOP = 'while :; do polity run lock --wait --lease 3 -- sleep 0.3; echo $? $(date +%s.%N) >>"$0"; done'
 
 
@@ -102,8 +104,7 @@ def measure_scale_out(report, size):
         started_s = time.monotonic()
         _grow(nodes, size)
         print(f"    the growth took {time.monotonic() - started_s:.0f} s", file=sys.stderr)
-        _run_cron_line(report, nodes, children, "vacant role")
-        for holder in _run_cron_line(report, nodes, children, "live holder"):
+        for holder in _run_cron_line(report, nodes, children, "vacant role"):
             holder.kill()
             for node in nodes.cluster.running:
                 wait(
@@ -111,18 +112,18 @@ def measure_scale_out(report, size):
                     f"{node.name} to see {holder.name} fail",
                 )
             _run_cron_line(report, nodes, children, "dead holder")
-            _run_cron_line(report, nodes, children, "new holder")
 
 
 def _run_cron_line(report, nodes, children, state):
-    """Run the cron line on all live nodes at once, and return the winners."""
+    """Run the cron line on all live nodes, a few at a time, and return the winners."""
     await_calm()
     argv = [sys.executable, "-m", "polity_cli", *CRON_LINE]
     started_s = time.monotonic()
-    commands = {
-        node: children.spawn(argv, env=node.env, stdout=DEVNULL, stderr=sys.stderr)
-        for node in nodes.cluster.running
-    }
+    commands = {}
+    for node in nodes.cluster.running:
+        while sum(map(alive, commands.values())) >= _CRON_LINES_AT_ONCE:
+            time.sleep(0.1)
+        commands[node] = children.spawn(argv, env=node.env, stdout=DEVNULL, stderr=sys.stderr)
     wait(lambda: not any(map(alive, commands.values())), "the elections to end")
     children.end(*commands.values())
     winners = [node for node, command in commands.items() if command.returncode == OK]
