@@ -15,6 +15,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.simulator.sessions import simulated as simulated
+from tests.simulator.source import real_source as real_source
 
 # Fixtures for all tests, and the hook that reports their logs.
 from tests.support.clusters import (  # noqa: F401

@@ -5,7 +5,6 @@ import signal
 import socket
 import sys
 import threading
-import time
 from collections import ChainMap
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -46,6 +45,7 @@ from polity_cli.serf.tags import tags_of
 from polity_cli.serf.types import Event, Member, QueryEvent, UserEvent
 from polity_cli.shutdown.coordinator import ShutdownCoordinator
 from polity_cli.system import reload_socket, systemd, systemd_signals
+from polity_cli.system.clock import monotonic, sleep, time
 from polity_cli.system.log import log_to_stderr, logger, set_level
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import SERVICE_STOP_SIGNALS, handle_stop_signals, on_stop_signal
@@ -105,7 +105,7 @@ class Agent:
         self._is_renamed = False
         self.is_terminated = False
         """Whether SIGTERM or SIGINT has arrived."""
-        self._started_s = time.monotonic()
+        self._started_s = monotonic()
         self._stopping = Stop()
         self._leaving = Stop(self._stopping)
         """Set by SIGTERM. During a shutdown, the agent may go on voting until `_stopping` is set too."""
@@ -194,7 +194,7 @@ class Agent:
     def _reload(self) -> str:
         """Apply the current configuration. Returns the reason if it was rejected, or ""."""
         with self._reloading:
-            began_at = time.time()
+            began_at = time()
             try:
                 new = self._load_settings()
                 check_reload(self._settings, new, "`polity agent`")
@@ -532,9 +532,7 @@ class Agent:
         if not change.connected:
             logger.warning("%s; trying again in %.1f s", change.error, change.retry_s)
             status = f"STATUS=the Serf agent is unreachable: {change.error}"
-            is_late = (
-                self._voting_connection is None and time.monotonic() >= self._started_s + _READY_TIMEOUT_S
-            )
+            is_late = self._voting_connection is None and monotonic() >= self._started_s + _READY_TIMEOUT_S
             _notify_systemd(f"READY=1\n{status}" if is_late else status)
         elif change.error is not None:
             logger.warning("%s", change.error)
@@ -585,7 +583,7 @@ def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False
         # From here on, a stop signal kills the process, and SIGHUP stays pending for the restarted agent.
         handle_stop_signals(signal.SIG_DFL, SERVICE_STOP_SIGNALS)
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP])
-        time.sleep(_SIGNAL_DELAY_S)
+        sleep(_SIGNAL_DELAY_S)
     if not agent.is_terminated:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
     logger.info("stopped")

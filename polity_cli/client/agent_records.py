@@ -3,7 +3,6 @@
 Unlike a roll call, this reaches spares and non-voters of any version, and starts no Serf handlers.
 """
 
-import os
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 
@@ -11,7 +10,7 @@ from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.epochs import RecordFetch
 from polity_cli.consensus.messages import Fetch, Page
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, random_bytes
 from polity_cli.wire import codec, electorate_codec
 from polity_cli.wire.frames import MAX_BYTES
 
@@ -21,7 +20,7 @@ SendToAgents = Callable[[Collection[str], bytes, Deadline], Iterator[tuple[str, 
 
 def first_pages(send: SendToAgents, nodes: Collection[str], deadline: Deadline) -> Iterator[tuple[str, Page]]:
     """Yield each node that answers, with the first page of its voter list."""
-    return _pages(send, nodes, Fetch(os.urandom(ID_BYTES), b"", 0), deadline)
+    return _pages(send, nodes, Fetch(random_bytes(ID_BYTES), b"", 0), deadline)
 
 
 def whole_record(send: SendToAgents, node: str, first: Page, deadline: Deadline) -> Electorate | None:

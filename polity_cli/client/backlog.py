@@ -8,6 +8,7 @@ from collections.abc import Callable
 from math import inf
 
 from polity_cli.consensus import messages as m
+from polity_cli.system.clock import monotonic
 from polity_cli.transport.port import Received
 
 _SLOW_ANSWER_S = 1.0
@@ -32,7 +33,6 @@ class Backlog:
         self,
         node: str,
         limit_s: float,
-        clock: Callable[[], float],
         *,
         has_other_senders: Callable[[], bool],
         on_wait: Callable[[], None] = lambda: None,
@@ -42,7 +42,6 @@ class Backlog:
     ) -> None:
         self._node = node
         self._limit_s = limit_s
-        self._clock = clock
         self._has_other_senders = has_other_senders
         self._on_wait = on_wait
         self._has_new_agent = has_new_agent
@@ -53,7 +52,7 @@ class Backlog:
         self._query: m.Query | None = None
         self._is_stand = False
         self._answered: set[str] = set()
-        self._started_s = self._sent_at_s = self._last_reply_at_s = clock()
+        self._started_s = self._sent_at_s = self._last_reply_at_s = monotonic()
 
     def asked(self, query: m.Query, *, again: bool) -> None:
         """Record that a query was sent. `again` marks a retransmission."""
@@ -61,11 +60,11 @@ class Backlog:
             self._query = query
             self._answered = set()
         self._is_stand = isinstance(query, m.Stand) and not again
-        self._sent_at_s = self._clock()
+        self._sent_at_s = monotonic()
 
     def listened(self, received: Received | None) -> None:
         """Record the result of a wait: a reply, or None if none arrived."""
-        now_s = self._clock()
+        now_s = monotonic()
         if received and self._is_answer(received.reply) and received.node not in self._answered:
             if self._is_likely and not self._answered and now_s > self._sent_at_s + _SLOW_ANSWER_S:
                 self.is_seen = True

@@ -6,11 +6,8 @@ In this module, `polity` is a cluster ID, an `electorate` is a version of the vo
 timing of an operation's retries.
 """
 
-import os
-import random
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
-from time import monotonic, time
 from typing import NamedTuple
 
 from polity_cli.client.backlog import Backlog
@@ -24,7 +21,8 @@ from polity_cli.consensus.operation import Purpose, RetryTiming, Verdict
 from polity_cli.consensus.rollback import RollbackDetector, Source
 from polity_cli.errors import OutcomeUnknown, SerfError, TwoPolities
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.system.clock import Deadline
+from polity_cli.system import clock
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Network, Received
 from polity_cli.wire import electorate_codec
@@ -103,14 +101,17 @@ def multiple_clusters_error(
 class SystemRandomness:
     """Provides random ids and delays, and derives rounds from the wall clock."""
 
+    def __init__(self) -> None:
+        self._source = clock.source.for_session()
+
     def id(self) -> bytes:
-        return os.urandom(ID_BYTES)
+        return self._source.random_bytes(ID_BYTES)
 
     def jitter(self) -> float:
-        return random.random()
+        return self._source.uniform(0, 1)
 
     def round_floor(self) -> int:
-        return round_of_time(time())
+        return round_of_time(self._source.time())
 
 
 class Broadcaster:
@@ -135,7 +136,6 @@ class Broadcaster:
         *,
         watch: Watch = lambda event: None,
         stop: Stop | None = None,
-        clock: Callable[[], float] = monotonic,
         rng: Randomness | None = None,
         remembered: Mapping[Source, int] | None = None,
     ) -> None:
@@ -157,7 +157,6 @@ class Broadcaster:
         self.rng: Randomness = rng or SystemRandomness()
         self.watch = watch
         self.stop = stop or Stop()
-        self.clock = clock
 
     def start(self) -> None:
         """Start an operation. Answers to earlier operations no longer count."""
@@ -192,7 +191,7 @@ class Broadcaster:
         while True:
             state = step.state
             if state.outcome is None and (
-                self.clock() >= self._extended_deadline_s(deadline) or self.stop.is_set()
+                monotonic() >= self._extended_deadline_s(deadline) or self.stop.is_set()
             ):
                 # Drop unsent messages at the deadline, so that they cannot take effect later.
                 state = machine.give_up(sent if step.send else state).state
@@ -215,7 +214,7 @@ class Broadcaster:
 
     def _next_step(self, machine: Machine[S], state: S, deadline: Deadline, polity: bytes) -> Step[S]:
         """Wait for an answer, or for the time at which the machine wakes up, and return what follows."""
-        now_s = self.clock()
+        now_s = monotonic()
         wake_at_s = state.wake_at_s
         if now_s >= wake_at_s:
             self.watch(Waiting(*state.progress))
@@ -231,7 +230,7 @@ class Broadcaster:
         self.watch(Replied(*received, state.counts(*received)))
         if isinstance(received.reply, m.Refusal) and received.reply.reason == m.OTHER_POLITY:
             self._raise_on_conflict(polity, warning(_may_take_effect(machine, state)))
-        return machine.on_reply(state, *received, self.clock(), self.rng, electorate_codec)
+        return machine.on_reply(state, *received, monotonic(), self.rng, electorate_codec)
 
     def _extended_deadline_s(self, deadline: Deadline) -> float:
         return deadline.at_s if self.backlog is None else max(deadline.at_s, self.backlog.give_up_at_s)
@@ -245,10 +244,10 @@ class Broadcaster:
         ends.
         """
         sends = 0
-        resend_at_s = self.clock()
+        resend_at_s = monotonic()
         answered: set[str] = set()
         while True:
-            now_s = self.clock()
+            now_s = monotonic()
             end_s = self._extended_deadline_s(deadline)
             if sends and now_s >= resend_at_s and self.network.may_be_unsent:
                 resend_at_s = now_s + self.ask_again_s()
@@ -266,7 +265,7 @@ class Broadcaster:
                 self.watch(Replied(received.node, received.reply, True))
                 if received.node not in answered:  # others may answer soon
                     answered.add(received.node)
-                    resend_at_s = max(resend_at_s, self.clock() + self.ask_again_s())
+                    resend_at_s = max(resend_at_s, monotonic() + self.ask_again_s())
                 yield received
 
     def ask(self, message: m.Query, *, again: bool) -> None:
@@ -283,7 +282,7 @@ class Broadcaster:
 
         Returns None if no answer arrives, or if the answer is from a voter whose ledger was rolled back.
         """
-        received = self.network.listen(max(0.0, min(until_s - self.clock(), _TICK_S)))
+        received = self.network.listen(max(0.0, min(until_s - monotonic(), _TICK_S)))
         if self.backlog is not None:
             self.backlog.listened(received)
         if received is not None and received.reply.attempt in self._attempts:
@@ -312,7 +311,7 @@ class Broadcaster:
     def check_cluster_ids(self, mine: bytes, warning: str = "") -> None:
         """Raise TwoPolities if a voter from another cluster has replied, unless its node is stale."""
         with suppress(SerfError):
-            while self.listen(self.clock()) is not None:
+            while self.listen(monotonic()) is not None:
                 pass  # answers that have arrived already
         self._raise_on_conflict(mine, warning)
 
@@ -338,9 +337,9 @@ class Broadcaster:
         """Unless this raises, it leaves the waiting replies to the operation."""
         if self.ignores_other_polities or not (conflicts := self.conflicts(mine, self.cluster_id_by_node)):
             return
-        until_s = self.clock() + _COLLECT_REPLIES_S
+        until_s = monotonic() + _COLLECT_REPLIES_S
         with suppress(SerfError):
-            while self.clock() < until_s and not self.stop.is_set():
+            while monotonic() < until_s and not self.stop.is_set():
                 self.listen(until_s)
         raise self.conflict_error(mine, self.cluster_id_by_node | conflicts, warning)
 

@@ -14,7 +14,7 @@ from math import inf
 from typing import Self
 from weakref import WeakSet
 
-from polity_cli.client.broadcast import Broadcaster, Watch
+from polity_cli.client.broadcast import Broadcaster, SystemRandomness, Watch
 from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.connections import Connections, HolderTerms
 from polity_cli.client.follow import Follower, Sources
@@ -28,6 +28,7 @@ from polity_cli.consensus.places import Place
 from polity_cli.consensus.rollback import ROLLED_BACK, Source
 from polity_cli.errors import LedgerError, NoQuorum, PolityError, SerfError, TwoPolities
 from polity_cli.serf.client import SerfClient
+from polity_cli.system.clock import monotonic
 from polity_cli.system.greenlets import refuse_eventlet
 from polity_cli.system.stop import Stop
 from polity_cli.transport.serf_fallback import is_lost
@@ -220,7 +221,7 @@ class Client:
 
         dialer = self.dialer
         return HeartbeatSender(
-            lambda: dialer.link(dialer.agent(self.settings, node), node), dialer.randomness(), serials
+            lambda: dialer.link(dialer.agent(self.settings, node), node), SystemRandomness(), serials
         )
 
     def newest(self, known: Electorate) -> Electorate:
@@ -284,17 +285,15 @@ class Client:
         self, connections: Connections, stop: Stop, watch: Watch, holding: HolderTerms | None
     ) -> Session:
         ledger = connections.ledger.current() if self._uses_ledger else None
-        if self.dialer.clock() >= self._refreshed_s + _CACHE_S:
+        if monotonic() >= self._refreshed_s + _CACHE_S:
             if ledger is not None:
                 self._add_serials(ledger.known_serials())  # other processes may have found a rollback
             self._spellings = {}
-            self._refreshed_s = self.dialer.clock()
+            self._refreshed_s = monotonic()
         voters = Broadcaster(
             connections.network,
             watch=watch,
             stop=stop,
-            clock=self.dialer.clock,
-            rng=self.dialer.randomness(),
             remembered=self._serials,
         )
         learned = self._electorate
@@ -309,14 +308,14 @@ class Client:
 
     def _is_current(self, learned: Electorate, ledger: Ledger | None) -> bool:
         if ledger is None:
-            return self.dialer.clock() < self._electorate_seen_at_s + _CACHE_S
+            return monotonic() < self._electorate_seen_at_s + _CACHE_S
         me = ledger.me()  # much quicker than reading the record
         return (me.polity, me.epoch) == (learned.polity, learned.epoch)
 
     def _cache_session_state(self, session: Session, *, is_holder: bool) -> None:
         if session.records.current is not None and session.voters.cluster_id_by_node:
             self._electorate = session.records.current
-            self._electorate_seen_at_s = self.dialer.clock()
+            self._electorate_seen_at_s = monotonic()
         self._learn_serials(session.voters.rollbacks.new_serials(), session.node, is_holder=is_holder)
 
     def _learn_serials(self, new: Mapping[Source, int], node: str, *, is_holder: bool) -> None:
@@ -324,7 +323,7 @@ class Client:
 
         Holders skip the periodic save, so that an idle service causes no disk writes.
         """
-        now_s = self.dialer.clock()
+        now_s = monotonic()
         if new:
             self._add_serials(new)
             self._node_with_unsaved_serials = node

@@ -30,7 +30,7 @@ def choose_cluster(voters: Broadcaster, fetched: Electorate) -> Electorate:
     members = voters.network.members()
     tagged = {node.name for node in members if node.is_live_voter} - spares_in(members, fetched)
     # Use a separate timeout, because a roll call that is cut short could miss the other cluster.
-    pages = queries.roll_call(voters, deadline=Deadline(_ROLL_CALL_S, voters.clock), enough=tagged.issubset)
+    pages = queries.roll_call(voters, deadline=Deadline(_ROLL_CALL_S), enough=tagged.issubset)
     cluster_ids = {node: page.polity for node, page in pages.items()}
     if not in_other_clusters(fetched.polity, cluster_ids):
         silent = tagged_for_other_clusters(fetched.polity, members) - pages.keys()
@@ -44,7 +44,7 @@ def choose_cluster(voters: Broadcaster, fetched: Electorate) -> Electorate:
         if voters.conflicts(polity, cluster_ids):
             continue
         newest = max((page for page in pages.values() if page.polity == polity), key=lambda page: page.epoch)
-        record = queries.learn_record(voters, newest.digest, deadline=Deadline(ANSWER_S, voters.clock))
+        record = queries.learn_record(voters, newest.digest, deadline=Deadline(ANSWER_S))
         if record is not None and queries.is_quorum(record, pages):
             return record
     raise voters.conflict_error(fetched.polity, cluster_ids)

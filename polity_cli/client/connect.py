@@ -3,14 +3,11 @@
 import os
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from time import monotonic
 from typing import TypeVar
 
-from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.local import node_name
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.machine import Randomness
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.client import SerfClient
 from polity_cli.system import disks
@@ -122,13 +119,9 @@ class OwnLedger:
 
 
 class Dialer:
-    """Supplies a client's connections, clock and randomness. The simulators replace it."""
+    """Supplies a client's connections and threads. The simulators replace it."""
 
-    clock: Callable[[], float] = staticmethod(monotonic)
     has_reports = True
-
-    def randomness(self) -> Randomness:
-        return SystemRandomness()
 
     def start_thread(self, name: str, work: Callable[[], object]) -> None:
         """Run `work` in a new thread. Raises RuntimeError if the thread cannot be started."""

@@ -15,6 +15,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import RetryTiming
 from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
+from polity_cli.system.clock import monotonic
 from polity_cli.transport.direct import is_served
 from polity_cli.voter.identity import Identity
 
@@ -49,7 +50,6 @@ class Connections:
         serf: SerfClient | None = None,
     ) -> None:
         self.settings = settings
-        self._clock = dialer.clock
         self._owns_serf = serf is None
         self._is_name_from_serf = holding is None
         with ExitStack() as opened:
@@ -69,7 +69,7 @@ class Connections:
             self.ledger = dialer.ledger(settings, self.node)
             opened.callback(self.ledger.close)
             self.close = opened.pop_all().close
-        self._opened_s = self._clock()
+        self._opened_s = monotonic()
 
     def suits(self, holding: HolderTerms | None) -> bool:
         """Return whether these connections can be reused for such a session.
@@ -86,7 +86,7 @@ class Connections:
         needs_serf = True
         if self.network.connect_agent() and holding is not None:
             self._set_serf_timeout(holding.serf_limit_s)
-            needs_serf = self._clock() >= self._opened_s + _SERF_RETRY_S
+            needs_serf = monotonic() >= self._opened_s + _SERF_RETRY_S
         return destination(settings) == destination(self.settings) and (
             self.network.has_serf or not needs_serf
         )

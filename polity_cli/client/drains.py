@@ -5,7 +5,6 @@ A node is drained while it holds its *mark*, a role that is hidden from users.
 
 from collections.abc import Collection
 from math import inf
-from time import monotonic
 
 from polity_cli.client import own_voter, queries
 from polity_cli.client.explain import leaving_error
@@ -16,7 +15,7 @@ from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.work_locks import check_no_lock
 from polity_cli.errors import BadInput, Drained
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 
 _CACHE_WITH_AGENT_S = 10.0
 """How long to cache a quorum's answer about a drain, unless the local ledger changes."""

@@ -8,7 +8,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, AskEnd, RunEnd
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.transport.endpoint import events_tag
 from polity_cli.transport.port import ANSWER_S
 
@@ -70,8 +70,8 @@ def _ask_through_serf(session: Session, nodes: Collection[str], timeout_s: float
     for number in range(_QUERY_ROUNDS):
         for query in unanswered.values():
             voters.ask(query, again=number > 0)
-        until_s = voters.clock() + timeout_s / _QUERY_ROUNDS
-        while unanswered and voters.clock() < until_s and not session.stop.is_set():
+        until_s = monotonic() + timeout_s / _QUERY_ROUNDS
+        while unanswered and monotonic() < until_s and not session.stop.is_set():
             received = voters.listen(until_s)
             if received is not None and isinstance(received.reply, RunEnd):
                 if received.reply.polity != NO_POLITY:

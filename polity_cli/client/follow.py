@@ -15,6 +15,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.errors import LedgerError
+from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
 from polity_cli.transport.news import Subscription
 from polity_cli.voter.ledger import Ledger
@@ -32,7 +33,6 @@ class Sources:
 
     def __init__(self, dialer: Dialer, settings: Settings, node: str) -> None:
         self.node = node
-        self.clock = dialer.clock
         self.agent = dialer.agent(settings, node)
         self.news = dialer.news(self.agent, node)
         self.ledger = dialer.ledger(settings, node)
@@ -108,15 +108,14 @@ class Follower:
         concerns every local waiter. The first call reports all roles, because they may have changed since the
         caller read them. `stop` overrides the follower's own for this call.
         """
-        clock = self._sources.clock
         stop = stop or self._stop
-        until_s = clock() + timeout_s
+        until_s = monotonic() + timeout_s
         while True:
             often = is_urgent and self._has_ledger and not self._follows_all
             pause_s = inf if self.is_served else _READ_OFTEN_S if often else _READ_RARELY_S
-            news = self._sources.news.wait(self._subscription, min(pause_s, until_s - clock()), stop)
+            news = self._sources.news.wait(self._subscription, min(pause_s, until_s - monotonic()), stop)
             changed = self._changes(news) if news or not self.is_served else {}
-            if changed or stop.is_set() or clock() >= until_s:
+            if changed or stop.is_set() or monotonic() >= until_s:
                 return changed
 
     def close(self) -> None:

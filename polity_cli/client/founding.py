@@ -17,7 +17,7 @@ from polity_cli.errors import (
     NoQuorum,
 )
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire import codec
 
@@ -69,8 +69,8 @@ def run_founding(
     nodes = tuple(nodes)
     with suppress(AttributeError):  # a process of 0.4.0 sends to every tagged node anyway
         voters.recipients.update(nodes)
-    started_s = voters.clock()
-    first = bootstrap.start(nodes, polity, rule, now_s=voters.clock(), rng=voters.rng)
+    started_s = monotonic()
+    first = bootstrap.start(nodes, polity, rule, now_s=monotonic(), rng=voters.rng)
     try:
         outcome = voters.drive(
             bootstrap,
@@ -90,7 +90,7 @@ def run_founding(
     if outcome.verdict is BootstrapVerdict.CLASH and outcome.other is None:
         # The other attempts cannot finish either while a node is missing.
         with suppress(AttributeError):  # a process of an earlier version may not record the replies
-            if missing := _missing_nodes(voters, outcome.mine, voters.clock() - started_s):
+            if missing := _missing_nodes(voters, outcome.mine, monotonic() - started_s):
                 return outcome._replace(verdict=BootstrapVerdict.MISSING, missing=missing)
     return outcome
 

@@ -20,14 +20,13 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from enum import Enum
 from math import inf
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.client.backlog import Backlog
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.system.byte_locks import lock_byte, locked_byte, unlock_all
-from polity_cli.system.clock import sleep
+from polity_cli.system.clock import monotonic, sleep
 
 _RANKS_PER_S = 1_000_000
 """A rank is a time in microseconds, so two commands seldom want the same byte."""
@@ -110,7 +109,6 @@ def admitted(
         voters.backlog = Backlog(
             session.node,
             min(limit_s, DEFAULT_TIMEOUT_S),
-            voters.clock,
             has_other_senders=lambda: (
                 rank_s is not None or main_gate.has_others() or holders_gate.has_others()
             ),

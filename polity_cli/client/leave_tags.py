@@ -1,10 +1,9 @@
 """Sets the Serf tags that show how far `polity leave` has got. `membership/voter_tags.py` preserves them."""
 
-from time import time
-
 from polity_cli.client.session import Session
 from polity_cli.errors import BadConfiguration, StillWorking
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes, tags_of
+from polity_cli.system.clock import time
 from polity_cli.transport.port import LEAVING
 from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.transport.spares import auto_tag, cluster_label, leave_time_tag

@@ -9,7 +9,7 @@ from polity_cli.consensus import proposer
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Outcome, Proposer
 from polity_cli.errors import SerfError
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 
 
 def run_operation(
@@ -28,10 +28,10 @@ def run_operation(
     decided, or that the operation may still take effect.
     """
     voters.start()
-    started_s = voters.clock()
+    started_s = monotonic()
     alive = voters.alive(electorate.voters)
     first = proposer.start(
-        order, electorate, local=local, alive=alive, now_s=voters.clock(), rng=voters.rng, pace=voters.pace()
+        order, electorate, local=local, alive=alive, now_s=monotonic(), rng=voters.rng, pace=voters.pace()
     )
 
     def adjust(op: Proposer) -> Proposer:
@@ -50,7 +50,7 @@ def run_operation(
     )
     assert op.outcome is not None
     if voters.on_outcome is not None:
-        voters.on_outcome(order.purpose, op.outcome.verdict, voters.clock() - started_s)
+        voters.on_outcome(order.purpose, op.outcome.verdict, monotonic() - started_s)
     voters.electorate = op.electorate
     if op.outcome.chosen is not None:
         announcement = m.Announce(op.electorate.polity, op.electorate.epoch, order.role, *op.outcome.chosen)

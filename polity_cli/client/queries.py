@@ -19,7 +19,7 @@ from polity_cli.consensus.listing import Listing
 from polity_cli.consensus.survey import Head
 from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, Tenure
 from polity_cli.errors import NoQuorum
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.transport.port import ANSWER_S, Received
 from polity_cli.wire import codec, electorate_codec
 
@@ -192,8 +192,8 @@ def _with_late_replies(
     """Return the answers of a quorum, plus the answers of other voters that arrive within `wait_s`."""
     answers = list(answers)
     silent = voters.alive(electorate.voters) - {answer.voter for answer in answers}
-    until_s = min(deadline.at_s, voters.clock() + wait_s)
-    while silent and voters.clock() < until_s and not voters.stop.is_set():
+    until_s = min(deadline.at_s, monotonic() + wait_s)
+    while silent and monotonic() < until_s and not voters.stop.is_set():
         node, reply = voters.listen(until_s) or ("", None)
         if (
             isinstance(reply, type(answers[0]))
@@ -396,7 +396,7 @@ def _ask_quorum(
         kind,
         voters.electorate,
         alive=alive,
-        now_s=voters.clock(),
+        now_s=monotonic(),
         rng=voters.rng,
         pace=voters.pace(),
     )

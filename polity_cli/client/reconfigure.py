@@ -12,7 +12,7 @@ from polity_cli.consensus.reconfiguration_state import (
     ReconfigurationOutcome,
     ReconfigurationVerdict,
 )
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.wire import electorate_codec
 
 
@@ -57,7 +57,7 @@ def change_electorate(
         target,
         node=node,
         alive=voters.alive(electorate.voters),
-        now_s=voters.clock(),
+        now_s=monotonic(),
         rng=voters.rng,
         codec=electorate_codec,
         retry=retry,

@@ -3,12 +3,11 @@
 import shlex
 from collections.abc import Collection, Mapping
 from math import inf
-from time import monotonic, time
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.clock import Deadline, backoff_s, monotonic, time
 from polity_cli.system.disks import HUNG_S
 from polity_cli.transport.port import ANSWER_S, Node
 from polity_cli.wire.report import CLEAR, REPORT, NodeReport, WorkReport

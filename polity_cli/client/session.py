@@ -100,7 +100,7 @@ class Session:
         self._network.choose_nodes = self.records.choose_nodes
         self._network.known_voters = self.records.known_voters
         self._network.is_quorum = self.records.is_quorum
-        voters.stale_nodes = StaleNodes(self.node, partial(_ask_agents, connections), voters.clock)
+        voters.stale_nodes = StaleNodes(self.node, partial(_ask_agents, connections))
         if os.path.exists(counts := self.file_of("counts")):
             voters.on_outcome = partial(outcomes.report, counts)
         if holding is not None:

@@ -5,11 +5,11 @@ here, so ignoring it cannot give one term two winners. What an operation must no
 that can still decide, or that still runs something.
 """
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 
 from polity_cli.client.affiliations import AFFILIATION_S, AskAgents, read_affiliations
 from polity_cli.consensus.messages import NO_POLITY
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.transport.port import ANSWER_S, LEAVING, Node
 from polity_cli.transport.spares import NO_CLUSTER
 from polity_cli.wire.affiliation import Affiliation
@@ -50,10 +50,9 @@ def tagged_for_other_clusters(mine: bytes, members: Collection[Node]) -> set[str
 class StaleNodes:
     """Asks the nodes of other clusters whether they are stale, for a session on the node `node`."""
 
-    def __init__(self, node: str, ask: AskAgents, clock: Callable[[], float]) -> None:
+    def __init__(self, node: str, ask: AskAgents) -> None:
         self.node = node
         self._ask = ask
-        self._clock = clock
         self._answers: dict[str, Affiliation | None] = {}
         self._valid_until_s = 0.0
 
@@ -87,11 +86,11 @@ class StaleNodes:
         return len(working) == 1 and own.polity not in working
 
     def _answers_of(self, nodes: set[str]) -> dict[str, Affiliation | None]:
-        if self._clock() >= self._valid_until_s:
+        if monotonic() >= self._valid_until_s:
             self._answers = {}
         if unasked := sorted(nodes - self._answers.keys()):
-            answers = read_affiliations(self._ask, unasked, Deadline(AFFILIATION_S, self._clock))
+            answers = read_affiliations(self._ask, unasked, Deadline(AFFILIATION_S))
             if not self._answers:
-                self._valid_until_s = self._clock() + _REUSE_S
+                self._valid_until_s = monotonic() + _REUSE_S
             self._answers |= {node: answers.get(node) for node in unasked}
         return {node: self._answers[node] for node in nodes}

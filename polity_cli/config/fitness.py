@@ -4,10 +4,10 @@ import os
 import signal
 import subprocess
 from contextlib import suppress
-from time import monotonic
 
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.system import precedence
+from polity_cli.system.clock import monotonic
 from polity_cli.system.output import KEPT_BYTES, PIPE_BYTES, last_line
 from polity_cli.system.process_exit import process_exit
 

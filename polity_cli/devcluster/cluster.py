@@ -1,11 +1,9 @@
 """Provides `DevCluster`, a local Serf cluster with its own loopback network and a directory per node."""
 
 import contextlib
-import random
 import secrets
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -19,6 +17,7 @@ from polity_cli.devcluster.settings import Settings, Voters
 from polity_cli.devcluster.wait import wait_for
 from polity_cli.errors import BadInput, SerfError
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.clock import monotonic, shuffled, sleep, uniform
 from polity_cli.transport.port import GOSSIP_TICK_S
 
 T = TypeVar("T")
@@ -159,7 +158,7 @@ class DevCluster:
         Serf takes 5 to 7 seconds to mark a killed or paused node as failed. It repairs a lost join only after
         half a minute, so this method makes an agent rejoin any node that the agent does not see.
         """
-        join_at_s = time.monotonic() + _JOIN_AGAIN_S
+        join_at_s = monotonic() + _JOIN_AGAIN_S
 
         def converged() -> bool:
             nonlocal join_at_s
@@ -167,8 +166,8 @@ class DevCluster:
             views = {node.name: _nodes_seen_alive_by(node) for node in running}
             if all(view == views.keys() for view in views.values()):
                 return True
-            if time.monotonic() >= join_at_s:
-                join_at_s = time.monotonic() + _JOIN_AGAIN_S
+            if monotonic() >= join_at_s:
+                join_at_s = monotonic() + _JOIN_AGAIN_S
                 for node in running:
                     view = views[node.name]
                     missed = [other.bind_addr for other in running if view and other.name not in view]
@@ -201,10 +200,10 @@ class DevCluster:
         for _ in range(self.size):
             self._add(self.settings)
         # An agent gossips at fixed intervals from its start, so agents should not start at the same time.
-        started = time.monotonic()
-        phases = sorted(random.uniform(0, GOSSIP_TICK_S) for _ in self.nodes)
-        for node, phase_s in zip(random.sample(self.nodes, len(self.nodes)), phases, strict=True):
-            time.sleep(max(0.0, started + phase_s - time.monotonic()))
+        started = monotonic()
+        phases = sorted(uniform(0, GOSSIP_TICK_S) for _ in self.nodes)
+        for node, phase_s in zip(shuffled(self.nodes), phases, strict=True):
+            sleep(max(0.0, started + phase_s - monotonic()))
             node.spawn_serf()
         for node in self.nodes:
             node.wait_ready(timeout_s=timeout_s)

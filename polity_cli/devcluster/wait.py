@@ -1,10 +1,10 @@
 """Waits until a condition is true, with a time limit."""
 
-import time
 from collections.abc import Callable
 from typing import TypeVar
 
 from polity_cli.errors import SerfTimeout
+from polity_cli.system.clock import monotonic, sleep
 
 T = TypeVar("T")
 
@@ -23,13 +23,13 @@ def wait_for(
     Raises SerfTimeout after `timeout_s` seconds; the message includes `what` and the result of `seen`.
     Exceptions from `predicate` propagate.
     """
-    started = time.monotonic()
+    started = monotonic()
     deadline = started + timeout_s
     while not (value := predicate()):
-        now = time.monotonic()
+        now = monotonic()
         if now >= deadline:
             state = f"; {seen()}" if seen is not None else ""
             raise SerfTimeout(f"waited {timeout_s:g} s for {what}{state}")
         pause_s = min(_MAX_PAUSE_S, max(_MIN_PAUSE_S, (now - started) * _PAUSE_FRACTION))
-        time.sleep(min(pause_s, deadline - now))
+        sleep(min(pause_s, deadline - now))
     return value

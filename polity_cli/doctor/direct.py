@@ -4,11 +4,9 @@ The voters that answer also report whether their Serf agents consider this node 
 """
 
 import asyncio
-import os
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, suppress
 from math import ceil
-from time import sleep
 
 from polity_cli.client.local import find_agent
 from polity_cli.config.settings import Settings, namespace_option
@@ -23,7 +21,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.process import ALL_ADDRESSES, bound_host
 from polity_cli.serf.types import Member
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, random_bytes, sleep
 from polity_cli.transport.agent_lock import why_not_serving
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.endpoint import Endpoint, tag_name
@@ -54,7 +52,7 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
         if member.status == MemberStatus.ALIVE and settings.namespace in member.tags
     }
     listening = {name for name, endpoint in endpoints.items() if endpoint}
-    question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
+    question = codec.encode(Fetch(random_bytes(ID_BYTES), b"", 0))
     with closing(link):
         deadline = Deadline(ANSWER_S)
         answered = _ask_directly(link, question, endpoints.keys())

@@ -1,7 +1,6 @@
 """Checks the jobs that `polity job add` has set up on this node."""
 
 from collections.abc import Iterator
-from time import time
 
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput
@@ -9,6 +8,7 @@ from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.inventory import problems_of
 from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import systemd
+from polity_cli.system.clock import time
 from polity_cli.system.unit_files import read
 
 

@@ -3,7 +3,6 @@
 import os
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from time import monotonic
 
 from polity_cli.client.local import find_agent
 from polity_cli.config.serf_handler import hook_path, state_dir_obstacle
@@ -18,7 +17,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.handlers import has_hook
 from polity_cli.serf.types import Done, Response
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic, random_bytes
 from polity_cli.system.disks import file_system, is_on_network
 from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.port import ANSWER_S
@@ -161,7 +160,7 @@ def _ask_agent(settings: Settings, serf: SerfClient, node: str) -> tuple[list[by
     deadline = Deadline(ANSWER_S)
     agent = find_agent(serf, settings.state_dir, settings.namespace, node)
     with suppress(OSError), closing(AgentLink(agent)) as link:
-        asked = link.ask(codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0)), [node])
+        asked = link.ask(codec.encode(Fetch(random_bytes(ID_BYTES), b"", 0)), [node])
         while link.is_open and deadline.left_s():
             if (reply := link.next()) is None:
                 link.wait(deadline.left_s())
@@ -178,7 +177,7 @@ def _ask_voter(
     """Return the answers to a query to this node, and the milliseconds until the first."""
     relay_factor = min(RELAY_FACTOR, len(serf.members()) - 1)
     started = monotonic()
-    question = codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
+    question = codec.encode(Fetch(random_bytes(ID_BYTES), b"", 0))
     # Serf sends the answer to this node's advertised address, which behind NAT only other nodes may reach. So
     # they relay it. Serf relays nothing if it knows fewer other nodes than the factor.
     query = serf.query(

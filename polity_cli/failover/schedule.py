@@ -5,10 +5,9 @@ Every query reaches all voters, so the interval grows with the number of nodes a
 nodes would flood the voters.
 """
 
-import random
 from collections.abc import Collection
 
-from polity_cli.system.clock import backoff_s
+from polity_cli.system.clock import backoff_s, uniform
 from polity_cli.transport.port import ANSWER_S
 
 DEFAULT_INTERVAL_S = 20.0
@@ -85,4 +84,4 @@ class QuerySchedule:
 
 
 def _jitter() -> float:
-    return random.uniform(0.5, 1.5)
+    return uniform(0.5, 1.5)

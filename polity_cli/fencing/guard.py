@@ -23,7 +23,6 @@ import errno
 import os
 import signal
 from collections.abc import Callable, Sequence
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.consensus.names import composed
@@ -33,6 +32,7 @@ from polity_cli.errors import BadInput, GuardBusy, GuardError, TermRefused
 from polity_cli.fencing import state_file
 from polity_cli.fencing.state_file import GuardState
 from polity_cli.system import files, locks, processes
+from polity_cli.system.clock import monotonic
 from polity_cli.system.process_exit import process_exit
 
 _MIN_WAIT_S = 0.2

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from time import monotonic
 
 from polity_cli.http.holding import VALID_S
 from polity_cli.http.quorum import TIMEOUT_S
@@ -10,7 +9,7 @@ from polity_cli.http.role_reader import ReadPriority, RoleReader
 from polity_cli.http.roles import NOT_STARTED
 from polity_cli.http.server import HttpResponse
 from polity_cli.reports.store import ReportStore
-from polity_cli.system.clock import boottime_s
+from polity_cli.system.clock import boottime_s, monotonic
 from polity_cli.system.loop import wait_for_event
 
 _FRESH_S = 5.0

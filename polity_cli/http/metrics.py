@@ -6,7 +6,6 @@ Roles and slots have samples only if a quorum has just confirmed them.
 import os
 from collections.abc import Iterable, Iterator
 from datetime import datetime
-from time import monotonic
 from typing import Any
 
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
@@ -19,6 +18,7 @@ from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.http.durations import Durations
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.work import Level
+from polity_cli.system.clock import monotonic
 from polity_cli.version import __version__
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.watch.outbox import pending_changes

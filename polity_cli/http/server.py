@@ -18,7 +18,6 @@ import re
 import resource
 import socket
 import string
-import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
@@ -32,6 +31,7 @@ from urllib.parse import quote_from_bytes, unquote, urlsplit
 import h11
 
 from polity_cli.serf.connection import format_address
+from polity_cli.system.clock import monotonic, sleep, thread_time, time
 from polity_cli.system.log import logger, occurrence
 from polity_cli.transport.exchange.listener import accept, listen_tcp
 
@@ -156,13 +156,13 @@ class Server:
 
     def _throttle(self) -> None:
         """Block the whole loop for as long as it takes to keep this thread to _MAX_CPU_SHARE."""
-        used_s = time.thread_time() - self._throttled_cpu_s
+        used_s = thread_time() - self._throttled_cpu_s
         if used_s >= _CPU_SLICE_S:
             # Capped, because one long step, such as a large response, must not delay the checks after it.
             due_s = self._throttled_s + min(used_s, 2 * _CPU_SLICE_S) / _MAX_CPU_SHARE
-            if (sleep_s := due_s - time.monotonic()) > 0:
-                time.sleep(sleep_s)
-            self._throttled_s, self._throttled_cpu_s = time.monotonic(), time.thread_time()
+            if (sleep_s := due_s - monotonic()) > 0:
+                sleep(sleep_s)
+            self._throttled_s, self._throttled_cpu_s = monotonic(), thread_time()
 
     async def _respond(self, client: asyncio.Task[None], head: bytes) -> bytes:
         """Return the encoded response to a request."""
@@ -246,7 +246,7 @@ def _path(target: str) -> str:
 def _encode(response: HttpResponse, method: str) -> bytes:
     length = 0 if method == "OPTIONS" else len(response.body)
     before, after = _encode_head(response.status, response.content_type, length, response.headers)
-    head = before + _date(int(time.time())) + after
+    head = before + _date(int(time())) + after
     return head if method in ("HEAD", "OPTIONS") else head + response.body
 
 

@@ -4,7 +4,7 @@ import os
 import shutil
 import subprocess
 from collections.abc import Callable, Container
-from datetime import UTC, datetime
+from datetime import UTC
 
 from polity_cli.client import uses
 from polity_cli.client.reports import read_reports
@@ -20,7 +20,7 @@ from polity_cli.jobs.inventory import belongs_to
 from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.run.slots.cron import slot_at
+from polity_cli.run.slots.cron import current_datetime, slot_at
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.units.managed_service import service_of_role
@@ -114,7 +114,7 @@ def _check_timer(schedule: Schedule) -> None:
     if schedule.zone in ("", "localtime"):
         raise BadInput("cannot determine the name of this machine's time zone", hint=hint)
     try:
-        systemd.run("systemd-analyze", "calendar", "--", *on_calendar(schedule, datetime.now(UTC)))
+        systemd.run("systemd-analyze", "calendar", "--", *on_calendar(schedule, current_datetime(UTC)))
     except Unfit as error:
         raise BadInput(f"systemd does not accept the schedule {schedule}: {error}", hint=hint) from None
 
@@ -127,7 +127,7 @@ def check_cluster(
     tenure = session.tenure_of(role, deadline=deadline)
     if _is_recorded_as_service(session, role, deadline):
         raise _role_is_service_error(role)
-    next_time = job.schedule.next(datetime.now(UTC))
+    next_time = job.schedule.next(current_datetime(UTC))
     if tenure.has_had(slot_at(int(next_time.timestamp()))):
         warn(
             f"{role} has already run for the slot {tenure.slot}, so all runs scheduled before that will be "

@@ -10,9 +10,9 @@ import select
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from time import sleep
 
 from polity_cli.jobs.output import TAIL_BYTES
+from polity_cli.system.clock import sleep
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread

@@ -4,11 +4,11 @@ The command line in the job's systemd unit is the only stored copy, so later ver
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from time import time
 from typing import NamedTuple
 
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.run.slots.cron import time_of
+from polity_cli.system.clock import time
 
 LOCATION = "rpc_addr", "rpc_auth_file", "state_dir", "namespace", "config"
 """The options that select the Serf agent, the namespace and the files that a job uses on this node."""

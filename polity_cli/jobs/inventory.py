@@ -1,7 +1,6 @@
 """Lists this node's jobs for its status report. It only reads files, and raises no exceptions."""
 
 from collections.abc import Iterator
-from time import time
 
 from polity_cli.config.settings import Settings, load
 from polity_cli.consensus.names import composed
@@ -15,6 +14,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.slots.cron import zone_named
 from polity_cli.run.slots.slot_user import user_of
 from polity_cli.status.schedules import times_at
+from polity_cli.system.clock import time
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.wire.report import Origin, WorkReport, described
 

@@ -13,6 +13,7 @@ from polity_cli.errors import BadInput
 from polity_cli.jobs.inventory import added_jobs
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.run.slots.cron import current_datetime
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.wire.report import Origin, WorkReport
 
@@ -95,6 +96,6 @@ def _listed_job(variant: _Variant, failures: Mapping[str, str], own_node: str) -
 
 def _next_time(schedule: Schedule) -> datetime | None:
     try:
-        return schedule.next(datetime.now(UTC))
+        return schedule.next(current_datetime(UTC))
     except BadInput:  # the schedule comes from another node
         return None

@@ -15,13 +15,12 @@ from concurrent import futures
 from concurrent.futures import thread as _pools  # noqa: F401 - see the end of this module
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from functools import partial
-from time import monotonic
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from polity_cli.errors import BadInput, ElectionAborted, PolityError, RoleLost
 from polity_cli.library.hold import Hold
-from polity_cli.system.clock import backoff_s
+from polity_cli.system.clock import backoff_s, monotonic
 from polity_cli.system.loop import call_in_loop
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import shared_future, start_thread, start_thread_atomically

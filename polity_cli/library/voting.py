@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from functools import cache, partial
 from itertools import takewhile
-from time import monotonic
 from typing import Any, cast
 
 from polity_cli.client.client import Client
@@ -19,6 +18,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Event, StreamClosed, StreamOverflow
+from polity_cli.system.clock import monotonic
 from polity_cli.system.forks import no_fork
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread

@@ -8,7 +8,6 @@ from collections.abc import Collection
 from contextlib import suppress
 from itertools import pairwise
 from math import inf
-from time import monotonic
 
 from polity_cli.client.ping import is_unreachable
 from polity_cli.client.session import Session
@@ -19,7 +18,7 @@ from polity_cli.maintenance.move import move_service
 from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, operation_deadline
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.takeover import FIRST_LEASE_S
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.view.objections import objections
 from polity_cli.view.policy import Operation, ruling
 from polity_cli.view.progress import ProgressState, ServiceProgress, progress, progress_of_report

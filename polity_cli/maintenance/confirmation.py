@@ -7,12 +7,12 @@ renew within a minute anyway.
 """
 
 from math import inf
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import ASKER, Place
 from polity_cli.maintenance.retry_loop import operation_deadline
+from polity_cli.system.clock import monotonic
 from polity_cli.view.standbys import standbys
 from polity_cli.view.view import View
 

@@ -9,7 +9,6 @@ The command reads the roles again after that cache has expired, so at least one 
 
 from collections.abc import Mapping
 from contextlib import suppress
-from time import monotonic
 from typing import NoReturn
 
 from polity_cli.client import leave_tags
@@ -34,7 +33,7 @@ from polity_cli.membership.policy import can_shrink
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.membership.voters import answering_voters, carry_out
 from polity_cli.run.spread import services_in
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.manual import manual_page
 from polity_cli.transport.direct import MEMBERS_CACHE_S
 from polity_cli.transport.port import Node

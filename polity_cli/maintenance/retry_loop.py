@@ -1,9 +1,7 @@
 """Retries the steps of a maintenance operation until they succeed or time out."""
 
-import random
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
-from time import monotonic
 from typing import NamedTuple, NoReturn
 
 from polity_cli.client.explain import error_of
@@ -13,7 +11,7 @@ from polity_cli.consensus.operation import Outcome, Purpose
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import ElectionAborted, NoQuorum, OutcomeUnknown, PolityError, SerfError, StillWorking
 from polity_cli.hints import WAIT_LONGER
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.clock import Deadline, backoff_s, monotonic, uniform
 from polity_cli.system.stop import Stop
 
 TIMEOUT_S = 3600.0
@@ -110,7 +108,7 @@ class RetryLoop:
     def _sleep_before_retry(self, obstacle: Obstacle, tries: int, attempt_duration_s: float) -> None:
         """Wait about as long as the attempt took, or longer. Raises ElectionAborted if interrupted."""
         # The jitter keeps two drains that have both backed off from retrying at the same moment.
-        delay_s = max(backoff_s(tries, *self._delays_s), attempt_duration_s) * random.uniform(0.5, 1.5)
+        delay_s = max(backoff_s(tries, *self._delays_s), attempt_duration_s) * uniform(0.5, 1.5)
         if self._stop.wait(min(delay_s, self._deadline.left_s())):
             raise ElectionAborted(
                 f"interrupted; {obstacle.text}",

@@ -6,7 +6,6 @@ unless both its voter and the role's recent holders run a current version.
 
 from collections.abc import Sequence
 from itertools import zip_longest
-from time import sleep
 
 from polity_cli.client.reports import NOW_S
 from polity_cli.client.session import Session
@@ -15,7 +14,7 @@ from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import LEASED, PAUSED
 from polity_cli.errors import NoQuorum
 from polity_cli.run.reasons import is_requested_move
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, sleep
 from polity_cli.view.queues import read_queue_view
 from polity_cli.view.reader import read_view
 from polity_cli.view.view import View

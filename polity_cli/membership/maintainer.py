@@ -4,12 +4,10 @@ In identifiers, the voter list is the `electorate`. A voter is *replaceable* (`N
 with `polity agent --vote`, so that a spare may take its place. All others are *permanent*.
 """
 
-import random
 import threading
 from collections.abc import Callable
 from contextlib import closing, suppress
 from math import inf
-from time import time
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import SERF_LIMIT_S
@@ -24,7 +22,7 @@ from polity_cli.membership.observation import ask_about_unknown_voters, observe
 from polity_cli.membership.policy import REPLACE_AFTER_S, failures_tolerated, nodes_of
 from polity_cli.membership.reconcile import is_due, reconcile, try_lock
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.clock import Deadline, backoff_s, time, uniform
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import MEMBERS_CACHE_S
@@ -152,7 +150,7 @@ class MembershipMaintainer:
 
     def _next_regular_check(self) -> Deadline:
         # The jitter keeps agents that were started together from querying at the same time.
-        return Deadline(self._reconcile_every_s * random.uniform(0.75, 1.25) or inf)
+        return Deadline(self._reconcile_every_s * uniform(0.75, 1.25) or inf)
 
     def _check_unless_settled(self, session: Session, *, is_regular: bool) -> bool:
         members = set(session.members())

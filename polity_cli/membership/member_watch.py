@@ -6,7 +6,6 @@ that falls behind can exhaust its memory. Its statistics do not show tag changes
 
 from collections.abc import Callable, Collection, Mapping
 from math import inf
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.consensus.electorate import Electorate
@@ -14,6 +13,7 @@ from polity_cli.errors import SerfError
 from polity_cli.serf.member_snapshot import SnapshotClient
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
+from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop, Wakeup
 
 _POLL_S = 1.0

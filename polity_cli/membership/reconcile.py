@@ -12,7 +12,6 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from math import ceil
-from time import time
 
 from polity_cli.client import own_voter
 from polity_cli.client.drains import is_drained
@@ -32,7 +31,7 @@ from polity_cli.membership.policy import VoterFacts, next_change, nodes_of
 from polity_cli.membership.voters import VoterList, voter_list
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system import locks
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, time
 from polity_cli.system.log import logger
 
 _TIMEOUT_S = 120.0

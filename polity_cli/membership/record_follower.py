@@ -6,7 +6,6 @@ hidden that message. Each change ends with such a message (`client/electorate.py
 one too. At other times a non-voter sends nothing.
 """
 
-import random
 import threading
 from collections.abc import Callable
 
@@ -14,7 +13,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.electorate import fetch_electorate
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.errors import PolityError, TwoPolities
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.clock import Deadline, backoff_s, uniform
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 
@@ -66,7 +65,7 @@ class RecordFollower:
         """
         with self._client.session(self._stop) as session:
             nodes = len(session.members())
-        if self._stop.wait(_LINKS_S + random.uniform(0, nodes * _SPREAD_PER_NODE_S)):
+        if self._stop.wait(_LINKS_S + uniform(0, nodes * _SPREAD_PER_NODE_S)):
             return
         self._is_due.clear()
         with self._client.session(self._stop) as session:

@@ -14,13 +14,11 @@ one day be needed for a quorum. Reconnecting decides nothing, so no safety guara
 """
 
 import os
-import random
 import socket
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent import futures
 from contextlib import suppress
 from functools import cached_property, partial
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.client.local import find_agent, node_name, stored_electorate
@@ -34,7 +32,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.snapshot import SerfSnapshot, read_snapshot
 from polity_cli.serf.types import Member, Response
 from polity_cli.system import locks
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic, shuffled
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.threads import run_in_thread
 from polity_cli.transport import questions
@@ -210,9 +208,7 @@ class Rejoiner:
                 self._snapshot.alive,
             ]
         others = [sorted(set(source) - set(alive.values())) for source in sources]
-        return [
-            address for source in others for address in random.sample(source, min(len(source), _MAX_PROBES))
-        ]
+        return [address for source in others for address in shuffled(source)[:_MAX_PROBES]]
 
     @cached_property
     def _config(self) -> SerfConfig:

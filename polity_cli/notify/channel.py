@@ -12,7 +12,6 @@ from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http.client import HTTPException
-from time import time
 from urllib.error import URLError
 from urllib.parse import unquote_to_bytes, urlsplit
 from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandler, Request, UnknownHandler
@@ -21,6 +20,7 @@ from polity_cli.config.environment import unquoted
 from polity_cli.config.file import read_text
 from polity_cli.config.notify import URL_HINT, NotifySettings, is_url
 from polity_cli.notify.message import Message, for_chat
+from polity_cli.system.clock import time
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.version import __version__

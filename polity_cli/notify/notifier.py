@@ -14,14 +14,13 @@ A voter is *blind* while it cannot read the status.
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from math import inf
-from random import Random
 from typing import NamedTuple
 
 from polity_cli.notify.journal import Incident, Journal
 from polity_cli.notify.outage import OutageDetector
 from polity_cli.notify.snapshot import Moment, StatusSnapshot
 from polity_cli.notify.tracker import Tracker
-from polity_cli.system.clock import backoff_s
+from polity_cli.system.clock import backoff_s, uniform
 
 ROUND_S = 2.0
 """The interval between rounds.
@@ -69,13 +68,12 @@ class Notifier:
     3. `claim`, and if that is true, `hear` again, `batch`, and finally `delivered` or `failed`.
     """
 
-    def __init__(self, node: str, warn_after_s: float, rng: Random, boot: str = "") -> None:
+    def __init__(self, node: str, warn_after_s: float, boot: str = "") -> None:
         self.state = PeerState()
         self.journal = Journal()
         self.error = ""
         """Why this node cannot deliver, or ""."""
         self._node = node
-        self._rng = rng
         self._tracker = Tracker(warn_after_s)
         self._outages = OutageDetector(node, boot)
         self._others: Mapping[str, PeerState] = {}
@@ -174,7 +172,7 @@ class Notifier:
             self._was_current = self._is_current
             return self.journal.undelivered
         self.state = self.state._replace(is_sending=False)
-        self._retry_at_s = now_s + self._rng.uniform(0, 2 * ROUND_S)  # both voters may have backed off
+        self._retry_at_s = now_s + uniform(0, 2 * ROUND_S)  # both voters may have backed off
         return []
 
     def delivered(self, batch: Sequence[Incident]) -> None:
@@ -193,7 +191,7 @@ class Notifier:
     def failed(self, why: str, pause_s: float, now_s: float) -> None:
         """Record a failed delivery. `pause_s` is the retry delay that the receiver requested."""
         self._failures += 1
-        wait_s = backoff_s(self._failures, *_RETRY_S) * self._rng.uniform(0.75, 1)
+        wait_s = backoff_s(self._failures, *_RETRY_S) * uniform(0.75, 1)
         self._retry_at_s = now_s + max(wait_s, min(pause_s, _LONGEST_PAUSE_S))
         is_failing = self._failures >= _FAILURES_BEFORE_HELP
         self.state = self.state._replace(is_sending=False, is_failing=is_failing)

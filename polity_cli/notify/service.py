@@ -10,8 +10,6 @@ from concurrent.futures import Future, wait
 from contextlib import suppress
 from math import inf
 from pathlib import Path
-from random import Random
-from time import monotonic, time
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
@@ -26,7 +24,7 @@ from polity_cli.notify.notifier import ROUND_S, Notifier, PeerState
 from polity_cli.notify.snapshot import Moment, StatusSnapshot
 from polity_cli.notify.status_reader import StatusReader
 from polity_cli.system import files
-from polity_cli.system.clock import backoff_s, boot_id
+from polity_cli.system.clock import backoff_s, boot_id, monotonic, time
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread, start_thread
@@ -71,7 +69,7 @@ class NotifyService:
         self._client = Client(settings, uses_ledger=False)
         self._status_reader = StatusReader(settings, node, stop)
         self._channel = Channel(self._settings, node, stop)
-        self._notifier = Notifier(node, self._settings.warn_after_s, Random(), boot_id())
+        self._notifier = Notifier(node, self._settings.warn_after_s, boot_id())
         self._down_nodes: Sequence[str] = ()
         """The nodes that are down in the latest status. Empty while this voter does not read the status."""
         self._is_restored = False

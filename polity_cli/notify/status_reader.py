@@ -2,7 +2,6 @@
 
 from concurrent.futures import Future
 from math import inf
-from time import monotonic
 
 from polity_cli.config.settings import Settings
 from polity_cli.errors import NoQuorum, NotFounded
@@ -12,6 +11,7 @@ from polity_cli.notify.snapshot import Retries, StatusSnapshot
 from polity_cli.notify.takeovers import take_overs
 from polity_cli.status.status import Status, StatusView
 from polity_cli.status.work import Level, Problem
+from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread

@@ -11,10 +11,10 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from math import inf
-from time import monotonic, time
 from typing import NamedTuple
 
 from polity_cli.consensus.uses import Kind
+from polity_cli.system.clock import monotonic, time
 from polity_cli.system.disks import HUNG_S
 from polity_cli.transport.questions import Body, Topic
 from polity_cli.version import __version__

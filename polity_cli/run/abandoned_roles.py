@@ -3,7 +3,6 @@
 import os
 from collections.abc import Container
 from contextlib import suppress
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
@@ -15,7 +14,7 @@ from polity_cli.run.held_role import check_released
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.reasons import LEFT_HELD
 from polity_cli.run.run_locks import RunLock, RunRecord, orphans
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.processes import of_environment, variable_of
 from polity_cli.system.stop import Stop

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from enum import StrEnum
-from time import time
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
@@ -15,7 +14,7 @@ from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import processes
-from polity_cli.system.clock import boottime_s
+from polity_cli.system.clock import boottime_s, time
 from polity_cli.system.disks import hung_disk
 
 

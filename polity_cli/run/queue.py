@@ -4,7 +4,6 @@ import os
 from contextlib import suppress
 from functools import partial
 from math import inf
-from time import monotonic, time
 from typing import NamedTuple
 
 from polity_cli.client.session import Session
@@ -14,7 +13,7 @@ from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import PolityError
 from polity_cli.run.run_locks import has_waiter, lock_number
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic, time
 from polity_cli.transport.port import ANSWER_S
 
 QUEUE_ENTRY_TTL_S = 90

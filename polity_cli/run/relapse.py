@@ -4,14 +4,13 @@ Each unhealthy run exits without telling its successor, so the failures are coun
 """
 
 from collections.abc import Sequence
-from time import time
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry, unhealthy_streak
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import Busy
 from polity_cli.run.job import Job
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.clock import Deadline, backoff_s, time
 
 _FIRST_DELAY_S = 5.0
 """The initial delay between starts. It is longer than a restart by systemd takes."""

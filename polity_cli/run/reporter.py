@@ -8,7 +8,6 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
-from time import monotonic, time
 from typing import Any
 
 from polity_cli.client.client import Client
@@ -17,7 +16,7 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.run.job import Job
 from polity_cli.run.slots.slot_user import user_of
 from polity_cli.run.use import use_of
-from polity_cli.system.clock import backoff_s, boottime_s
+from polity_cli.system.clock import backoff_s, boottime_s, monotonic, time
 from polity_cli.system.log import logger, set_level
 from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink

@@ -19,12 +19,12 @@ import socket
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from itertools import count
-from time import time
 from typing import NamedTuple, Protocol
 
 from polity_cli.config.paths import file_of, unwritable
 from polity_cli.errors import BadConfiguration
 from polity_cli.system import locks
+from polity_cli.system.clock import SYSTEM
 from polity_cli.system.files import make_private_folder
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
@@ -389,7 +389,7 @@ def remove_unused(state_dir: str, namespace: str, node: str) -> None:
 
 
 def _is_unused(stat: os.stat_result) -> bool:
-    return not stat.st_size and abs(time() - stat.st_mtime) > _REMOVE_UNUSED_AFTER_S
+    return not stat.st_size and abs(SYSTEM.time() - stat.st_mtime) > _REMOVE_UNUSED_AFTER_S
 
 
 def paths(state_dir: str, namespace: str, node: str) -> list[str]:
@@ -428,7 +428,7 @@ def is_left_behind(path: str) -> bool:
             with suppress(BadConfiguration):
                 lock._save(record._replace(is_tried=True), is_durable=False)
                 return True
-        if abs(time() - stat.st_mtime) < _RETRY_S:
+        if abs(SYSTEM.time() - stat.st_mtime) < _RETRY_S:
             return False
         os.utime(lock.fd)
         return True

@@ -15,7 +15,6 @@ therefore independent of the queue length.
 
 from collections.abc import Mapping, Sequence
 from math import inf
-from time import monotonic
 
 from polity_cli.client.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.client.session import Session
@@ -26,7 +25,7 @@ from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import UNANSWERED_QUEUE_RETRY_S, Position, QueueView, own_address
 from polity_cli.run.run_locks import has_runner
 from polity_cli.run.takeover import FIRST_LEASE_S
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.clock import Deadline, backoff_s, monotonic
 
 POLL_S = 0.5
 """The polling interval for changes that cause no notification: local locks, renewals and Serf membership."""

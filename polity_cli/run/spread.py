@@ -13,7 +13,6 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from math import inf
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.client.seats import role_of_seat
@@ -29,7 +28,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum
 from polity_cli.run.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger
 
 _LOCAL_RECOMPUTE_S = 30.0

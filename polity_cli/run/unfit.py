@@ -2,7 +2,6 @@
 
 from contextlib import suppress
 from math import inf
-from time import monotonic, time
 
 from polity_cli.client.seats import seat_names
 from polity_cli.client.session import Session
@@ -21,7 +20,7 @@ from polity_cli.run.queue import QUEUE_ENTRY_TTL_S
 from polity_cli.run.reasons import DRAINED, is_requested_move
 from polity_cli.run.seats import LONGEST_SLEEP_S
 from polity_cli.run.use import is_service
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic, time
 from polity_cli.transport.port import ANSWER_S
 
 _RENEW_S = QUEUE_ENTRY_TTL_S / 2

@@ -5,12 +5,10 @@ waits for a reason to check again. A waiting run joins the role's queue, and req
 and the run is next. A non-waiting run does not join the queue, and gives up once all seats have been refused.
 """
 
-import random
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from functools import cache
 from math import inf
-from time import monotonic
 
 from polity_cli.client.client import Client
 from polity_cli.client.follow import Follower
@@ -43,7 +41,7 @@ from polity_cli.run.slots.waiting_slot import WaitingSlot
 from polity_cli.run.spread import StandbyBalancer
 from polity_cli.run.use import is_service, record_use_if_held_permanently
 from polity_cli.run.wait_messages import WaitMessages
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic, uniform
 from polity_cli.system.log import logger
 
 _ASK_QUORUM_S = 5.0
@@ -81,7 +79,7 @@ class Waiter:
         self._ancestors = AncestorCheck()
         self._slot = WaitingSlot(client)
         self._deadline_s = monotonic() + job.wait_for_s
-        self._jitter = random.uniform(0.5, 1.0)
+        self._jitter = uniform(0.5, 1.0)
         """A random factor that keeps runs that started together from sending queries at the same time."""
         self._max_interval_s = _MAX_INTERVAL_S - _INTERVAL_JITTER_S * (1 - self._jitter)
         self._node = ""
@@ -244,14 +242,14 @@ class Waiter:
             delay_s = max(delay_s, MIN_LEASE_QUERY_INTERVAL_S)
         if isinstance(why, Drained | Paused):
             delay_s = min(delay_s, LONGEST_SLEEP_S)
-        self._delay_until_s = monotonic() + delay_s * random.uniform(0.5, 1.0)
+        self._delay_until_s = monotonic() + delay_s * uniform(0.5, 1.0)
         if not has_role:
             self._delay_until_s = min(self._delay_until_s, self._deadline_s)
 
     def _record_no_quorum(self, seats: Seats) -> None:
         """Record that no quorum answered, which delays the next attempt."""
         self._backoff.note_failure()
-        self._jitter = random.uniform(0.5, 1.0)
+        self._jitter = uniform(0.5, 1.0)
         if seats.has_position:
             seats.is_outdated = True
 

@@ -7,7 +7,6 @@ matched to callers.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from time import monotonic
 from typing import Any, Self, TypeVar
 
 from polity_cli.errors import (
@@ -31,6 +30,7 @@ from polity_cli.serf.codec import (
 from polity_cli.serf.connection import Connection, parse_address, parse_nothing, refusal
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Coordinate, Event, KeyAnswer, Member, QueryRecord, SerfKeyError
+from polity_cli.system.clock import monotonic
 
 T = TypeVar("T")
 S = TypeVar("S", bound=Stream[Any])

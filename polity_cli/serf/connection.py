@@ -37,7 +37,6 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
-from time import monotonic
 from typing import TypeVar
 
 from polity_cli.errors import (
@@ -52,6 +51,7 @@ from polity_cli.errors import (
 from polity_cli.hints import Hint
 from polity_cli.serf.codec import Decoder, check_text, encode, parse_header
 from polity_cli.serf.listener import check_listener
+from polity_cli.system.clock import monotonic
 from polity_cli.system.greenlets import refuse_eventlet
 
 R = TypeVar("R")

@@ -5,14 +5,13 @@ So the caller must also read the state that it needs from time to time. To allow
 while no event arrives.
 """
 
-import random
 from collections.abc import Callable, Generator, Iterable
 from typing import NamedTuple
 
 from polity_cli.errors import SerfError, SerfProtocolError, SerfTimeout, SerfUnreachable
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event, StreamOverflow
-from polity_cli.system.clock import backoff_s
+from polity_cli.system.clock import backoff_s, uniform
 
 
 class Change(NamedTuple):
@@ -32,7 +31,7 @@ def follow(
     events: str | Iterable[str] = "*",
     *,
     wait: Callable[[float], bool],
-    draw: Callable[[], float] = random.random,
+    draw: Callable[[], float] = lambda: uniform(0, 1),
     on_change: Callable[[Change], None] = lambda change: None,
     first_retry_s: float = 0.1,
     longest_retry_s: float = 5.0,

@@ -6,11 +6,11 @@ reports only the last event of each node, so a tag change in that window replace
 
 from collections.abc import Collection, Sequence
 from math import inf
-from time import monotonic
 
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.member_log import MemberChange, MemberLog
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.clock import monotonic
 
 _GOSSIP_S = 1.0
 """How much later the window closes on other nodes. Gossip reaches a hundred of them within this time."""

@@ -1,11 +1,11 @@
 """Reads recent membership changes from Serf's log, which is the only source of their times."""
 
 import re
-import time
 from typing import NamedTuple
 
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.recent_log import RecentLog, message_of, timestamp
+from polity_cli.system.clock import monotonic, sleep, time
 
 _CHANGE = re.compile(r"serf: EventMember(\w+)(?: \(forced\))?: (.*)")
 _WITHOUT_ADDRESS = ("Update", "Reap")
@@ -30,7 +30,7 @@ class MemberLog:
 
     def history(self) -> list[MemberChange]:
         """Return the changes in the last 512 lines that Serf has logged. Call this before `wait`."""
-        now_s, fraction_s = time.monotonic(), time.time() % 1
+        now_s, fraction_s = monotonic(), time() % 1
         lines = self._log.read()
 
         # The lines have whole seconds in an unknown time zone. The last one is from just now, because Serf
@@ -45,8 +45,8 @@ class MemberLog:
 
     def wait(self, timeout_s: float) -> list[MemberChange]:
         """Wait for up to `timeout_s`, and return the new changes, which may be none."""
-        time.sleep(min(timeout_s, _POLL_S))
-        return [change for line in self._log.read() if (change := _parse(line, time.monotonic()))]
+        sleep(min(timeout_s, _POLL_S))
+        return [change for line in self._log.read() if (change := _parse(line, monotonic()))]
 
 
 def _parse(line: str, at_s: float) -> MemberChange | None:

@@ -4,10 +4,10 @@ import re
 import threading
 from collections.abc import Callable, Collection
 from math import inf
-from time import monotonic
 
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Member, member_records, parse_member
+from polity_cli.system.clock import monotonic
 
 _FRESH_S = 0.1
 """How long a list is reused. That covers the threads that one change wakes, and is below a gossip tick."""

@@ -3,12 +3,12 @@
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from time import monotonic
 from typing import Generic, Self, TypeVar
 
 from polity_cli.errors import SerfError, SerfProtocolError, SerfUnreachable
 from polity_cli.serf.connection import Connection, Receiver, parse_nothing, refusal
 from polity_cli.serf.types import Done, StreamClosed, StreamOverflow
+from polity_cli.system.clock import monotonic
 
 T = TypeVar("T")
 

@@ -6,9 +6,9 @@ must not bootstrap a second cluster.
 
 from contextlib import suppress
 from pathlib import Path
-from time import time
 
 from polity_cli.setup.machine import LocalMachine
+from polity_cli.system.clock import SYSTEM
 
 _VALID_S = 3600
 """The record expires long before Serf forgets a failed node, which takes a day."""
@@ -29,7 +29,7 @@ def is_unfinished(machine: LocalMachine) -> bool:
     if machine.serf is not None and machine.serf.others:
         return False
     try:
-        return 0 <= time() - _marker_path(machine).stat().st_mtime < _VALID_S
+        return 0 <= SYSTEM.time() - _marker_path(machine).stat().st_mtime < _VALID_S
     except OSError:
         return False
 

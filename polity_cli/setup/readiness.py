@@ -1,6 +1,5 @@
 """Waits for each stage of a node's startup. A stage that times out raises its last error."""
 
-import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVar
@@ -33,7 +32,7 @@ from polity_cli.serf.types import Ack
 from polity_cli.setup.addresses import parse
 from polity_cli.setup.node import NodeSetup
 from polity_cli.setup.scout import join_error
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, sleep
 from polity_cli.transport.port import GOSSIP_TICK_S
 
 T = TypeVar("T")
@@ -96,9 +95,9 @@ class NodeReadiness:
                 return connect_to_serf(self._settings)
             except SerfUnreachable as error:
                 if serf_failure() is not None or not self._deadline.left_s():
-                    time.sleep(_JOURNAL_S)
+                    sleep(_JOURNAL_S)
                     raise serf_failure() or error from None
-                time.sleep(GOSSIP_TICK_S)
+                sleep(GOSSIP_TICK_S)
 
     def join(self, serf: SerfClient, seeds: Sequence[str]) -> None:
         """Join the cluster over TCP, and wait until gossip works over UDP."""
@@ -194,4 +193,4 @@ class NodeReadiness:
                 if deadline.left_s() <= GOSSIP_TICK_S:
                     raise
                 self._on_wait(f"{what}: {error}")
-                time.sleep(GOSSIP_TICK_S)
+                sleep(GOSSIP_TICK_S)

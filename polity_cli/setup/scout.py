@@ -11,7 +11,6 @@ import secrets
 import shutil
 import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
@@ -22,6 +21,7 @@ from polity_cli.serf.config import GOSSIP_PORT
 from polity_cli.serf.types import Member
 from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.keys import WHERE
+from polity_cli.system.clock import sleep
 from polity_cli.system.interfaces import source_towards
 from polity_cli.system.process_exit import process_exit
 
@@ -135,7 +135,7 @@ def _temporary_agent(name: str, bind: GossipAddress, key: str) -> Iterator[SerfC
                 try:
                     serf = SerfClient.connect(rpc_addr, auth_key=token)
                 except SerfUnreachable:
-                    time.sleep(_POLL_S)
+                    sleep(_POLL_S)
                     continue
                 with serf:
                     yield serf

@@ -1,7 +1,6 @@
 """The agent's part in a shutdown: it announces the shutdown, and delays its exit while its vote is needed."""
 
 from collections.abc import Callable, Collection
-from time import monotonic
 
 from polity_cli.client.client import Client
 from polity_cli.client.electorate import answering_voters
@@ -11,7 +10,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import PolityError
 from polity_cli.reports.store import ReportStore
 from polity_cli.shutdown.rules import LIMIT_S, QuorumHold, VoterCensus
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import is_powering_off

@@ -12,7 +12,6 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from heapq import nlargest
 from itertools import islice
-from time import time
 from typing import NamedTuple
 
 from polity_cli.client import own_voter
@@ -26,7 +25,7 @@ from polity_cli.errors import NoQuorum
 from polity_cli.run.reasons import RUN_STARTS, Cause, ending_of
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun, read_log, slot_runs, with_lease_expiry
 from polity_cli.run.slots.slot_user import split_note
-from polity_cli.system.clock import DAY_S, Deadline, utc
+from polity_cli.system.clock import DAY_S, Deadline, time, utc
 from polity_cli.transport.port import ANSWER_S
 
 MAX_CHANGES = 20

@@ -8,7 +8,6 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from enum import StrEnum
 from itertools import zip_longest
-from time import sleep
 from typing import NamedTuple
 
 from polity_cli.client import own_voter
@@ -19,7 +18,7 @@ from polity_cli.consensus.tenure import LEASED, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.takeover import lease_is_over
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, sleep
 
 _START_S = 10.0
 """How long a new holder's run may take to record a lease. Earlier versions ask for the role every 5 s."""

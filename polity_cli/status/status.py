@@ -6,7 +6,6 @@ on how many browsers have the page open.
 
 import json
 from collections.abc import Mapping, Sequence
-from time import monotonic, thread_time, time
 from typing import Any, NamedTuple
 
 from polity_cli.client import own_voter
@@ -23,7 +22,7 @@ from polity_cli.status.changes import HolderChange
 from polity_cli.status.node_problems import VoterHealth
 from polity_cli.status.survey import StatusSurvey
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
-from polity_cli.system.clock import Deadline, utc
+from polity_cli.system.clock import Deadline, monotonic, thread_time, time, utc
 from polity_cli.transport.port import Node
 from polity_cli.wire.report import NodeReport
 

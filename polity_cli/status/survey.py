@@ -3,7 +3,6 @@
 import os
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from time import monotonic, time
 from typing import NamedTuple
 
 from polity_cli.client.explain import gone_word
@@ -20,7 +19,7 @@ from polity_cli.status.evaluation import evaluate
 from polity_cli.status.idle import IdleCause, IdleRoles
 from polity_cli.status.node_problems import VoterHealth, is_clock_right
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic, time
 from polity_cli.view.queues import read_member_view
 from polity_cli.view.reader import read_view
 from polity_cli.view.view import View

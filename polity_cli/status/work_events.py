@@ -8,7 +8,6 @@ partitioned node cannot write to any log, so its latest kill and quorum losses c
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from math import inf
-from time import time
 from typing import NamedTuple
 
 from polity_cli.client.reports import read_reports
@@ -21,7 +20,7 @@ from polity_cli.run import pins, reasons
 from polity_cli.status.blocks import BlockedPeriod, blocks_in
 from polity_cli.status.node_problems import duration
 from polity_cli.status.role_log import RoleLog
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, time
 from polity_cli.wire.report import LostQuorum, NodeReport, latest_kills
 
 _SHOWN_REASONS = (reasons.WORK_KILLED, reasons.CHANGED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)

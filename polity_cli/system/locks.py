@@ -8,9 +8,8 @@ import os
 import stat
 from collections.abc import Callable
 from contextlib import suppress
-from time import monotonic
 
-from polity_cli.system.clock import backoff_s, sleep
+from polity_cli.system.clock import backoff_s, monotonic, sleep
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import fcntl

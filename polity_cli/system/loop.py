@@ -6,11 +6,11 @@ import, and the hook does not need it.
 """
 
 import asyncio
-import queue
 import weakref
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from queue import SimpleQueue  # noqa: TID251 - its `put` is reentrant, and `get` has no timeout here
 from typing import Any, TypeVar
 
 from polity_cli.system.log import logger
@@ -53,7 +53,7 @@ class Worker:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._calls: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
+        self._calls: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
         self._is_started = False
         self._shared: dict[Callable[[], object], asyncio.Future[Any]] = {}
         self.unfinished = 0
@@ -87,7 +87,7 @@ class Worker:
             future.exception()  # or asyncio would log the error of a shielded call whose waiter has left
 
 
-def _work(calls: "queue.SimpleQueue[Callable[[], object] | None]") -> None:
+def _work(calls: "SimpleQueue[Callable[[], object] | None]") -> None:
     while call := calls.get():
         call()
         del call  # its result may be a locked file, which must not stay open until the next call

@@ -7,12 +7,11 @@ import shlex
 import shutil
 import signal
 import stat
-import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 
 from polity_cli.errors import NotStarted
-from polity_cli.system.clock import boottime_s
+from polity_cli.system.clock import SYSTEM, boottime_s
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import pwd
@@ -94,7 +93,7 @@ def state_of(pid: int) -> str:
 def predates(pid: int, path: str) -> bool:
     """Return whether a process is known to have started before the latest change of a file."""
     try:
-        file_age_s = time.time() - os.stat(path).st_mtime
+        file_age_s = SYSTEM.time() - os.stat(path).st_mtime
         with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
             ticks = int(file.read().rpartition(")")[2].split()[19])  # `starttime` of proc(5)
     except OSError:

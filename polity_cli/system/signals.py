@@ -1,13 +1,13 @@
 """Defines the signals that ask a process to stop, and lets long-running processes wait for them."""
 
 import os
-import queue
 import signal
 import threading
-import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from queue import SimpleQueue  # noqa: TID251 - its `put` is reentrant, and `get` has no timeout here
 
+from polity_cli.system.clock import SYSTEM
 from polity_cli.system.process_exit import process_exit
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
@@ -56,7 +56,7 @@ class _MainThreadWaker:
             # One attempt is not enough, because a signal just before a system call does not interrupt it.
             while not self._is_awake:
                 signal.pthread_kill(main_thread, _WAKE_SIGNAL)
-                time.sleep(_WAKE_AGAIN_S)
+                SYSTEM.sleep(_WAKE_AGAIN_S)
 
     def _on_wake(self, *_: object) -> None:
         self._is_awake = True
@@ -96,7 +96,7 @@ def on_stop_signal(stop: Callable[[int], object], *more: int) -> None:
     holding a lock just then, such as the lock of the `threading.Event` that it waits for, so a handler that
     sets the event would deadlock. Starting a thread takes locks too, but `SimpleQueue.put` is reentrant.
     """
-    received: queue.SimpleQueue[int] = queue.SimpleQueue()
+    received: SimpleQueue[int] = SimpleQueue()
 
     def dispatch() -> None:
         while True:

@@ -10,11 +10,11 @@ import re
 import socket
 import struct
 import threading
-import time
 from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from typing import BinaryIO, NamedTuple
 
+from polity_cli.system.clock import SYSTEM
 from polity_cli.system.log import logger
 from polity_cli.system.threads import start_thread
 
@@ -82,7 +82,7 @@ class Listener:
                 logger.debug("no signals from systemd at %s: %s", self._path, error)
             finally:
                 self.is_connected = False
-            time.sleep(_RECONNECT_S)
+            SYSTEM.sleep(_RECONNECT_S)
 
     def _listen(self) -> None:
         with socket.socket(socket.AF_UNIX) as connection, connection.makefile("rb") as stream:

@@ -8,11 +8,11 @@ import _thread
 import atexit
 import os
 import threading
-import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import TypeVar
 
+from polity_cli.system.clock import SYSTEM
 from polity_cli.system.greenlets import run_until_fork
 
 T = TypeVar("T")
@@ -80,9 +80,9 @@ def complete(future: Future[T], function: Callable[[], T]) -> None:
 
 def _await_starts() -> None:
     """Let new threads begin before the interpreter ends. Python before 3.11.6 would crash (gh-108987)."""
-    until_s = time.monotonic() + _LONGEST_START_S
-    while _starting and time.monotonic() < until_s:
-        time.sleep(0.001)
+    until_s = SYSTEM.monotonic() + _LONGEST_START_S
+    while _starting and SYSTEM.monotonic() < until_s:
+        SYSTEM.sleep(0.001)
 
 
 atexit.register(_await_starts)

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from math import inf
-from time import monotonic
 from typing import Any, Self, cast
 
 from polity_cli.client.drains import check_unreserved, drained, seems_drained
@@ -23,6 +22,7 @@ from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS
 from polity_cli.run.slots.runs import slot_paused_error
 from polity_cli.run.use import is_service, use_of
 from polity_cli.run.work import Ended
+from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
 from polity_cli.testing.memory import FakeSession, FakeVoters
 

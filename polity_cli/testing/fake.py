@@ -1,7 +1,6 @@
 """Implements an in-memory cluster that the real `Polity` class can use."""
 
 from functools import partial
-from time import time
 from typing import Any, cast
 from unittest.mock import patch
 
@@ -17,7 +16,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.slots.runs import slot_runs
 from polity_cli.status.evaluation import evaluate
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, time
 from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks, FakeHold
 from polity_cli.testing.cluster import Cluster

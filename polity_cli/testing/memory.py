@@ -1,11 +1,9 @@
 """Implements the fake cluster's voters and client, using the real rules in `consensus/verdicts.py`."""
 
-import os
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
-from time import time
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -24,7 +22,7 @@ from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import MAX_TERM, VACANT, Tenure, check_role, check_visible, usable_reason
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, random_bytes, time
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Node
 
@@ -38,7 +36,7 @@ class FakeVoters:
     def __init__(self, nodes: Collection[str]) -> None:
         self.lock = threading.RLock()
         voters = [Enrolled(node.encode(), node) for node in nodes]
-        self.electorate = first_record(os.urandom(8), voters, QuorumPercentage(0.5, 2))
+        self.electorate = first_record(random_bytes(8), voters, QuorumPercentage(0.5, 2))
         self.members = tuple(Node(node, MemberStatus.ALIVE, votes=True) for node in nodes)
         self.has_quorum = True
         self.tenures: dict[str, Tenure] = {}

@@ -5,7 +5,6 @@ Transfers, drains and pauses then run the same code in the fake as in a real clu
 
 from collections.abc import Collection, Iterator
 from itertools import count
-from time import time
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -17,7 +16,7 @@ from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.places import Place, RoleQueue, UnfitNote
 from polity_cli.consensus.tenure import LEASED, VACANT
 from polity_cli.consensus.uses import next_slot
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, time
 from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks
 from polity_cli.testing.memory import FakeSession
@@ -102,7 +101,6 @@ class _FakeBroadcaster:
         self.rng = SystemRandomness()
         self.electorate = blocks.voters.electorate
         self.rollbacks = SimpleNamespace(found={})
-        self.clock = time
         self.pace = RetryTiming
         self.start = self.check_cluster_ids = _ignore
         self._blocks = blocks

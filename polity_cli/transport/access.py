@@ -19,11 +19,11 @@ import socket
 import struct
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.errors import SerfError
 from polity_cli.serf.types import Member
+from polity_cli.system.clock import monotonic
 from polity_cli.transport.endpoint import Endpoint, socket_address, tag_name
 
 MESSAGES, CALL, AGENT = "messages", "call", "agent"

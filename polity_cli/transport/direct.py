@@ -16,7 +16,6 @@ import socket
 import threading
 from collections.abc import Callable, Collection
 from contextlib import suppress
-from time import monotonic
 
 import msgpack
 
@@ -35,6 +34,7 @@ from polity_cli.consensus.messages import (
 )
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.clock import monotonic
 from polity_cli.system.greenlets import native_poll
 from polity_cli.system.log import logger
 from polity_cli.transport.access import AgentAddress, Handshake
@@ -297,7 +297,6 @@ class DirectNetwork:
         link: AgentLink,
         by_serf: SerfFallback,
         *,
-        clock: Callable[[], float] = monotonic,
         wait_limit_s: float = QUERY_AFTER_S,
     ) -> None:
         self.own_voter = ""
@@ -311,7 +310,6 @@ class DirectNetwork:
         self._is_agent_silent = self._has_agent_replied = False
         self._link = link
         self._by_serf = by_serf
-        self._clock = clock
         self._requests: dict[int, _SentRequest] = {}
         self._latency_s: dict[str, float] = {}
         """The latency of each node's latest direct answer. A node is removed when it fails to answer."""
@@ -335,7 +333,7 @@ class DirectNetwork:
         self.own_voter = ""
         self.undecodable = 0
         self.avoids_serf = False
-        if self._clock() >= self._members_until_s:
+        if monotonic() >= self._members_until_s:
             self._by_serf.assume_members(voters)
 
     @property
@@ -420,7 +418,7 @@ class DirectNetwork:
 
     def _add_request(self, number: int, message: Query, again: bool, asked: set[str]) -> _SentRequest:
         wait_s = QUERY_AFTER_S if self._by_serf.is_for_holder else self._wait_limit_s
-        self._requests[number] = _SentRequest(message, again, asked, self._clock(), wait_s)
+        self._requests[number] = _SentRequest(message, again, asked, monotonic(), wait_s)
         return self._requests[number]
 
     def _ask_agent(self, message: Query, nodes: list[str]) -> int | None:
@@ -458,7 +456,7 @@ class DirectNetwork:
             received = self._by_serf.listen(timeout_s)
             self._count_undecodable()
             return received
-        deadline_s = self._clock() + timeout_s
+        deadline_s = monotonic() + timeout_s
         while True:
             received = self._next_direct()
             if received is None and self._by_serf.is_asked:
@@ -466,7 +464,7 @@ class DirectNetwork:
             self._count_undecodable()
             if received is not None:
                 return received  # before any query is sent: this answer may make it unnecessary
-            now_s = self._clock()
+            now_s = monotonic()
             self._send_due_queries(now_s)
             if now_s >= deadline_s:
                 return None
@@ -511,7 +509,7 @@ class DirectNetwork:
             readable.register(self._by_serf, select.POLLIN)
         if self._link.is_open:
             readable.register(self._link, select.POLLIN)
-        readable.poll(max(0.0, until_s - self._clock()) * 1000 + 1)
+        readable.poll(max(0.0, until_s - monotonic()) * 1000 + 1)
 
     def _next_direct(self) -> Received | None:
         while (incoming := self._link.next()) is not None:
@@ -534,7 +532,7 @@ class DirectNetwork:
                 self._reached.discard(node)
                 continue
             if request is not None:
-                self._latency_s[node] = self._clock() - request.sent_at_s
+                self._latency_s[node] = monotonic() - request.sent_at_s
             try:
                 received = Received(node, codec.decode_reply(answer, MAX_BYTES))
                 self._reached.add(node)
@@ -549,7 +547,7 @@ class DirectNetwork:
                 continue
             if request.is_about_many and (overdue or finished):
                 continue  # TCP gets more time for these
-            request.query_at_s = self._clock() + request.wait_s
+            request.query_at_s = monotonic() + request.wait_s
             if number in finished:
                 request.fall_back_to_serf()
             elif overdue:
@@ -592,7 +590,7 @@ class DirectNetwork:
 
     def members(self) -> tuple[Node, ...]:
         """Return Serf's members. With an agent they are cached, because every election asks for them."""
-        if self._clock() >= self._members_until_s or not self._link.is_open:
+        if monotonic() >= self._members_until_s or not self._link.is_open:
             self._by_serf.members()
-            self._members_until_s = self._clock() + MEMBERS_CACHE_S
+            self._members_until_s = monotonic() + MEMBERS_CACHE_S
         return self.last_members

@@ -15,11 +15,10 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from math import inf
-from time import monotonic
 
 from polity_cli.consensus.places import KEY_LENGTH, Place, key_of
 from polity_cli.consensus.tenure import MAX_TERM
-from polity_cli.system.clock import DAY_S, backoff_s
+from polity_cli.system.clock import DAY_S, backoff_s, monotonic
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import AgentLink

@@ -2,9 +2,9 @@
 
 import re
 from math import inf
-from time import monotonic
 
 from polity_cli.serf.client import SerfClient
+from polity_cli.system.clock import monotonic
 from polity_cli.transport.port import GOSSIP_TICK_S
 from polity_cli.transport.serf_queries import VOTER_TAG
 

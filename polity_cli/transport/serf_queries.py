@@ -9,13 +9,13 @@ import os
 import threading
 from collections.abc import Callable, Collection, Iterator
 from contextlib import ExitStack, contextmanager
-from time import monotonic
 
 from polity_cli.consensus.messages import AskEnd, Query, Stand
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Done, Member, QueryRecord, Response, StreamClosed, StreamOverflow
 from polity_cli.system import locks
+from polity_cli.system.clock import monotonic
 from polity_cli.transport.announcements import HAS_AGENT, Announcement
 from polity_cli.transport.port import GOSSIP_TICK_S, LEAVING, Node, Received
 from polity_cli.transport.spares import auto_tag, leave_time_tag, zone_tag

@@ -26,11 +26,9 @@ This method cannot detect a script that answers no queries. A client that is kil
 safely.
 """
 
-import os
 from collections.abc import Callable
 from contextlib import closing
 from math import inf
-from time import monotonic
 from typing import TypeGuard
 
 from polity_cli.consensus.ballot import ID_BYTES
@@ -41,6 +39,7 @@ from polity_cli.serf.follow import Change, follow
 from polity_cli.serf.handlers import has_hook
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Event, QueryEvent
+from polity_cli.system.clock import monotonic, random_bytes
 from polity_cli.system.stop import Stop
 from polity_cli.wire import codec
 
@@ -123,7 +122,7 @@ def subscribe(
 
 
 def _new_probe() -> bytes:
-    return codec.encode(Fetch(os.urandom(ID_BYTES), b"", 0))
+    return codec.encode(Fetch(random_bytes(ID_BYTES), b"", 0))
 
 
 def _start_disconnect(

@@ -9,8 +9,8 @@ import os
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from math import inf
-from time import monotonic
 
+from polity_cli.system.clock import monotonic
 from polity_cli.units.managed_service import ManagedService
 
 _TIME_BYTES = 24

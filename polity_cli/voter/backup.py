@@ -16,6 +16,7 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import LedgerError
 from polity_cli.system import files
+from polity_cli.system.clock import random_bytes
 from polity_cli.voter.ledger import Ledger
 from polity_cli.voter.schema import as_ledger_error
 
@@ -44,4 +45,4 @@ def replace_voter(ledger: Ledger, backup: str, *, polity: bytes) -> None:
                 hint="check `polity voters` before you try again",
             )
         copy_ledger(ledger.path, backup)
-        transaction.reset_to(VoterIdentity(os.urandom(ID_BYTES), NO_POLITY, 0, b""), b"", {})
+        transaction.reset_to(VoterIdentity(random_bytes(ID_BYTES), NO_POLITY, 0, b""), b"", {})

@@ -12,11 +12,11 @@ import struct
 import threading
 from collections.abc import Iterable
 from contextlib import suppress
-from time import monotonic
 from typing import Any
 from weakref import WeakSet
 
 from polity_cli.errors import LedgerError
+from polity_cli.system.clock import monotonic
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import fcntl

@@ -3,7 +3,6 @@
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from time import monotonic
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import places
@@ -12,6 +11,7 @@ from polity_cli.consensus.tally import vote_of
 from polity_cli.errors import LedgerError, SerfError, SerfRequestError, SerfTimeout
 from polity_cli.serf.types import Event, QueryEvent, UserEvent
 from polity_cli.system import log
+from polity_cli.system.clock import monotonic
 from polity_cli.voter import handler, non_voter
 from polity_cli.voter.departures import NO, YES, Departures, query_name
 from polity_cli.voter.ledger import Ledger

@@ -13,7 +13,6 @@ Serf starts the hook for every query, so modules that an ordinary query does not
 
 import os
 import sys
-import time
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -22,6 +21,7 @@ from polity_cli.config.paths import file_of
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.errors import LedgerError
+from polity_cli.system.clock import SYSTEM
 from polity_cli.system.files import make_private_folder
 from polity_cli.system.locks import is_locked
 from polity_cli.voter import handler, non_voter
@@ -140,7 +140,7 @@ def _reconcile_if_due(state_dir: str, namespace: str, node: str) -> None:
         return
     path = file_of(state_dir, namespace, node, "reconciled")
     with suppress(OSError):  # the file does not exist before the first check
-        if abs(time.time() - os.stat(path).st_mtime) < _RECONCILE_EVERY_S:  # the clock may have been set back
+        if abs(SYSTEM.time() - os.stat(path).st_mtime) < _RECONCILE_EVERY_S:  # clocks can be set back
             return
     if is_locked(path):
         return

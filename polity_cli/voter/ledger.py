@@ -44,6 +44,7 @@ from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.rollback import ROLLED_BACK, serials_for
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.errors import LedgerError
+from polity_cli.system.clock import random_bytes
 from polity_cli.voter import leases
 from polity_cli.voter import pages as page_table
 from polity_cli.voter import registers as register_table
@@ -434,7 +435,7 @@ class Transaction:
             raise
 
     def _increase_serial(self) -> None:
-        step = 1 + int.from_bytes(os.urandom(_STEP_BYTES))
+        step = 1 + int.from_bytes(random_bytes(_STEP_BYTES))
         self._db.execute("UPDATE self SET serial = serial + ?", (step,))
         ((serial,),) = self._db.execute("SELECT serial FROM self")  # RETURNING needs SQLite 3.35
         self._db.execute("INSERT INTO past VALUES (?)", (serial,))

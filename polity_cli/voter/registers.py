@@ -5,7 +5,6 @@ tenures.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from time import time
 from typing import Any, NamedTuple
 
 from polity_cli.consensus import horizon, log_copy
@@ -14,6 +13,7 @@ from polity_cli.consensus.ballot import FAST, Ballot
 from polity_cli.consensus.history import UNHEALTHY, HistoryEntry, entry_of, unhealthy_streak
 from polity_cli.consensus.messages import Register, RoleBallots
 from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, MAX_TERM, Tenure
+from polity_cli.system.clock import time
 from polity_cli.voter.database import LedgerDb
 from polity_cli.voter.schema import HORIZON_FUNCTION
 

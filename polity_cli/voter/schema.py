@@ -10,7 +10,6 @@ import sqlite3
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from time import monotonic
 
 from polity_cli.config.paths import escaped, file_of
 from polity_cli.consensus.ballot import ID_BYTES
@@ -19,7 +18,7 @@ from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput, LedgerError, Unfit
 from polity_cli.hints import Hint
-from polity_cli.system.clock import sleep
+from polity_cli.system.clock import monotonic, random_bytes, sleep
 from polity_cli.system.locks import restrict_to_writers
 from polity_cli.system.shortage import shortage
 from polity_cli.voter.connection import LedgerConnection
@@ -261,7 +260,7 @@ def _migrate(db: sqlite3.Connection, node: str) -> None:
             for statement in step.split(";"):
                 db.execute(statement)
         if version == 0:
-            me = (1, os.urandom(ID_BYTES), node, NO_POLITY, 0, b"", 0)
+            me = (1, random_bytes(ID_BYTES), node, NO_POLITY, 0, b"", 0)
             db.execute("INSERT INTO self VALUES (?, ?, ?, ?, ?, ?, ?)", me)
         db.execute(f"PRAGMA user_version={SCHEMA_VERSION}")
         db.execute("COMMIT")

@@ -6,14 +6,12 @@ the receiver asks for a pause. Each sink has its own worker thread, so that sink
 """
 
 import math
-import random
 import threading
 from collections.abc import Callable
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.errors import PolityError
-from polity_cli.system.clock import DAY_S, backoff_s
+from polity_cli.system.clock import DAY_S, backoff_s, monotonic, uniform
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.watch.outbox import Outbox, RoleChange
@@ -120,7 +118,7 @@ class DeliveryWorker(threading.Thread):
         failures = self._retries.get(change.role, _Retry(0, 0.0)).failures + 1
         pause_s = backoff_s(failures, self._first_retry_s, self._longest_retry_s)
         # The jitter keeps many watchers from calling a recovered receiver at the same moment.
-        pause_s *= random.uniform(0.75, 1.0)
+        pause_s *= uniform(0.75, 1.0)
         if error.pause_s:
             pause_s = max(pause_s, min(error.pause_s, DAY_S))
             self._paused_until_s = self._now_s() + pause_s

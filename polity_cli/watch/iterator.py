@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from concurrent import futures
 from contextlib import closing, suppress
 from functools import partial
-from time import monotonic
 from typing import NamedTuple, Self
 
 from polity_cli.client.client import Client
@@ -16,6 +15,7 @@ from polity_cli.client.library_errors import library_errors
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, check_role
 from polity_cli.errors import BadInput
+from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.watch.outbox import Outbox, RoleChange

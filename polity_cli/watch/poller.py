@@ -15,7 +15,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import cache
-from time import monotonic
 from typing import NamedTuple, Protocol
 
 from polity_cli.client.addresses import Contact
@@ -28,7 +27,7 @@ from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.names import as_seen, composed
 from polity_cli.errors import BadConfiguration, NoQuorum, NotFounded, PolityError
 from polity_cli.serf.types import Event, UserEvent
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.clock import Deadline, backoff_s, monotonic, time
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import GOSSIP_TICK_S
@@ -211,7 +210,7 @@ class Poller:
                     "no node has held %s yet; `polity roles` lists the existing roles", reading.role
                 )
             return
-        seen = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+        seen = datetime.fromtimestamp(time(), UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
         self._outbox.add(
             reading.polity,
             reading.role,

@@ -12,12 +12,11 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
-from time import monotonic, sleep
 from typing import Protocol
 
 from polity_cli.consensus.shell import shell_line
 from polity_cli.system import locks, precedence, processes
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic, sleep
 from polity_cli.system.log import logger
 from polity_cli.system.process_exit import process_exit
 from polity_cli.system.stop import Stop

@@ -15,13 +15,13 @@ import json
 from collections.abc import Callable
 from concurrent import futures
 from email.utils import parsedate_to_datetime
-from time import time
 from types import ModuleType
 from typing import Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 
 from polity_cli.config.environment import unquoted
 from polity_cli.errors import BadInput, Unfit
+from polity_cli.system.clock import time
 from polity_cli.system.stop import Stop
 from polity_cli.system.text import RICH_TEXT, decoded
 from polity_cli.system.threads import run_in_thread

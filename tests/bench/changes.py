@@ -76,7 +76,7 @@ def costs(roles, voters):
         record = cluster.enter(cluster.record_of())
         fill(cluster.ledgers(), roles)
         operations = cluster.broadcaster()
-        list_s, (listed, _) = timed(list_holders, operations, record, deadline=Deadline(600, cluster.clock))
+        list_s, (listed, _) = timed(list_holders, operations, record, deadline=Deadline(600))
         assert len(listed) == roles
         cluster.add(nodes[-1], Ledger.open(f"{folder}/{nodes[-1]}", nodes[-1]))
         target = VoterChange(add=(Enrolled(cluster.ledger(nodes[-1]).me().voter, nodes[-1]),)).applied_to
@@ -86,7 +86,7 @@ def costs(roles, voters):
             record,
             target(record.current),
             node="n1",
-            deadline=Deadline(600, cluster.clock),
+            deadline=Deadline(600),
             retry=True,
         )
         assert (changed.verdict, len(changed.carried)) == (ReconfigurationVerdict.CHANGED, roles)

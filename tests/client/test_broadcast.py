@@ -105,10 +105,9 @@ def test_foreign_clusters_can_be_ignored() -> None:
     it.ignores_other_polities = True
     order = Order(Purpose.QUERY, ROLE, "n1", cluster.rng.id())
     assert (
-        run_operation(it, order, record, local=None, deadline=Deadline(TIMEOUT_S, cluster.clock)).verdict
-        is Verdict.ANSWER
+        run_operation(it, order, record, local=None, deadline=Deadline(TIMEOUT_S)).verdict is Verdict.ANSWER
     )
-    assert queries.list_roles(it, record, deadline=Deadline(TIMEOUT_S, cluster.clock)) == ()
+    assert queries.list_roles(it, record, deadline=Deadline(TIMEOUT_S)) == ()
     assert {node for node, polity in it.cluster_id_by_node.items() if polity == b"polity-2"} == {
         "m1",
         "m2",
@@ -153,7 +152,7 @@ def test_a_foreign_cluster_that_answers_before_the_outcome_is_reported(purpose: 
 def test_a_role_listing_reports_a_foreign_cluster_that_answered() -> None:
     cluster, record = meeting()
     with pytest.raises(TwoPolities):
-        queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S, cluster.clock))
+        queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S))
 
 
 def test_an_operation_does_not_wait_for_nodes_outside_the_voter_set() -> None:
@@ -184,9 +183,10 @@ def test_a_rolled_back_voter_cannot_help_to_elect_a_second_holder(
     assert holds(elect(cluster, record)) == ("n1", 1)
     first = cluster.broadcaster()
     question = Order(Purpose.QUERY, ROLE, "n3", cluster.rng.id())
-    assert holds(
-        run_operation(first, question, record, local=None, deadline=Deadline(TIMEOUT_S, cluster.clock))
-    ) == ("n1", 1)
+    assert holds(run_operation(first, question, record, local=None, deadline=Deadline(TIMEOUT_S))) == (
+        "n1",
+        1,
+    )
 
     cluster.add("n2", snapshot)
     cluster.down, cluster.status = {"n1"}, {"n1": "failed"}
@@ -196,7 +196,7 @@ def test_a_rolled_back_voter_cannot_help_to_elect_a_second_holder(
     told: DeliveryStage = []
     second = operations(cluster, told=told, remembered=remembered_by(first))
     order = Order(Purpose.ELECT, ROLE, "n3", cluster.rng.id())
-    outcome = run_operation(second, order, record, local=None, deadline=Deadline(TIMEOUT_S, cluster.clock))
+    outcome = run_operation(second, order, record, local=None, deadline=Deadline(TIMEOUT_S))
     if planted:
         assert holds(outcome) == ("n3", 1), "two holders of one term"
         return
@@ -211,7 +211,7 @@ def test_a_rollback_during_an_operation_is_detected_on_the_next_request() -> Non
     snapshot = deepcopy(cluster.ledger("n2"))
     runner = cluster.broadcaster()
     order = Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id())
-    run_operation(runner, order, record, local=None, deadline=Deadline(TIMEOUT_S, cluster.clock))
+    run_operation(runner, order, record, local=None, deadline=Deadline(TIMEOUT_S))
     assert not runner.rollbacks.found
     cluster.add("n2", snapshot)
     run_operation(
@@ -219,7 +219,7 @@ def test_a_rollback_during_an_operation_is_detected_on_the_next_request() -> Non
         order._replace(claim=cluster.rng.id()),
         record,
         local=None,
-        deadline=Deadline(TIMEOUT_S, cluster.clock),
+        deadline=Deadline(TIMEOUT_S),
     )
     assert set(runner.rollbacks.found) == {"n2"}
 
@@ -234,7 +234,7 @@ def test_nobody_waits_for_a_rolled_back_voter() -> None:
         Order(Purpose.QUERY, ROLE, "n1", cluster.rng.id()),
         record,
         local=None,
-        deadline=Deadline(TIMEOUT_S, cluster.clock),
+        deadline=Deadline(TIMEOUT_S),
     )
     assert outcome.verdict is Verdict.NO_QUORUM
     assert cluster.now_s < TIMEOUT_S / 2
@@ -247,7 +247,7 @@ def test_a_rolled_back_voter_does_not_count_in_role_listings_or_roll_calls() -> 
     assert set(
         queries.roll_call(
             operations(cluster, remembered=remembered),
-            deadline=Deadline(1, cluster.clock),
+            deadline=Deadline(1),
             enough=lambda _: False,
         )
     ) == {
@@ -256,9 +256,7 @@ def test_a_rolled_back_voter_does_not_count_in_role_listings_or_roll_calls() -> 
     }
     cluster.kill("n2")
     with pytest.raises(NoQuorum, match="n3"):
-        queries.list_roles(
-            operations(cluster, remembered=remembered), record, deadline=Deadline(TIMEOUT_S, cluster.clock)
-        )
+        queries.list_roles(operations(cluster, remembered=remembered), record, deadline=Deadline(TIMEOUT_S))
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -276,7 +274,7 @@ def test_no_healthy_voter_is_rejected_on_an_unreliable_network(seed: int) -> Non
             order,
             record,
             local=cluster.ledger(node).register(ROLE),
-            deadline=Deadline(5, cluster.clock),
+            deadline=Deadline(5),
         )
         assert not runner.rollbacks.found
         remembered = remembered_by(runner, remembered)
@@ -376,9 +374,7 @@ def test_a_decided_operation_reports_its_outcome_although_it_was_stopped() -> No
 
     busy = cluster.broadcaster(watch=watch, stop=stop)
     order = Order(Purpose.ELECT, ROLE, "n1", b"my claim")
-    outcome = run_operation(
-        busy, order, record, local=m.Register(), deadline=Deadline(TIMEOUT_S, cluster.clock)
-    )
+    outcome = run_operation(busy, order, record, local=m.Register(), deadline=Deadline(TIMEOUT_S))
     assert (outcome.verdict, len(got)) == (Verdict.WON, 4)
 
 
@@ -386,14 +382,10 @@ def test_a_decided_operation_reports_its_outcome_although_it_was_stopped() -> No
 def test_a_time_limit_of_zero_is_bad_input(timeout_s: float) -> None:
     cluster, record = founded(5)
     calls: list[Callable[[Broadcaster], object]] = [
-        lambda c: queries.learn_electorate(c, deadline=Deadline(timeout_s, cluster.clock)),
-        lambda c: queries.list_roles(c, record, deadline=Deadline(timeout_s, cluster.clock)),
-        lambda c: queries.roll_call(
-            c, deadline=Deadline(timeout_s, cluster.clock), enough=lambda names: False
-        ),
-        lambda c: run_founding(
-            c, node_names(3), POLITY, record.current.rule, deadline=Deadline(timeout_s, cluster.clock)
-        ),
+        lambda c: queries.learn_electorate(c, deadline=Deadline(timeout_s)),
+        lambda c: queries.list_roles(c, record, deadline=Deadline(timeout_s)),
+        lambda c: queries.roll_call(c, deadline=Deadline(timeout_s), enough=lambda names: False),
+        lambda c: run_founding(c, node_names(3), POLITY, record.current.rule, deadline=Deadline(timeout_s)),
     ]
     for call in calls:
         with pytest.raises(BadInput):
@@ -475,11 +467,9 @@ def test_a_clock_in_the_next_century_does_not_block_a_role(monkeypatch):
     def decide(purpose, says_s, *down):
         monkeypatch.setattr(broadcast, "time", lambda: says_s)
         cluster.down = set(down)
-        runner = Broadcaster(cluster.network, clock=cluster.clock, rng=SystemRandomness())
+        runner = Broadcaster(cluster.network, rng=SystemRandomness())
         order = Order(purpose, ROLE, "n1", runner.rng.id())
-        return run_operation(
-            runner, order, record, local=m.Register(), deadline=Deadline(TIMEOUT_S, cluster.clock)
-        ).verdict
+        return run_operation(runner, order, record, local=m.Register(), deadline=Deadline(TIMEOUT_S)).verdict
 
     assert decide(Purpose.ELECT, 1e18, "n4", "n5") is Verdict.WON
     assert decide(Purpose.RECALL, 1_800_000_000.0, "n2", "n3") is Verdict.RECALLED

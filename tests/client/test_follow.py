@@ -35,9 +35,7 @@ class News:
 
 @pytest.fixture
 def cluster(simulated):
-    made = simulated(3)
-    made.keep_time_of()
-    return made
+    return simulated(3)
 
 
 @pytest.fixture
@@ -77,7 +75,7 @@ def test_a_follower_of_all_roles_finds_new_ones_without_a_notification(cluster, 
 def test_only_a_waiter_is_notified_of_queue_changes(cluster):
     holder, waiter = follow(cluster, ["job"]), follow(cluster, ["job"], with_queue=True)
     assert holder.wait(1) == waiter.wait(1) == {"job": 0}
-    deadline = Deadline(10, cluster.clock)
+    deadline = Deadline(10)
     cluster.session("n2").renew_place("job", Place("n2", 0, 8, 0), 1000, deadline=deadline)
     assert (holder.wait(1), waiter.wait(1)) == ({}, {"job": 0})
 

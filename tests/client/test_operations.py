@@ -221,7 +221,7 @@ def test_an_operation_in_an_old_epoch_learns_the_new_voter_list_and_continues(pu
         Order(purpose, ROLE, "n1", cluster.rng.id()),
         record,
         local=m.Register(),
-        deadline=Deadline(TIMEOUT_S, cluster.clock),
+        deadline=Deadline(TIMEOUT_S),
     )
     assert outcome.verdict is {
         Purpose.ELECT: Verdict.WON,
@@ -277,7 +277,7 @@ def test_the_required_votes_are_computed_again_in_a_newer_epoch() -> None:
         order,
         old,
         local=None,
-        deadline=Deadline(5.0, cluster.clock),
+        deadline=Deadline(5.0),
         at_least_of=lambda record: record.current.n,
     )
     assert (all_of_them.verdict, all_of_them.required) == (Verdict.NO_QUORUM, 5)
@@ -286,7 +286,7 @@ def test_the_required_votes_are_computed_again_in_a_newer_epoch() -> None:
         order,
         old,
         local=None,
-        deadline=Deadline(5.0, cluster.clock),
+        deadline=Deadline(5.0),
         at_least_of=lambda record: 0,
     )
     assert (as_the_rule.verdict, as_the_rule.required) == (Verdict.WON, 3)

@@ -32,9 +32,7 @@ ROLES = [f"role {number:02}" for number in range(30)]
 @pytest.mark.parametrize("size", [3, 100])
 def test_the_voter_set_is_fetched_in_pages(size: int) -> None:
     cluster, record = founded(size)
-    assert (
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) == record
-    )
+    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
     fetched = {message.page for message in cluster.sent if isinstance(message, m.Fetch)}
     assert len(fetched) == len(electorate_codec.pages(electorate_codec.encode_record(record)))
     assert (len(fetched) > 1) == (size == 100)
@@ -44,16 +42,12 @@ def test_the_voter_set_is_fetched_in_pages(size: int) -> None:
 def test_the_voter_set_is_fetched_despite_lost_messages(seed: int) -> None:
     cluster, record = founded(40, seed=seed)
     cluster.faults = unreliable(0.3, 0.3)
-    assert (
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) == record
-    )
+    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
 
 
 def test_there_is_no_cluster_if_no_voter_has_joined_one() -> None:
     cluster = Cluster(5)
-    assert (
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) is None
-    )
+    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) is None
     assert cluster.now_s < 1.0, "all voters have answered"
 
 
@@ -61,18 +55,14 @@ def test_one_voter_is_enough_to_fetch_the_voter_set() -> None:
     cluster = Cluster(5)
     record = cluster.record_of()
     cluster.enter(record, "n5")
-    assert (
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) == record
-    )
+    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
 
 
 def test_slow_voters_are_awaited_before_reporting_that_there_is_no_cluster() -> None:
     cluster = Cluster(5)
     cluster.enter(cluster.record_of(), "n5")
     cluster.down.add("n5")
-    assert (
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) is None
-    )
+    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) is None
     assert sum(isinstance(message, m.Fetch) for message in cluster.sent) == 3
 
 
@@ -80,7 +70,7 @@ def test_no_answer_at_all_is_reported_as_no_quorum() -> None:
     cluster, _ = founded(5)
     cluster.kill(*node_names(5))
     with pytest.raises(NoQuorum, match="no voter of this cluster answered") as caught:
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock))
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S))
     assert "polity doctor" in caught.value.hint
     assert cluster.now_s < TIMEOUT_S
 
@@ -95,9 +85,7 @@ def test_garbage_with_a_matching_digest_is_ignored() -> None:
         return [(node, codec.encode(reply))]
 
     cluster.tamper = lie
-    assert (
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) == record
-    )
+    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
 
 
 def test_an_error_says_that_all_voter_lists_were_unreadable() -> None:
@@ -111,7 +99,7 @@ def test_an_error_says_that_all_voter_lists_were_unreadable() -> None:
 
     cluster.tamper = lie
     with pytest.raises(NoQuorum, match=r"cannot read the voter list sent by") as caught:
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock))
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S))
     assert "version" in caught.value.hint
     assert cluster.network.undecodable
 
@@ -127,9 +115,7 @@ def test_one_garbled_page_does_not_prevent_learning_the_voter_list(size: int, ga
         return [(node, codec.encode(reply))]
 
     cluster.tamper = lie
-    assert (
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S, cluster.clock)) == record
-    )
+    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
 
 
 def test_answers_to_another_request_are_ignored() -> None:
@@ -143,9 +129,9 @@ def test_answers_to_another_request_are_ignored() -> None:
     for number in (1, 2, 3):
         cluster.send_answer(f"n{number}", roles._replace(voter=voter_id(number)), after_s=3.0)
     with pytest.raises(NoQuorum):
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(2.0, cluster.clock))
+        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(2.0))
     with pytest.raises(NoQuorum):
-        queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(5.0, cluster.clock))
+        queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(5.0))
 
 
 # Lists of roles.
@@ -166,14 +152,10 @@ def test_hundreds_of_long_names_are_listed_although_voters_know_different_ones()
     for at, role in enumerate(roles):
         for offset in range(3):
             touch(cluster, record, f"n{(at + offset) % 5 + 1}", [role])
-    assert queries.list_roles(
-        cluster.broadcaster(), record, deadline=Deadline(600.0, cluster.clock)
-    ) == tuple(roles)
+    assert queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(600.0)) == tuple(roles)
     # Every decision has left a trace with a quorum, so two voters may be down.
     cluster.kill("n1", "n4")
-    assert queries.list_roles(
-        cluster.broadcaster(), record, deadline=Deadline(600.0, cluster.clock)
-    ) == tuple(roles)
+    assert queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(600.0)) == tuple(roles)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -184,7 +166,7 @@ def test_lists_are_complete_although_messages_are_lost(seed: int) -> None:
         for offset in range(3):
             touch(cluster, record, f"n{(at + offset) % 5 + 1}", [role])
     cluster.faults = unreliable(0.2, 0.2, 0.2)
-    listed = queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(600.0, cluster.clock))
+    listed = queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(600.0))
     assert listed == tuple(sorted(roles))
 
 
@@ -193,9 +175,7 @@ def test_names_are_sorted_by_their_bytes() -> None:
     roles = ["a", "z", "ä", "\uffee", "\U0001f600"]
     for node in node_names(3):
         touch(cluster, record, node, roles)
-    assert queries.list_roles(
-        cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S, cluster.clock)
-    ) == tuple(roles)
+    assert queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S)) == tuple(roles)
 
 
 def test_a_list_of_roles_needs_a_quorum() -> None:
@@ -203,7 +183,7 @@ def test_a_list_of_roles_needs_a_quorum() -> None:
     cluster.kill("n3", "n4", "n5")
     cluster.add("copy", deepcopy(cluster.ledger("n3")))
     with pytest.raises(NoQuorum, match="2 of 5 voters answered, 3 are needed; no answer from n3, n4, n5"):
-        queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S, cluster.clock))
+        queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S))
     assert cluster.now_s < 2.0
 
 
@@ -215,7 +195,7 @@ def test_requests_to_unresponsive_voters_back_off() -> None:
         times: list[float] = []
         cluster.on_ask = lambda message: times.append(cluster.now_s)
         with pytest.raises(NoQuorum):
-            queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S, cluster.clock))
+            queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(TIMEOUT_S))
         return [at - times[0] for at in times]
 
     assert asked_s(0.0) == pytest.approx([0, 0.45, 0.9, 1.35, 1.8, 2.7, 4.5, 8.1, 11.7], abs=0.03)
@@ -226,7 +206,7 @@ def test_a_role_listing_offers_the_voter_list_to_a_voter_that_missed_the_bootstr
     cluster = Cluster(3)
     record = cluster.record_of()
     cluster.enter(record, "n1", "n2")
-    assert queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(5.0, cluster.clock)) == ()
+    assert queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(5.0)) == ()
     assert cluster.ledger("n3").me().polity == record.polity
 
 
@@ -257,7 +237,7 @@ def accept(cluster, record, node, role, number, tenure):
 
 def listed(cluster, record):
     runner = cluster.broadcaster()
-    return queries.list_holders(runner, record, deadline=Deadline(15, cluster.clock))
+    return queries.list_holders(runner, record, deadline=Deadline(15))
 
 
 def test_a_role_listing_uses_late_answers_if_the_first_quorum_is_inconclusive():
@@ -298,7 +278,7 @@ def test_a_returning_voter_does_not_restore_the_holder_of_a_forgotten_role(forgo
                 Order(purpose, role, "n1", claim),
                 record,
                 local=None,
-                deadline=Deadline(15, cluster.clock),
+                deadline=Deadline(15),
             )
 
     run(Purpose.ELECT, *forgotten, "web")
@@ -322,7 +302,7 @@ def test_a_roll_call_returns_the_voters_that_answer_and_their_voter_lists() -> N
     cluster.down.add("n2")
     present = queries.roll_call(
         cluster.broadcaster(),
-        deadline=Deadline(TIMEOUT_S, cluster.clock),
+        deadline=Deadline(TIMEOUT_S),
         enough=lambda names: len(names) >= 3,
     )
     assert {node: page.polity for node, page in present.items()} == {"n1": POLITY, "n3": POLITY}
@@ -334,7 +314,7 @@ def test_a_roll_call_returns_the_voters_that_answer_and_their_voter_lists() -> N
         len(
             queries.roll_call(
                 cluster.broadcaster(),
-                deadline=Deadline(9.0, cluster.clock),
+                deadline=Deadline(9.0),
                 enough=lambda names: len(names) >= 3,
             )
         )
@@ -350,7 +330,7 @@ def test_a_roll_call_waits_longer_for_awaited_nodes() -> None:
         cluster.on_ask = lambda message: cluster.down.clear() if len(cluster.sent) > 5 else None
         found = queries.roll_call(
             cluster.broadcaster(),
-            deadline=Deadline(TIMEOUT_S, cluster.clock),
+            deadline=Deadline(TIMEOUT_S),
             enough=lambda names: False,
             awaited=awaited,
         )
@@ -378,7 +358,7 @@ def test_voters_log_a_missed_vacancy_from_a_stand_message() -> None:
         ROLE,
         current=None,
         limit=9,
-        deadline=Deadline(TIMEOUT_S, cluster.clock),
+        deadline=Deadline(TIMEOUT_S),
     )
     assert [entry.term for entry in found] == [3, 2, 1]
 
@@ -392,26 +372,17 @@ def test_the_log_of_a_role_comes_from_a_quorum() -> None:
             cluster.kill("n5")
         run(cluster, record, Purpose.RECALL, node)
     it = operations(cluster)
-    found = queries.list_tenures(
-        it, record, ROLE, current=None, limit=100, deadline=Deadline(TIMEOUT_S, cluster.clock)
-    )
+    found = queries.list_tenures(it, record, ROLE, current=None, limit=100, deadline=Deadline(TIMEOUT_S))
     assert [entry.term for entry in found] == list(range(24, 0, -1))
     assert [entry.holder for entry in found[::-1][:4]] == ["n1", None, "n2", None]
-    few = queries.list_tenures(
-        it, record, ROLE, current=None, limit=3, deadline=Deadline(TIMEOUT_S, cluster.clock)
-    )
+    few = queries.list_tenures(it, record, ROLE, current=None, limit=3, deadline=Deadline(TIMEOUT_S))
     assert few == found[:3]
     assert (
-        queries.list_tenures(
-            it, record, "another", current=None, limit=9, deadline=Deadline(TIMEOUT_S, cluster.clock)
-        )
-        == []
+        queries.list_tenures(it, record, "another", current=None, limit=9, deadline=Deadline(TIMEOUT_S)) == []
     )
     cluster.kill("n3", "n4")
     with pytest.raises(NoQuorum, match="n3, n4, n5"):
-        queries.list_tenures(
-            it, record, ROLE, current=None, limit=9, deadline=Deadline(TIMEOUT_S, cluster.clock)
-        )
+        queries.list_tenures(it, record, ROLE, current=None, limit=9, deadline=Deadline(TIMEOUT_S))
 
 
 def test_only_the_voter_of_a_node_can_say_when_a_command_ended_there() -> None:
@@ -424,21 +395,16 @@ def test_only_the_voter_of_a_node_can_say_when_a_command_ended_there() -> None:
 
     cluster.tamper = tell
     assert (
-        queries.ask_end(
-            cluster.broadcaster(), ROLE, "n2", polity=POLITY, deadline=Deadline(TIMEOUT_S, cluster.clock)
-        )
-        == 2
+        queries.ask_end(cluster.broadcaster(), ROLE, "n2", polity=POLITY, deadline=Deadline(TIMEOUT_S)) == 2
     )
     other = queries.ask_end(
-        cluster.broadcaster(), ROLE, "n2", polity=b"polity-2", deadline=Deadline(TIMEOUT_S, cluster.clock)
+        cluster.broadcaster(), ROLE, "n2", polity=b"polity-2", deadline=Deadline(TIMEOUT_S)
     )
     assert other == 0, "the terms of another polity do not count"
     cluster.kill("n2")
     began = cluster.now_s
     assert (
-        queries.ask_end(
-            cluster.broadcaster(), ROLE, "n2", polity=POLITY, deadline=Deadline(TIMEOUT_S, cluster.clock)
-        )
+        queries.ask_end(cluster.broadcaster(), ROLE, "n2", polity=POLITY, deadline=Deadline(TIMEOUT_S))
         is None
     )
     assert cluster.now_s - began < 1.5

@@ -41,7 +41,7 @@ def found(cluster, nodes=(), *, polity=MINE, timeout_s=TIMEOUT_S, **options):
     """Found a polity with these nodes of a cluster, or with all."""
     runner = operations(cluster, **options)
     return run_founding(
-        runner, nodes or cluster.voters(), polity, SimpleMajority, deadline=Deadline(timeout_s, cluster.clock)
+        runner, nodes or cluster.voters(), polity, SimpleMajority, deadline=Deadline(timeout_s)
     )
 
 

@@ -33,9 +33,7 @@ def clock(monkeypatch):
 
 def forget(cluster, record, role=ROLE, node="n1"):
     order = Order(Purpose.FORGET, role, node, forgetting_claim(cluster.rng.id()))
-    return run_operation(
-        cluster.broadcaster(), order, record, local=None, deadline=Deadline(20.0, cluster.clock)
-    )
+    return run_operation(cluster.broadcaster(), order, record, local=None, deadline=Deadline(20.0))
 
 
 def used(cluster, record, role=ROLE):
@@ -134,7 +132,7 @@ def test_the_first_election_of_a_new_name_after_a_change_takes_two_round_trips()
         order,
         record,
         local=cluster.ledger("n1").register("new"),
-        deadline=Deadline(20.0, cluster.clock),
+        deadline=Deadline(20.0),
     )
     assert (won.verdict, won.round_trips, holds(won)) == (Verdict.WON, 2, ("n1", 1))
 

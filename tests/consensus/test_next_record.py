@@ -72,7 +72,7 @@ def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
 
     cluster.on_ask = rival
     for at, target in enumerate(targets):
-        known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S, cluster.clock))
+        known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S))
         assert known is not None
         outcome = alter(cluster, known, target, node=f"n{at + 1}")
         while outcome.verdict is not Verdict.CHANGED or outcome.electorate.voter_sets != (target,):

@@ -62,12 +62,12 @@ def test_the_new_voters_alone_know_how_long_leases_last() -> None:
 
 
 def renew(cluster: Cluster, record: Electorate, role: str, lasts_s: int) -> None:
-    deadline = Deadline(PATIENT_S, cluster.clock)
+    deadline = Deadline(PATIENT_S)
     queries.renew(cluster.broadcaster(), record, role, "n1", 1, lasts_s, deadline=deadline)
 
 
 def leases_of(cluster: Cluster, record: Electorate, role: str = ROLE) -> list[m.Lease]:
-    return queries.leases(cluster.broadcaster(), record, role, deadline=Deadline(PATIENT_S, cluster.clock))
+    return queries.leases(cluster.broadcaster(), record, role, deadline=Deadline(PATIENT_S))
 
 
 @pytest.mark.parametrize(
@@ -123,9 +123,7 @@ def test_the_old_voters_alone_cannot_decide_any_more() -> None:
     alter(cluster, record, voter_set(4, 5, 6))
     cluster.kill("n4", "n5", "n6")
     order = Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id())
-    ended = run_operation(
-        cluster.broadcaster(), order, record, local=None, deadline=Deadline(5.0, cluster.clock)
-    )
+    ended = run_operation(cluster.broadcaster(), order, record, local=None, deadline=Deadline(5.0))
     assert ended.verdict in (Ended.NO_QUORUM, Ended.UNKNOWN)
     assert all(cluster.ledger(n).me().epoch == 3 for n in ("n1", "n2", "n3"))
 
@@ -234,13 +232,11 @@ def test_a_node_can_finish_a_change_that_was_interrupted_at_any_step(
         # Elections work in every epoch.
         assert holds(ask(cluster, record, Purpose.QUERY, "n2")) == ("n1", 1)
         assert ask(cluster, record, Purpose.ELECT, "n3", "other").verdict is Ended.WON
-        known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S, cluster.clock))
+        known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S))
         assert known is not None
         outcome = alter(cluster, known, None if known.is_joint else voter_set(*after), node="n2")
         if outcome.verdict is Verdict.OVERTAKEN:
-            known = queries.learn_electorate(
-                cluster.broadcaster(), deadline=Deadline(PATIENT_S, cluster.clock)
-            )
+            known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S))
             assert known is not None
             outcome = alter(cluster, known, None if known.is_joint else voter_set(*after), node="n2")
         ends.add((known.epoch, outcome.verdict))
@@ -267,7 +263,7 @@ def test_without_a_quorum_of_the_new_voters_a_change_stays_joint_and_elections_s
         Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id()),
         record,
         local=None,
-        deadline=Deadline(5.0, cluster.clock),
+        deadline=Deadline(5.0),
     )
     assert ended.verdict in (Ended.NO_QUORUM, Ended.UNKNOWN)
     cluster.down.clear()
@@ -296,7 +292,7 @@ def test_without_retry_a_change_ends_when_serf_shows_too_few_live_voters() -> No
         record,
         voter_set(1, 2, 3, 4),
         node="n1",
-        deadline=Deadline(PATIENT_S, cluster.clock),
+        deadline=Deadline(PATIENT_S),
     )
     assert (outcome.verdict, outcome.silent) == (Verdict.NO_QUORUM, ("n2", "n3"))
     assert cluster.now_s < 5

@@ -4,7 +4,7 @@ import logging
 
 import pytest
 
-from polity_cli.failover import manager, schedule
+from polity_cli.failover import schedule
 from tests.failover.managing import give
 
 
@@ -16,7 +16,6 @@ def with_job(simulated, monkeypatch, caplog):
     def make(fails_s=None, *, holder="n1", voters=3, nodes=3):
         cluster = simulated(voters, nodes)
         cluster.caplog = caplog
-        cluster.keep_time_of(manager)
         monkeypatch.setattr(schedule, "_jitter", lambda: cluster.chance.uniform(0.5, 1.5))
         if holder:
             give(cluster, holder)

@@ -29,7 +29,6 @@ from tests.support.releases import BEFORE_SPARES, exported, install
 def five(simulated):
     """Five simulated voters, of which n1 holds `report`."""
     cluster = simulated(5)
-    cluster.keep_time_of(election)
     cluster.session("n1").elect("report")
     return cluster
 

@@ -12,7 +12,6 @@ from polity_cli.consensus.tenure import PAUSED
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, OutcomeUnknown, Pinned
-from polity_cli.maintenance import retry_loop, transfer_target
 from polity_cli.maintenance.drain import Drain
 from polity_cli.maintenance.pause import Pause
 from polity_cli.maintenance.pin_checks import unless_pinned
@@ -29,7 +28,6 @@ LOCK = lock_of("db")
 @pytest.fixture
 def cluster(simulated):
     made = simulated(3)
-    made.keep_time_of(retry_loop, transfer_target)
     n1 = made.session("n1")
     uses.record(n1, "db", RoleUse(Kind.SERVICE, 1), n1.elect("db", leased=True).tenure, operation_deadline())
     with n1.changing_work_locks():

@@ -9,7 +9,6 @@ from polity_cli.consensus.tenure import PAUSED, VACANT
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
-from polity_cli.maintenance import arrival, retry_loop, transfer_target
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
@@ -37,7 +36,6 @@ def reports(monkeypatch):
 @pytest.fixture
 def cluster(simulated, reports):
     made = simulated(3)
-    made.keep_time_of(arrival, retry_loop, transfer_target)
     n1 = made.session("n1")
     uses.record(n1, "db", RoleUse(Kind.SERVICE), n1.elect("db", leased=True).tenure, operation_deadline())
     made.session("n2").renew_place("db", Place("n2", 0, 2, 0), 600, deadline=operation_deadline())

@@ -18,9 +18,7 @@ from tests.simulator.cluster import voter_set
 
 @pytest.fixture
 def cluster(simulated):
-    made = simulated(3, 4)
-    made.keep_time_of(transfer_target)
-    return made
+    return simulated(3, 4)
 
 
 def standby_on(session, seat, node):
@@ -82,7 +80,6 @@ def test_queue_entries_may_be_missing_just_after_a_voter_change(cluster, monkeyp
 @pytest.mark.parametrize("seat", ["web", "web#2"])
 def test_a_queue_entry_counts_even_if_a_voter_change_had_no_room_for_it(simulated, seat):
     cluster = simulated(3, 4)
-    cluster.keep_time_of(transfer_target)
     n1 = cluster.session("n1")
     tenure = n1.elect(seat, leased=True).tenure
     n1.renew(seat, tenure.term, 10, deadline=Deadline(5))

@@ -55,9 +55,7 @@ def test_a_rescued_voter_decides_alone_in_higher_terms_and_adds_other_voters(fiv
     five.status.clear()
     newcomers = [Enrolled(name.encode() * 4, name) for name in ("n2", "n3")]
     wanted = VoterSet(tuple(sorted([*alone.voters, *newcomers])), alone.current.rule)
-    changed = change_electorate(
-        five.broadcaster(), alone, wanted, node="n1", deadline=Deadline(30, five.clock)
-    )
+    changed = change_electorate(five.broadcaster(), alone, wanted, node="n1", deadline=Deadline(30))
     assert changed.verdict is ReconfigurationVerdict.CHANGED, changed
     assert set(changed.carried) >= {*ROLES, "missing here"}
     three = changed.electorate

@@ -7,7 +7,6 @@ import pytest
 from polity_cli.client.starting_agents import retry_while_agents_start
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import FoundingRefused
-from polity_cli.membership import founding
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
 from tests.cluster.commands import NO, OK
@@ -16,7 +15,6 @@ from tests.cluster.commands import NO, OK
 def starting(simulated, *times_s):
     """Return a new cluster whose agents start, and set their tags, at these times."""
     cluster = simulated(0, len(times_s))
-    cluster.keep_time_of(founding)
     members = cluster.members
     for node, at_s in zip(members(), times_s, strict=True):
         if at_s:

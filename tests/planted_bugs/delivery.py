@@ -105,11 +105,11 @@ def _elect_beside_a_voter_that_refuses(_: Path) -> None:
     rng = Seeded(1)
     order = Order(Purpose.ELECT, ROLE, "n0", rng.id())
     outcome = run_operation(
-        Broadcaster(net.port("n0"), clock=net.clock, rng=rng),
+        Broadcaster(net.port("n0"), rng=rng),
         order,
         first,
         local=Register(),
-        deadline=Deadline(10, net.clock),
+        deadline=Deadline(10),
     )
     print(*checker.transcript, outcome.verdict, sep="\n")
     assert outcome.verdict is Verdict.WON

@@ -18,7 +18,7 @@ from polity_cli.errors import (
     SerfUnreachable,
     TwoPolities,
 )
-from polity_cli.run import candidacy, lifecycle, queue, seats, spread, takeover, waiter
+from polity_cli.run import waiter
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
@@ -32,7 +32,6 @@ JOB = Job("job", ("true",), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
 @pytest.fixture
 def cluster(simulated, monkeypatch):
     made = simulated(3, 4)
-    made.keep_time_of(candidacy, seats, spread, lifecycle, queue, waiter, takeover)
     monkeypatch.setattr(waiter, "random", Random(1))
     return made
 

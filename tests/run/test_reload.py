@@ -11,7 +11,7 @@ from polity_cli.client import connect
 from polity_cli.client.client import Client
 from polity_cli.config.settings import load
 from polity_cli.errors import SerfUnreachable
-from polity_cli.run import candidacy, lifecycle, queue, seats, spread, takeover, waiter
+from polity_cli.run import queue, waiter
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
@@ -39,7 +39,6 @@ def config(tmp_path):
 
 def test_a_standby_survives_a_configuration_typo_and_gets_the_role(simulated, monkeypatch, config):
     cluster = simulated(3, 4)
-    cluster.keep_time_of(candidacy, seats, spread, lifecycle, queue, waiter, takeover)
     monkeypatch.setattr(waiter, "random", Random(1))
     monkeypatch.setattr(queue, "time", cluster.clock)
     n2, frontend = cluster.session("n2"), Listener()

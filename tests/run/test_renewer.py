@@ -13,9 +13,7 @@ from tests.simulator.faults import Slow
 
 @pytest.fixture
 def cluster(simulated):
-    made = simulated(3)
-    made.keep_time_of(renewer)
-    return made
+    return simulated(3)
 
 
 @pytest.fixture

@@ -27,7 +27,7 @@ from polity_cli.errors import (
     PolityError,
     SlotTaken,
 )
-from polity_cli.run import candidacy, lifecycle, queue, seats, spread, takeover, unfit, waiter
+from polity_cli.run import queue, takeover, waiter
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
@@ -46,7 +46,6 @@ WAITER = Job("job", ("true",), wait=True, wait_for_s=100)
 @pytest.fixture
 def cluster(simulated, monkeypatch):
     made = simulated(3, 4)
-    made.keep_time_of(candidacy, seats, spread, lifecycle, queue, waiter, takeover, unfit)
     monkeypatch.setattr(waiter, "random", Random(1))
     monkeypatch.setattr(queue, "time", made.clock)
     return made

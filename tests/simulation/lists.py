@@ -26,9 +26,7 @@ def list_roles(checker: Checker, home: str, known: Electorate, rng: Randomness) 
     checker.say(lambda: f"{home}: lists all roles")
     port = net.port(home)
     try:
-        found = queries.list_holders(
-            Broadcaster(port, clock=net.clock, rng=rng), known, deadline=Deadline(WAIT_LIMIT_S, net.clock)
-        )
+        found = queries.list_holders(Broadcaster(port, rng=rng), known, deadline=Deadline(WAIT_LIMIT_S))
     except NoQuorum:
         found = None
     finally:

@@ -111,7 +111,6 @@ def simulate(seed):
     with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
         cluster = SessionCluster(6, patch, folder)
         cluster.found(3, MAJORITY)
-        cluster.keep_time_of(log_copy)
         patch.setattr(log_store, "PAGE_ENTRIES", rng.choice([1, 30]))
         refresh = _Refresh(cluster, patch, rng, has_older_version=has_older_version)
         refresh.make_history()

@@ -33,7 +33,7 @@ def run(cluster, record, purpose, node="n1", role=ROLE, *, timeout_s=TIMEOUT_S, 
     local = cluster.ledger(node).register(role) if hint else None
     order = Order(purpose, role, node, cluster.rng.id(), **order)
     return run_operation(
-        by or cluster.broadcaster(), order, record, local=local, deadline=Deadline(timeout_s, cluster.clock)
+        by or cluster.broadcaster(), order, record, local=local, deadline=Deadline(timeout_s)
     )
 
 
@@ -59,7 +59,7 @@ def alter(cluster, record, target, *, node="n1", timeout_s=PATIENT_S):
         record,
         target,
         node=node,
-        deadline=Deadline(timeout_s, cluster.clock),
+        deadline=Deadline(timeout_s),
         retry=True,
     )
 

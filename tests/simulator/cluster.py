@@ -2,7 +2,7 @@
 
     cluster, record = founded(3)                three voters n1 to n3 that have entered one record
     cluster.kill("n3")
-    queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(15, cluster.clock))
+    queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(15))
 
 Nothing happens by chance unless a test sets `faults`: voters handle a message at once, in the order of their
 nodes, and each answer takes ROUND_TRIP_S. `calls.py` has short ways to run an operation, and
@@ -97,7 +97,8 @@ class Cluster(SimNet):
         return record
 
     def broadcaster(self, **options):
-        return Broadcaster(self.network, clock=self.clock, rng=self.rng, **options)
+        self.use_clock()  # a test may have several clusters
+        return Broadcaster(self.network, rng=self.rng, **options)
 
     def send_query(self, node, message):
         """Send a message to one voter, as a late copy or a rival would arrive."""

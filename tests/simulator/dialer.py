@@ -1,4 +1,4 @@
-"""What the simulators give the shipped `Client` in place of sockets, files, threads and chance."""
+"""What the simulators give the shipped `Client` in place of sockets, files and threads."""
 
 from typing import NamedTuple
 
@@ -12,9 +12,6 @@ class SimDialer(Dialer):
     """A subclass adds `serf`, `network` and `ledger`. No agent has a socket, so none has news or reports."""
 
     has_reports = False
-
-    def __init__(self, clock, randomness):
-        self.clock, self.randomness = clock, randomness
 
     def agent(self, settings, node, serf=None):
         return AgentAddress(file_of(settings.state_dir, settings.namespace, node, "socket"))

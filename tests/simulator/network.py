@@ -7,7 +7,7 @@ Messages travel in the wire format, and voters answer with the function that is 
     net = SimNet(handler.answer, seed=7, faults=[Drop(0.1), Duplicate(0.1)])
     net.add("n1", ledger)                       a node with a voter; without a ledger, a node that only asks
     port = net.port("n1")                       a port like `SerfNetwork`, for an `Broadcaster`
-    Broadcaster(port, clock=net.clock, rng=Seeded(7)).run(...)
+    Broadcaster(port, rng=Seeded(7)).run(...)
 
 Listening at a port lets the time pass for all nodes. To run several operations at once, use `SimOperation`
 (`operations.py`): its steps are events like all others.
@@ -32,6 +32,7 @@ from typing import Any
 from polity_cli.consensus.ballot import ID_BYTES, round_of_time
 from polity_cli.consensus.messages import Reply
 from polity_cli.errors import LedgerError
+from polity_cli.system import clock
 from polity_cli.transport.direct import DirectNetwork
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger
@@ -40,6 +41,7 @@ from polity_cli.wire.frames import REPLY_BYTES
 from tests.simulator.crashes import Crash, Point, crashing
 from tests.simulator.faults import Caller, Fault, Parcel, Route, Way, fault_for
 from tests.simulator.ports import SimPort
+from tests.simulator.source import source_with
 
 Answer = Callable[..., bytes | None]
 
@@ -54,11 +56,11 @@ UNNOTICED_S = 0.5
 
 
 class Seeded:
-    """The `Randomness` of operations, from a seed; `clock` is the node's time of day in seconds."""
+    """The `Randomness` of operations, or a session's source, from a seed. `clock` is the time of day."""
 
     def __init__(self, seed: int, clock: Callable[[], float] = lambda: 0.0) -> None:
         self._chance = Random(seed)
-        self._clock = clock
+        self.time = clock
 
     def id(self) -> bytes:
         return self._chance.randbytes(ID_BYTES)
@@ -67,7 +69,13 @@ class Seeded:
         return self._chance.random()
 
     def round_floor(self) -> int:
-        return round_of_time(self._clock())
+        return round_of_time(self.time())
+
+    def random_bytes(self, count: int) -> bytes:
+        return self._chance.randbytes(count)
+
+    def uniform(self, low: float, high: float) -> float:
+        return self._chance.uniform(low, high)
 
 
 class Observer:
@@ -124,6 +132,7 @@ class SimNet:
         self._queue: list[tuple[float, int, str, Callable[[Any], None], Any]] = []
         self._queued = 0
         self._posted = 0
+        self.use_clock()
 
     @property
     def faults(self) -> tuple[Fault, ...]:
@@ -221,6 +230,10 @@ class SimNet:
         return self.agent(node) is not None or self.now_s < self._nodes[node].agent_until_s + UNNOTICED_S
 
     # Time.
+
+    def use_clock(self) -> None:
+        """Make this network's time the monotonic clock of the shipped code, for the rest of the test."""
+        clock.source = source_with(monotonic=self.clock)
 
     def clock(self) -> float:
         """Seconds since the start, for the `clock` of an `Broadcaster`."""

@@ -52,12 +52,12 @@ class SimPort:
         if self._net.agent(self.home) is None:
             return self
         self.link = SimLink(self._net, self.home, self._caller, reconnects=False)
-        return _BothWays(self.link, self, clock=self._net.clock)
+        return _BothWays(self.link, self)
 
     def reconnecting_network(self) -> DirectNetwork:
         """Like `network`, but also use an agent that starts later."""
         self.link = SimLink(self._net, self.home, self._caller, reconnects=True)
-        return _BothWays(self.link, self, clock=self._net.clock)
+        return _BothWays(self.link, self)
 
     def start_session(self, voters) -> None:
         self.last_members = ()

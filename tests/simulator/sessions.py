@@ -11,7 +11,6 @@ Only Serf's agents, the ledgers' files and the clocks are replaced. `simulated` 
 from __future__ import annotations
 
 import re
-import threading
 from contextlib import ExitStack
 from math import inf
 from pathlib import Path
@@ -27,13 +26,13 @@ from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Order, Outcome
 from polity_cli.serf.client import SerfClient
-from polity_cli.system import clock
 from polity_cli.system.stop import Stop
 from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.simulator.cluster import Cluster, ClusterPort
 from tests.simulator.dialer import GivenLedger, SimDialer, SimSerf
 from tests.simulator.electorates import MAJORITY
 from tests.simulator.network import Seeded
+from tests.simulator.source import in_own_threads, replace_source
 
 
 @pytest.fixture
@@ -74,7 +73,8 @@ class SessionCluster(Cluster):
         patch.setattr(session_module, "run_operation", self._run_operation)
         patch.setattr(Ledger, "open_existing", lambda _, node, **__: self.ledger(node))
         patch.setattr(Ledger, "open", lambda _, node, **__: self.ledger(node))
-        self.keep_time_of(clock)
+        replace_source(patch, boottime_s=self.clock, sleep=self.sleep, for_session=lambda: self.rng)
+        patch.setattr(Stop, "wait", in_own_threads(self._wait, Stop.wait))
 
     def add(self, node, ledger=None):
         super().add(node, ledger)
@@ -98,25 +98,10 @@ class SessionCluster(Cluster):
         """A session that lasts to the end of the test. `options` are those of `Client.session`."""
         return self._sessions.enter_context(self.client(node).session(stop, **options))
 
-    def keep_time_of(self, *modules):
-        """Make these modules read the simulated clock, and sleep by it. A `Stop` then waits by it too."""
-        if modules != (clock,):
-            # A thread that an earlier test has left must not move the clock.
-            real, others = Stop.wait, set(threading.enumerate()) - {threading.current_thread()}
-
-            def wait(stop, timeout_s=inf):
-                return (real if threading.current_thread() in others else self._wait)(stop, timeout_s)
-
-            self._patch.setattr(Stop, "wait", wait)
-        for module in modules:
-            for name, own in (("monotonic", self.clock), ("boottime_s", self.clock), ("sleep", self.sleep)):
-                if hasattr(module, name):
-                    self._patch.setattr(module, name, own)
-
     def sleep(self, seconds):
         self.run(self.now_s + seconds)
 
-    def _wait(self, stop, timeout_s):
+    def _wait(self, stop, timeout_s=inf):
         if timeout_s > 0:
             self.run(self.now_s + max(timeout_s, 1e-6), done=stop.is_set)
         return stop.is_set()
@@ -145,7 +130,6 @@ class SessionCluster(Cluster):
 
 class _Dialer(SimDialer):
     def __init__(self, cluster):
-        super().__init__(cluster.clock, lambda: cluster.rng)
         self._cluster = cluster
 
     def network(self, settings, serf, agent):

@@ -55,11 +55,9 @@ def test_a_simulated_cluster_is_bootstrapped_and_its_voter_set_is_fetched():
     for number in range(4):
         net.add(f"n{number}", MemoryLedger(voter_id(number)))
     nodes = [f"n{number}" for number in range(4)]
-    founded = run_founding(
-        operations(net, "n0"), nodes, POLITY, SimpleMajority, deadline=Deadline(30, net.clock)
-    )
+    founded = run_founding(operations(net, "n0"), nodes, POLITY, SimpleMajority, deadline=Deadline(30))
     assert founded.verdict is BootstrapVerdict.FOUNDED
-    learnt = queries.learn_electorate(operations(net, "n3"), deadline=Deadline(10, net.clock))
+    learnt = queries.learn_electorate(operations(net, "n3"), deadline=Deadline(10))
     assert learnt == founded.record
 
 
@@ -304,4 +302,4 @@ def test_without_a_voter_there_is_no_answer():
     net = SimNet(handler.answer)
     net.add("n0")
     with pytest.raises(NoQuorum):
-        queries.learn_electorate(operations(net, "n0"), deadline=Deadline(5, net.clock))
+        queries.learn_electorate(operations(net, "n0"), deadline=Deadline(5))

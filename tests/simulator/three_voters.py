@@ -44,7 +44,7 @@ def network(*faults: Fault, seed: int = 1, observer: Observer | None = None) -> 
 
 
 def operations(net: SimNet, node: str, seed: int = 1) -> Broadcaster:
-    return Broadcaster(net.port(node), clock=net.clock, rng=Seeded(seed))
+    return Broadcaster(net.port(node), rng=Seeded(seed))
 
 
 def run(
@@ -57,7 +57,7 @@ def run(
         order,
         electorate,
         local=None,
-        deadline=Deadline(timeout_s, net.clock),
+        deadline=Deadline(timeout_s),
     )
 
 

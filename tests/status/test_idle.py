@@ -13,7 +13,6 @@ from polity_cli.system.clock import Deadline
 def cluster(simulated):
     """All tenures start at the time of day 0."""
     made = simulated(3, 4)
-    made.keep_time_of(idle)
     for ledger in made.ledgers():
         ledger.time_of_day = 0
     return made

@@ -6,7 +6,7 @@ from polity_cli.client import uses
 from polity_cli.consensus.messages import AskQueue
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.uses import Kind, RoleUse
-from polity_cli.status import idle, status, survey
+from polity_cli.status import status, survey
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.wire.report import NodeReport, Phase, WorkReport
 from tests.simulator.calls import alter
@@ -17,9 +17,7 @@ from tests.status.histories import NOW
 
 @pytest.fixture
 def cluster(simulated):
-    made = simulated(3, 5)
-    made.keep_time_of(status, idle)
-    return made
+    return simulated(3, 5)
 
 
 def set_clocks(cluster, at):

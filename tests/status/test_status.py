@@ -7,7 +7,7 @@ import pytest
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place
-from polity_cli.status import idle, status
+from polity_cli.status import status
 from polity_cli.system.clock import Deadline
 from polity_cli.view import queues
 from tests.status.histories import History
@@ -15,9 +15,7 @@ from tests.status.histories import History
 
 @pytest.fixture
 def cluster(simulated):
-    made = simulated(3, 4)
-    made.keep_time_of(status, idle)
-    return made
+    return simulated(3, 4)
 
 
 def test_rows_follow_tenures_and_serf(cluster):

@@ -302,5 +302,5 @@ def test_only_a_holder_treats_a_slow_agent_as_hung(network, serf, is_holder, que
 def test_a_request_that_is_sent_only_once_bypasses_a_hung_agent(network, serf, clock):
     network._wait_limit_s = direct.AGENT_WAIT_LIMIT_S
     voters = Broadcaster(network, clock=lambda: clock.now_s)
-    list(voters.answers(READ, Deadline(5, voters.clock), lambda asks: asks >= 1))
+    list(voters.answers(READ, Deadline(5), lambda asks: asks >= 1))
     assert serf.asked == [(READ, False)]

@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cached_property, partial
 from math import inf
-from time import monotonic
 from typing import TypeVar
 
 import click
@@ -33,7 +32,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.errors import ElectionAborted, FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.maintenance.retry_loop import RetryLoop
 from polity_cli.membership.first_election import RETRY_S
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.disks import HUNG_S, hung_disk
 from polity_cli.voter.ledger import Ledger
 

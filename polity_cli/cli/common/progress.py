@@ -1,7 +1,6 @@
 """Shows what a command waits for: one line on a terminal after a second, or every message with --verbose."""
 
 from collections.abc import Callable, Sequence
-from time import monotonic
 
 from polity_cli.cli.common import terminal
 from polity_cli.client.broadcast import Replied, Sent, Waiting
@@ -11,6 +10,7 @@ from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.tally import vote_of
 from polity_cli.errors import SerfError
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.clock import monotonic
 from polity_cli.transport.port import Node
 
 _SHOWN_AFTER_S = 1.0

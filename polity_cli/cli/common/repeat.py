@@ -2,12 +2,12 @@
 
 import json
 from collections.abc import Callable
-from time import sleep
 
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.terminal import has_reader, print_error, write_answer
 from polity_cli.errors import NoQuorum, PolityError
+from polity_cli.system.clock import sleep
 
 _INTERVAL_S = 1.0
 

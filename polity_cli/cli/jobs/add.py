@@ -19,6 +19,7 @@ from polity_cli.jobs.effects import describe_job_on_other_nodes, rescheduling
 from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.program import account_of
 from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.run.slots.cron import current_datetime
 from polity_cli.system import systemd
 from polity_cli.system.clock import utc
 from polity_cli.units.managed_service import ManagedService
@@ -29,7 +30,7 @@ _SHOWN_TIMES = 3
 
 def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> Answer:
     """Check the job and add it. Raises PolityError."""
-    on_calendar(job.schedule, datetime.now(UTC))  # this also rejects syntax that cron does not support
+    on_calendar(job.schedule, current_datetime(UTC))  # this also rejects syntax that cron does not support
     admission.check_command(job, _warn)
     for warning in environment_warnings(invocation.settings, "the job"):
         _warn(warning)
@@ -47,7 +48,7 @@ def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> A
 def _add(
     invocation: Invocation, job: JobDefinition, others: dict[str, WorkReport] | None, *, dry_run: bool
 ) -> Answer:
-    now = datetime.now(UTC)
+    now = current_datetime(UTC)
     units = JobUnits.of(job.role)
     old = units.definition()
     times = rescheduling(old, job.schedule, now)
@@ -122,7 +123,7 @@ def _crontab_answer(job: JobDefinition, settings: Settings, *, dry_run: bool) ->
     )
     if os.geteuid() != 0:
         error.hint += ". To run the job as yourself, remove the user name and add the line with `crontab -e`"
-    data = {"outcome": "no_systemd", **_job_data(job, datetime.now(UTC)), "crontab": line}
+    data = {"outcome": "no_systemd", **_job_data(job, current_datetime(UTC)), "crontab": line}
     if dry_run:
         return Answer(data, line, note=error.hint)
     return Answer(data, line, error)

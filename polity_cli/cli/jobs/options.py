@@ -7,7 +7,7 @@ import os
 import re
 from collections.abc import Mapping
 from copy import copy
-from datetime import UTC, datetime
+from datetime import UTC
 from math import inf
 from typing import Any
 
@@ -27,7 +27,7 @@ from polity_cli.jobs.definition import JobDefinition, shell_command
 from polity_cli.jobs.environment import check_assignment
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.run.job import Bounds, Job
-from polity_cli.run.slots.cron import slot_of
+from polity_cli.run.slots.cron import current_datetime, slot_of
 from polity_cli.run.slots.time_zone import zone_name
 
 _RUN_OPTIONS = (
@@ -208,7 +208,7 @@ def _service_of(with_service: str | None, role: str) -> str:
 def run_of(definition: JobDefinition, given: Mapping[str, Any]) -> Job:
     """Return the run for the job's latest slot. Raises BadInput."""
     schedule = definition.schedule
-    now = datetime.now(UTC)
+    now = current_datetime(UTC)
     try:
         slot = slot_of(schedule.line, now.astimezone(schedule.tzinfo))
     except BadInput as error:

@@ -2,7 +2,6 @@
 
 from contextlib import suppress
 from functools import partial
-from time import monotonic, sleep
 
 import click
 
@@ -17,6 +16,7 @@ from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.errors import NoQuorum, NotFounded
 from polity_cli.membership.reconcile import reconcile_until_settled
 from polity_cli.run.abandoned_roles import release_abandoned
+from polity_cli.system.clock import monotonic, sleep
 
 _TICK_S = 0.5
 """How often to check for a signal. When systemd stops Serf, it waits for this process too."""

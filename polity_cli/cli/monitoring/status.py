@@ -2,7 +2,6 @@
 
 import json
 import sys
-from time import sleep
 from typing import Any
 
 import click
@@ -16,6 +15,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, WorkNotDone
 from polity_cli.status.status import Status, StatusView
 from polity_cli.status.work import Level, Work
+from polity_cli.system.clock import sleep
 
 _INTERVAL_S = 1.0
 """The refresh interval for --watch. `Status` itself decides how often it asks the voters."""

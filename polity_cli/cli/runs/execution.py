@@ -6,7 +6,6 @@ A `Job` holds the settings of one `polity run`, whether or not it is scheduled.
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from time import monotonic
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.interruption import Interrupted, Interruption
@@ -26,6 +25,7 @@ from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.slots.cron import warnings_about
 from polity_cli.run.slots.retries import Attempts, described
 from polity_cli.run.work import Ended
+from polity_cli.system.clock import monotonic
 
 _FAILURES = (PolityError, Interrupted)
 

@@ -4,7 +4,6 @@ import os
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
-from time import monotonic
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.interruption import Interrupted, Interruption
@@ -15,6 +14,7 @@ from polity_cli.errors import PolityError
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job
+from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
 
 

@@ -12,9 +12,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from datetime import datetime
 from queue import Empty, Queue
-from time import monotonic
 from typing import IO, TextIO
 from urllib.parse import urlsplit
 
@@ -26,9 +24,9 @@ from polity_cli.cli.common.terminal import say
 from polity_cli.config.http import DEFAULT_PORT
 from polity_cli.devcluster import DevCluster, DevNode
 from polity_cli.errors import BadInput
-from polity_cli.run.slots.cron import cron_zone
+from polity_cli.run.slots.cron import cron_zone, current_datetime
 from polity_cli.system import processes
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.signals import handle_stop_signals
 from polity_cli.system.threads import start_thread
 
@@ -174,7 +172,7 @@ class Tour:
             "Every node has the same crontab entry, but only the first node to ask runs the job.",
         )
         # This schedule is next due in a day, so all three nodes request the same slot.
-        slot = f"--slot '0 {datetime.now(cron_zone()).hour} * * *'"
+        slot = f"--slot '0 {current_datetime(cron_zone()).hour} * * *'"
         for node, code in ((first, 0), (second, 3), (third, 3)):
             self.show(node, f"run backup {slot} -- echo backing up", expect=code)
 

@@ -3,7 +3,6 @@
 import getpass
 import select
 import sys
-import time
 from collections.abc import Callable
 from functools import cache, partial
 
@@ -23,7 +22,7 @@ from polity_cli.setup.files import plan_changes
 from polity_cli.setup.keys import new_key, parse_keys, read_keys
 from polity_cli.setup.node import decide_node
 from polity_cli.setup.scout import ClosedPort
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.interfaces import is_local
 from polity_cli.system.signals import kill_children_on_fatal_signals
 
@@ -103,7 +102,7 @@ def _admit_when_up(attempt: Callable[[], JoinAdmission], timeout_s: float) -> Jo
             if str(error) != last_error:
                 last_error = str(error)
                 say(f"polity: {last_error}; waiting up to {deadline.left_s():.0f} s for `polity init` there")
-        time.sleep(_RETRY_S)
+        sleep(_RETRY_S)
 
 
 def _ask_for_key() -> list[str]:

@@ -7,6 +7,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Collection
 
+from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.client import Client
 from polity_cli.client.drains import seems_drained
 from polity_cli.client.reconfigure import reconfigure
@@ -56,7 +57,7 @@ class RescueFollower:
         self._node = node
         self._affiliation = affiliation
         self._store = NoteStore(client.settings, node)
-        self._rng = client.dialer.randomness()
+        self._rng = SystemRandomness()
         self._is_due = threading.Event()
         self._logged_reason: ReasonToStay | None = None
         self._asked_about: Electorate | None = None

@@ -17,7 +17,6 @@ from functools import partial
 from itertools import groupby
 from math import ceil
 from os.path import basename
-from time import sleep
 from typing import NoReturn
 from warnings import catch_warnings
 
@@ -27,7 +26,7 @@ from polity_cli.run.process.forking import Mask, fork
 from polity_cli.run.process.launch import launch
 from polity_cli.run.process.watchdog import POLL_S
 from polity_cli.system import processes
-from polity_cli.system.clock import boottime_s
+from polity_cli.system.clock import boottime_s, sleep
 from polity_cli.system.output import KEPT_BYTES, PIPE_BYTES, last_line
 from polity_cli.system.signals import STOP_SIGNALS
 

@@ -2,11 +2,10 @@
 
 import os
 import signal
-from time import sleep
 
 from polity_cli.run.process.command import KILL_TAKES_S, reap
 from polity_cli.system import processes
-from polity_cli.system.clock import boottime_s
+from polity_cli.system.clock import boottime_s, sleep
 from polity_cli.system.processes import EXIT_POLL_S
 
 

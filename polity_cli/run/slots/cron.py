@@ -15,6 +15,7 @@ from cronsim import CronSim, CronSimError
 
 from polity_cli.errors import BadInput
 from polity_cli.run.slots.time_zone import ZONE_FILE
+from polity_cli.system.clock import time
 
 _FIELDS = ("minute", "hour", "day-of-month", "month", "day-of-week")
 _ALIASES = {
@@ -46,7 +47,7 @@ def slot_of(line: str, now: datetime | None = None) -> str:
     `line` has the five fields of crontab(5), or is an alias such as `@daily`. `now` must have a time zone,
     and defaults to the current time in cron's time zone.
     """
-    return _nearest_slot(line, now or datetime.now(cron_zone()), is_past=True)
+    return _nearest_slot(line, now or current_datetime(cron_zone()), is_past=True)
 
 
 def latest_slots(line: str, count: int, now: datetime | None = None) -> list[str]:
@@ -115,7 +116,7 @@ def firing_times(local: datetime, *, is_fixed: bool) -> list[datetime]:
 def times_of(line: str) -> str:
     """Return a canonical form of a schedule, which is the same for all its spellings. Raises BadInput."""
     try:
-        parsed = CronSim(schedule_of(line), datetime.now(UTC))
+        parsed = CronSim(schedule_of(line), current_datetime(UTC))
     except CronSimError:
         raise _never_runs_error(line) from None
     weekdays = {0 if day == 7 else day for day in parsed.weekdays}
@@ -132,7 +133,7 @@ def warnings_about(line: str, now: datetime | None = None) -> list[str]:
         result.append(
             f"Debian's cron ignores a range of days that ends with Sunday: write {fixed} instead of {days}"
         )
-    if os.environ.get("CRON_TZ") and _is_due_only_in_system_zone(line, now or datetime.now(UTC)):
+    if os.environ.get("CRON_TZ") and _is_due_only_in_system_zone(line, now or current_datetime(UTC)):
         result.append(
             f"'{line}' is due now in the system's time zone, but not in CRON_TZ={os.environ['CRON_TZ']}, "
             "which sets the slots. Debian's cron ignores CRON_TZ: remove it, and write the times in the "
@@ -160,6 +161,10 @@ def time_of(slot: str) -> datetime:
 def slot_at(time_s: int) -> str:
     """Return the slot for a Unix time."""
     return datetime.fromtimestamp(time_s, UTC).strftime(_SLOT_FORMAT)
+
+
+def current_datetime(zone: tzinfo | None) -> datetime:
+    return datetime.fromtimestamp(time(), zone)
 
 
 def cron_zone() -> tzinfo:
@@ -218,7 +223,7 @@ def schedule_of(line: str) -> str:
         alone = ["*"] * len(_FIELDS)
         alone[index] = field
         try:
-            CronSim(" ".join(alone), datetime.now(UTC))
+            CronSim(" ".join(alone), current_datetime(UTC))
         except CronSimError:
             raise BadInput(
                 f"{line!r} is not a cron schedule: {line.split()[index]!r} is not a valid {name}",

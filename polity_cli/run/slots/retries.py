@@ -18,7 +18,6 @@ that recalled the role reports it. If in doubt, every node does.
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from math import inf
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.client import own_voter
@@ -60,7 +59,7 @@ from polity_cli.run.slots.runs import (
     with_lease_expiry,
 )
 from polity_cli.run.work import Ended
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.clock import Deadline, backoff_s, monotonic
 
 _WAIT_FOR_OTHERS_S = 60.0
 """How long an ineligible node waits for another node to use the slot. A timer may start a minute late.

@@ -11,7 +11,6 @@ from contextlib import suppress
 from datetime import datetime
 from enum import Enum
 from math import inf
-from time import time
 from typing import NamedTuple
 
 from polity_cli.client import own_voter
@@ -30,7 +29,7 @@ from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.cron import cron_zone, latest_slots, time_of
 from polity_cli.run.slots.slot_user import SlotUser, split_note, user_of
 from polity_cli.run.takeover import lease_is_over
-from polity_cli.system.clock import Deadline, utc
+from polity_cli.system.clock import Deadline, time, utc
 
 SHARED_ROLE_HINT = Hint(
     "a role runs only one command per scheduled time: give this job a role of its own, or schedule it a "

@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
 from math import inf
-from time import monotonic
 
+from polity_cli.system.clock import monotonic
 from polity_cli.transport.announcements import EVENTS_WANTED_S, Announcement, decode_announcement
 from polity_cli.transport.exchange.directory import ASK_STATUS
 from polity_cli.transport.exchange.gossip import Gossip

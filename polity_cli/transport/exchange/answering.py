@@ -11,11 +11,11 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from queue import Empty, Queue
-from time import monotonic, sleep
 from typing import NamedTuple, Protocol
 
 from polity_cli.consensus import messages as m
 from polity_cli.errors import LedgerError
+from polity_cli.system.clock import monotonic, sleep
 from polity_cli.system.log import logger
 from polity_cli.system.loop import call_in_loop, contain_errors
 from polity_cli.system.threads import start_thread

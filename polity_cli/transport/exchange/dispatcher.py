@@ -7,8 +7,8 @@ import asyncio
 from collections.abc import Callable, Mapping
 from functools import partial
 from math import inf
-from time import monotonic
 
+from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.loop import Worker, contain_errors
 from polity_cli.transport.questions import QUESTION, WITHIN_S, Body, Topic, decode, encode

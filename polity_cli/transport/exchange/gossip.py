@@ -6,10 +6,10 @@ needed.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.consensus.messages import Announce
+from polity_cli.system.clock import monotonic
 from polity_cli.transport.announcements import Announcement
 
 _BURST = 10

@@ -6,9 +6,9 @@ that for as long as the peer's Serf ignores it. A healthy, idle cluster therefor
 
 from collections.abc import Callable, Mapping
 from math import inf
-from time import monotonic
 from weakref import WeakKeyDictionary
 
+from polity_cli.system.clock import monotonic
 from polity_cli.transport.exchange.link import Link
 from polity_cli.transport.questions import Body, Topic, decode, question
 from polity_cli.transport.sightings import CONTACTS, KEPT_S, LAST_WIN, Sightings

@@ -7,16 +7,15 @@ The log is not enough after Serf has restarted, or after a burst has displaced l
 keys. A non-voter never lists them, and assumes that they have changed.
 """
 
-import random
 import secrets
 from collections.abc import Callable
 from math import inf
-from time import monotonic
 
 from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.recent_log import RecentLog, message_of
 from polity_cli.serf.types import SerfKeyError
+from polity_cli.system.clock import monotonic, uniform
 from polity_cli.system.stop import Stop
 
 _REMOVAL = "serf: Received remove-key query"
@@ -86,7 +85,7 @@ class KeyWatch:
             if has_query and not log.covers(monotonic() - previous_s):
                 self._may_have_missed = True
             if self._list_at_s == inf and (self._may_have_missed or messages & {_INSTALLATION, _REMOVAL}):
-                self._list_at_s = monotonic() + random.uniform(_POLL_S, _LIST_WITHIN_S)
+                self._list_at_s = monotonic() + uniform(_POLL_S, _LIST_WITHIN_S)
         if monotonic() >= self._list_at_s:
             self._update_keys(serf)
 

@@ -10,9 +10,9 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
-from time import monotonic
 from weakref import WeakValueDictionary
 
+from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger, occurrence
 
 MAX_BUFFERED_BYTES = 32 << 20

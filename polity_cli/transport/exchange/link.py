@@ -5,8 +5,8 @@ import ssl
 from collections.abc import Callable
 from contextlib import closing
 from math import inf
-from time import monotonic
 
+from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.loop import contain_errors
 from polity_cli.transport.endpoint import Peer

@@ -7,8 +7,9 @@ packets therefore indicate a network fault or a dead machine.
 import socket
 import struct
 from math import inf
-from time import monotonic
 from typing import NamedTuple
+
+from polity_cli.system.clock import monotonic
 
 MARGIN_S = 0.1
 """The time that a reply may take beyond the network's round trip.

@@ -6,12 +6,10 @@ alone settles the question. No other node's handlers see such a query.
 """
 
 import asyncio
-import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from enum import Enum, auto
 from math import inf
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.consensus.ballot import ID_BYTES
@@ -19,6 +17,7 @@ from polity_cli.consensus.messages import AskEnd
 from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Ack, Response
+from polity_cli.system.clock import monotonic, random_bytes
 from polity_cli.system.loop import Worker
 from polity_cli.transport.exchange.directory import ClusterView
 from polity_cli.transport.exchange.link import Link
@@ -51,7 +50,7 @@ class ProbeResult(Enum):
 def probe_node(connect: Callable[[], SerfClient], namespace: str, node: str) -> ProbeResult:
     """Find out whether polity answers Serf queries on a node. This blocks for seconds."""
     result = ProbeResult.NOTHING
-    payload = codec.encode(AskEnd(os.urandom(ID_BYTES), node, namespace))
+    payload = codec.encode(AskEnd(random_bytes(ID_BYTES), node, namespace))
     with suppress(SerfError), connect() as serf:
         for record in serf.query(
             namespace,

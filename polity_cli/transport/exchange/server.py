@@ -24,7 +24,6 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from functools import partial
 from io import FileIO
 from math import inf
-from time import monotonic
 from typing import Any, Protocol, TypeVar
 
 import msgpack
@@ -32,7 +31,7 @@ import msgpack
 from polity_cli.consensus.messages import AskEnd, Beat, Fetch, Stand
 from polity_cli.errors import SerfError, Unfit
 from polity_cli.serf.client import SerfClient
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.loop import EventLoop, Worker, contain_errors, wait_for_event
 from polity_cli.system.shortage import shortage

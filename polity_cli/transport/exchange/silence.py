@@ -9,9 +9,9 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable
 from math import inf
-from time import monotonic
 from typing import TypeVar
 
+from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
 from polity_cli.transport.direct import HEARTBEAT_S
 

@@ -6,13 +6,12 @@
 
 import os
 import re
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from glob import glob
 from math import inf
-from time import monotonic
 
+from polity_cli.system.clock import monotonic, time
 from polity_cli.units.members import cgroup
 
 DOCKER = "docker.service"
@@ -45,7 +44,7 @@ class Throttle:
 
     def note_answer(self) -> None:
         """Cache the engine's answer for as long as its runtime files have been unchanged, up to a limit."""
-        ages_s = [abs(time.time() - changed_s) for changed_s in self._last_mtimes.values()]
+        ages_s = [abs(time() - changed_s) for changed_s in self._last_mtimes.values()]
         self._valid_until_s = monotonic() + min([*ages_s, _MAX_CACHE_AGE_S])
 
     def expire(self) -> None:

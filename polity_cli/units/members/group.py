@@ -13,11 +13,11 @@ from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from math import inf
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
 from polity_cli.system import files, systemd, systemd_signals
+from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread

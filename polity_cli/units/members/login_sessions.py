@@ -18,10 +18,10 @@ import signal
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from math import inf
-from time import monotonic
 
 from polity_cli.consensus.shell import shell_word
 from polity_cli.system import files, logind, processes, systemd
+from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.logind import LoginSession
 from polity_cli.system.systemd import State, SubState

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from math import inf
-from time import monotonic
 
 from polity_cli.errors import Unfit
+from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.system.systemd import ActiveState, State, UnitResult, is_down

@@ -3,9 +3,9 @@
 from collections.abc import Mapping
 from contextlib import suppress
 from math import inf
-from time import monotonic
 
 from polity_cli.system import systemd
+from polity_cli.system.clock import monotonic
 from polity_cli.system.systemd import ActiveState, State, is_down
 from polity_cli.units import job_lock
 from polity_cli.units.members.login_sessions import LeftoverWorkers

@@ -1,11 +1,10 @@
 """Distinguishes a crashed container in a Compose stack from a finished job. systemd notices neither."""
 
-import time
 from collections.abc import Sequence
 from math import inf
-from time import monotonic
 
 from polity_cli.errors import Unfit
+from polity_cli.system.clock import monotonic, time
 from polity_cli.system.systemd import State, SubState
 from polity_cli.units.members.containers import is_unchanged, start_time
 from polity_cli.units.members.engines import Throttle
@@ -109,7 +108,7 @@ class StackWatch:
         if container.status == "created":  # Compose has yet to start it, or has failed to
             return container.labels.get(JOB_LABEL, "").lower() != "true"
         unit_age_s = monotonic() - time_of(state, "InactiveExit")
-        return 0 <= time.time() - container.started_s <= unit_age_s
+        return 0 <= time() - container.started_s <= unit_age_s
 
     def _has_finished(
         self, stack: Stack, container: StackContainer, others: Sequence[StackContainer]

@@ -2,13 +2,13 @@
 
 import json
 import os
-import time
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, NamedTuple
 
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
+from polity_cli.system.clock import time
 from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.compose_config import ANSWER_S, ComposeConfig
 from polity_cli.units.members.containers import DOWN
@@ -96,9 +96,9 @@ class Stack:
 
     def was_stopped(self, container: StackContainer) -> bool:
         """Return whether the engine's event log shows that it signalled a container. Raises Unfit."""
-        if container.started_s > time.time():  # the clock was set back
+        if container.started_s > time():  # the clock was set back
             return False
-        period = (f"--since={container.started_s:.6f}", f"--until={time.time():.6f}")
+        period = (f"--since={container.started_s:.6f}", f"--until={time():.6f}")
         filters = (f"--filter=container={container.name}", "--filter=event=kill")
         names = self._run_client("events", *period, *filters, "--format={{.Actor.Attributes.name}}")
         return container.name in names.split()  # the filter also matches longer names

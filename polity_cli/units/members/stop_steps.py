@@ -6,11 +6,10 @@ Every kind of resource runs its stop steps through this.
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.system import systemd
-from polity_cli.system.clock import backoff_s
+from polity_cli.system.clock import backoff_s, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.systemd import ActiveState, State, is_down
 from polity_cli.system.threads import run_in_thread

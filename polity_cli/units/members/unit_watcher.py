@@ -2,8 +2,8 @@
 
 import threading
 from math import inf
-from time import monotonic
 
+from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
 from polity_cli.system.systemd_signals import Listener, Signal, SignalKind

@@ -9,14 +9,13 @@ An *adoption* puts resources that are already running under polity's control wit
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from time import sleep
 
 from polity_cli.client.reports import read_reports
 from polity_cli.client.retirement import retire_if_last
 from polity_cli.client.session import Session
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, sleep
 from polity_cli.units import pending_change
 from polity_cli.units.guards import inspection, layout
 from polity_cli.units.managed_service import ManagedService

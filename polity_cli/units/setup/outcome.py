@@ -4,13 +4,12 @@ This asks the local supervisor and not the cluster, because a node without `poli
 """
 
 from enum import StrEnum
-from time import monotonic
 from typing import NamedTuple
 
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.errors import Unfit
 from polity_cli.run.reasons import cannot_run
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.stop import Stop
 from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition

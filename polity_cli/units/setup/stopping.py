@@ -5,12 +5,11 @@ import shutil
 from contextlib import closing, suppress
 from functools import partial
 from glob import escape, glob
-from time import sleep
 
 from polity_cli.errors import Pinned, Unfit
 from polity_cli.run import reasons
 from polity_cli.system import systemd
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.fences.registry import fences_of

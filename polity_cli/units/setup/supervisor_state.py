@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
-from time import monotonic, sleep
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
@@ -14,7 +13,7 @@ from polity_cli.errors import PolityError, Unfit
 from polity_cli.run import pins
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, monotonic, sleep
 from polity_cli.system.disks import HUNG_S
 from polity_cli.system.systemd import ActiveState, State, SubState, is_down
 from polity_cli.system.unit_files import read

@@ -4,11 +4,10 @@ import os
 from collections.abc import Mapping
 from functools import partial
 from math import inf
-from time import monotonic
 
 from polity_cli.run.holder import Holder
 from polity_cli.run.process.checker import PROBE_INTERVAL_S, PROBE_PREFIX, Checker
-from polity_cli.system.clock import boottime_s
+from polity_cli.system.clock import boottime_s, monotonic
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.decision import HealthCheckPlan

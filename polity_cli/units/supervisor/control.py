@@ -14,12 +14,11 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from enum import StrEnum
-from time import sleep
 
 from polity_cli.errors import Unfit
 from polity_cli.run import reasons
 from polity_cli.system import files, systemd
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.log import logger
 from polity_cli.system.threads import start_thread
 from polity_cli.system.unit_files import read

@@ -7,10 +7,10 @@ and the machine may be about to power off. The supervisor therefore keeps the ti
 from concurrent.futures import Future
 from contextlib import suppress
 from pathlib import Path
-from time import monotonic, time
 
 from polity_cli.run.reporter import Reporter
 from polity_cli.system import files
+from polity_cli.system.clock import monotonic, time
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.supervisor.node import NodeParts

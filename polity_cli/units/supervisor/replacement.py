@@ -12,7 +12,6 @@ import signal
 import subprocess
 from collections.abc import Sequence
 from functools import partial
-from time import monotonic
 from typing import Any, NamedTuple, NoReturn
 
 import msgpack
@@ -21,6 +20,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import Unfit
 from polity_cli.run.run_locks import RunLock
 from polity_cli.system import processes
+from polity_cli.system.clock import monotonic
 from polity_cli.system.output import last_line
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.members.starts import Stage, StartMark

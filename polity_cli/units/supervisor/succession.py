@@ -1,12 +1,11 @@
 """Handles both sides of a supervisor reload: the old program passes its state on, and the new one resumes."""
 
 from math import inf
-from time import monotonic
 
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.run import disk_pins
 from polity_cli.run.reporter import Reporter
-from polity_cli.system.clock import boottime_s
+from polity_cli.system.clock import boottime_s, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.members.starts import Stage, StartProgress

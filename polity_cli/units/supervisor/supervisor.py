@@ -7,12 +7,11 @@ systemd. Any exception terminates the process, which makes systemd stop the unit
 from contextlib import closing
 from functools import partial
 from logging import INFO
-from time import monotonic
 from typing import assert_never
 
 from polity_cli.errors import Unfit
 from polity_cli.run.shutdown import SHUTDOWN_HINT
-from polity_cli.system.clock import boottime_s
+from polity_cli.system.clock import boottime_s, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.members.goals import ResourceGoal

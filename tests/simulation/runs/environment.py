@@ -9,10 +9,7 @@ from __future__ import annotations
 import logging
 import os
 import re
-import sys
-import time
 from contextlib import AbstractContextManager
-from itertools import product
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -25,10 +22,7 @@ from polity_cli.client.session import Session
 from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.config.settings import Settings
 from polity_cli.errors import SerfUnreachable
-from polity_cli.failover import schedule
-from polity_cli.maintenance import retry_loop
-from polity_cli.run import confirmer, run_locks, runner, waiter
-from polity_cli.system import clock
+from polity_cli.run import confirmer, run_locks, runner
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Node
@@ -44,6 +38,7 @@ from tests.simulator.dialer import GivenLedger, SimDialer, SimSerf
 from tests.simulator.electorates import enter, founding_record, voter_id
 from tests.simulator.network import DETECTION_S, Seeded, SimPort
 from tests.simulator.ports import SimLink
+from tests.simulator.source import in_own_threads, replace_source
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -54,29 +49,6 @@ if TYPE_CHECKING:
     from tests.simulator.faults import Parcel
 
 _PORT = 7373
-_REAL = {
-    "monotonic": time.monotonic,
-    "boottime_s": clock.boottime_s,
-    "boot_id": clock.boot_id,
-    "sleep": time.sleep,
-    "time": time.time,
-}
-_SIMULATED = (
-    "cli",
-    "client",
-    "failover",
-    "maintenance",
-    "reports",
-    "view",
-    "run",
-    "shutdown",
-    "status",
-    "system",
-    "transport",
-    "units",
-    "voter",
-)
-"""The packages whose modules read the simulated clocks."""
 
 
 class Environment:
@@ -117,25 +89,19 @@ class Environment:
 
     def set_up(self, patch: pytest.MonkeyPatch) -> None:
         """Patch the shipped code to use the simulation."""
-        machines = self.machines
+        machines, net = self.machines, self.net
         # Only leases are measured by the wrong clock of a node. Time limits of queries keep the true time.
-        played = {
-            "monotonic": self.net.clock,
-            "boottime_s": machines.boottime_s,
-            "boot_id": machines.boot_id,
-            "sleep": machines.sleep,
-            "time": lambda: self.time_of_day(machines.here()),
-        }
-        prefixes = tuple(f"polity_cli.{package}." for package in _SIMULATED)
-        modules = [module for name, module in list(sys.modules.items()) if name.startswith(prefixes)]
-        for module, (name, real) in product(modules, [*_REAL.items(), ("sleep", clock.sleep)]):
-            if vars(module).get(name) is real:
-                patch.setattr(module, name, played[name])
-        patch.setattr(run_locks, "time", time.time)  # it reads the ages of real files
-        patch.setattr(schedule, "_jitter", lambda: self.net.chance.uniform(0.5, 1.5))
+        replace_source(
+            patch,
+            monotonic=net.clock,
+            boottime_s=machines.boottime_s,
+            boot_id=machines.boot_id,
+            sleep=machines.sleep,
+            time=lambda: self.time_of_day(machines.here()),
+            uniform=net.chance.uniform,
+            for_session=lambda: Seeded(net.chance.getrandbits(64), net.clock),
+        )
         patch.setattr(gate, "_is_cpu_overloaded", lambda limit_s: False)
-        for module in (waiter, retry_loop):
-            patch.setattr(module, "random", self.net.chance)
         # The names of these sockets are shared by the whole machine, which may run several simulations at
         # once.
         place = run_locks._node_socket
@@ -149,7 +115,7 @@ class Environment:
         patch.setattr(Follower, "has_agent", property(lambda it: has_agent(it) and not self.is_earlier()))
         patch.setattr(confirmer, "_heartbeat_threads", {})
         patch.setattr(Client, "dialer", _Dialer(self))
-        patch.setattr(Stop, "wait", lambda *arguments, **options: self._wait(*arguments, **options))
+        patch.setattr(Stop, "wait", in_own_threads(self._wait, Stop.wait))
         patch.setattr(runner, "WatchdogLink", FakeLink)
         patch.setattr(Interruption, "listen", lambda *_, **__: current().check_alive())
         patch.setattr(Interruption, "defer_signals", lambda self: None)
@@ -237,8 +203,6 @@ class Environment:
 
 class _Dialer(SimDialer):
     def __init__(self, environment):
-        net = environment.net
-        super().__init__(net.clock, lambda: Seeded(net.chance.getrandbits(64), net.clock))
         self._environment = environment
 
     def serf(self, settings, limit_s):

@@ -2,9 +2,9 @@
 
 import signal
 from collections.abc import Iterator
-from time import monotonic
 
 from polity_cli.system import processes
+from polity_cli.system.clock import monotonic
 from polity_cli.system.systemd import State, is_down
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import engines

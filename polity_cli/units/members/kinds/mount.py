@@ -6,11 +6,10 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from time import monotonic
 
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
-from polity_cli.system.clock import boottime_s
+from polity_cli.system.clock import boottime_s, monotonic
 from polity_cli.system.systemd import ActiveState, State, UnitResult, is_down
 from polity_cli.system.unit_files import DROP_IN, command_line, read
 from polity_cli.units.definition import Definition

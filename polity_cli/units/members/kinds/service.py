@@ -4,11 +4,11 @@ import re
 import signal
 from collections.abc import Iterator, Mapping
 from functools import partial
-from time import monotonic
 
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput
 from polity_cli.system import processes, systemd
+from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.systemd import ActiveState, ServiceType, State, SubState, UnitResult, is_down
 from polity_cli.units.definition import Definition

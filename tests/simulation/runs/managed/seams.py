@@ -65,8 +65,6 @@ def _replace_outside_work(patch, environment, here):
     patch.setattr(login_sessions, "_remove_old_claims", lambda: None)
     patch.setattr(engines, "_modification_times", lambda: here().docker.traces)
     patch.setattr(stack_watch, "start_time", lambda pid: here().docker.start_time(pid))
-    for module in (engines, stack_watch):
-        patch.setattr(module, "time", SimpleNamespace(time=environment.net.clock))
 
 
 def _delay_after_threads(patch, here):
