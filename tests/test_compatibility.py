@@ -30,11 +30,11 @@ from polity_cli.failover.service import lock_failover
 from polity_cli.fencing import state_file
 from polity_cli.run import run_locks
 from polity_cli.units.supervisor import replacement
-from polity_cli.voter import leases
 from polity_cli.voter.ledger import SCHEMA_VERSION
 from polity_cli.watch.outbox import Outbox
 from polity_cli.wire import codec, electorate_codec
 from tests.docs import json_reference
+from tests.simulator.source import replace_source
 from tests.support.ledgers import open_ledger
 
 DATA = Path(__file__).parent / "data"
@@ -121,8 +121,9 @@ SERIAL = 9_000_000_123
 
 def test_a_ledger_opens_with_everything_in_it(path, monkeypatch):
     restore(path, 6)
-    monkeypatch.setattr(leases, "boot_id", lambda: "0a1b2c3d-0000-4000-8000-000000000006")
-    monkeypatch.setattr(leases, "boottime_s", lambda: 11.0)
+    replace_source(
+        monkeypatch, boot_id=lambda: "0a1b2c3d-0000-4000-8000-000000000006", boottime_s=lambda: 11.0
+    )
     before = schema(path)
     ledger = open_ledger(path)
     assert ledger.view("leader") == (ME._replace(serial=SERIAL), LEADER_RELEASED)

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from polity_cli.errors import SerfTimeout
-from polity_cli.system.clock import monotonic, sleep
+from polity_cli.system.clock import SYSTEM
 
 T = TypeVar("T")
 
@@ -23,13 +23,13 @@ def wait_for(
     Raises SerfTimeout after `timeout_s` seconds; the message includes `what` and the result of `seen`.
     Exceptions from `predicate` propagate.
     """
-    started = monotonic()
+    started = SYSTEM.monotonic()
     deadline = started + timeout_s
     while not (value := predicate()):
-        now = monotonic()
+        now = SYSTEM.monotonic()
         if now >= deadline:
             state = f"; {seen()}" if seen is not None else ""
             raise SerfTimeout(f"waited {timeout_s:g} s for {what}{state}")
         pause_s = min(_MAX_PAUSE_S, max(_MIN_PAUSE_S, (now - started) * _PAUSE_FRACTION))
-        sleep(min(pause_s, deadline - now))
+        SYSTEM.sleep(min(pause_s, deadline - now))
     return value

@@ -53,7 +53,6 @@ def reconcile(
     *,
     state_dir: str,
     wait: Callable[[float], bool],
-    now_s: Callable[[], float] = time,
     deadline: Deadline | None = None,
     may_shrink_to_one: bool = False,
 ) -> bool:
@@ -67,7 +66,7 @@ def reconcile(
         return deadline or Deadline(_TIMEOUT_S)
 
     def observe_now(electorate: Electorate) -> VoterFacts:
-        return observe(session, electorate, state_dir, now_s())._replace(may_shrink_to_one=may_shrink_to_one)
+        return observe(session, electorate, state_dir, time())._replace(may_shrink_to_one=may_shrink_to_one)
 
     electorate = session.electorate(deadline=next_deadline())
     is_changed = False

@@ -49,7 +49,7 @@ class SystemSource:
 
 
 SYSTEM = SystemSource()
-"""Use this directly only to compare with the time of a real file, or to wait for a real thread."""
+"""Use this directly only to compare with the time of a real file, or to wait for a real thread or process."""
 source = SYSTEM
 """The source behind the functions below. Tests and simulations replace it."""
 

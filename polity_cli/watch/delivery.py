@@ -7,7 +7,6 @@ the receiver asks for a pause. Each sink has its own worker thread, so that sink
 
 import math
 import threading
-from collections.abc import Callable
 from typing import NamedTuple
 
 from polity_cli.errors import PolityError
@@ -44,7 +43,6 @@ class DeliveryWorker(threading.Thread):
         stop: Stop,
         first_retry_s: float = FIRST_RETRY_S,
         longest_retry_s: float = LONGEST_RETRY_S,
-        now_s: Callable[[], float] = monotonic,
     ) -> None:
         super().__init__(name=f"delivery to {sink.name}", daemon=True)
         self.sink = sink
@@ -53,7 +51,6 @@ class DeliveryWorker(threading.Thread):
         self._stop_requested = stop
         self._first_retry_s = first_retry_s
         self._longest_retry_s = longest_retry_s
-        self._now_s = now_s
         self._retries: dict[str, _Retry] = {}
         self._paused_until_s = -math.inf
 
@@ -82,7 +79,7 @@ class DeliveryWorker(threading.Thread):
         """Wait for the next change that is due; return None once the worker has to stop."""
         with self._outbox.updated:
             while not self._stop_requested.is_set():
-                now_s = self._now_s()
+                now_s = monotonic()
                 due_s = math.inf
                 if now_s < self._paused_until_s:
                     self._outbox.updated.wait(self._paused_until_s - now_s)
@@ -121,8 +118,8 @@ class DeliveryWorker(threading.Thread):
         pause_s *= uniform(0.75, 1.0)
         if error.pause_s:
             pause_s = max(pause_s, min(error.pause_s, DAY_S))
-            self._paused_until_s = self._now_s() + pause_s
-        self._retries[change.role] = _Retry(failures, self._now_s() + pause_s)
+            self._paused_until_s = monotonic() + pause_s
+        self._retries[change.role] = _Retry(failures, monotonic() + pause_s)
         logger.warning(
             "%s not delivered yet%s: %s; trying again in %.3g s, later every %g s",
             name,

@@ -152,13 +152,11 @@ class WebhookSink:
         *,
         timeout_s: float,
         stop: Stop,
-        now_s: Callable[[], float] = time,
     ) -> None:
         self._requests = import_requests()
         self._url = url
         self._secret_file = secret_file
         self._timeout_s = timeout_s
-        self._now_s = now_s
         self._bounded = BoundedRequests(self._host(), timeout_s, stop)
 
     def deliver(self, change: RoleChange) -> None:
@@ -183,7 +181,7 @@ class WebhookSink:
         return answer
 
     def _post_signed(self, change: RoleChange, secret: bytes) -> _WebhookAnswer:
-        body, timestamp = json.dumps(change.data()).encode("ascii"), str(int(self._now_s()))
+        body, timestamp = json.dumps(change.data()).encode("ascii"), str(int(time()))
         try:
             # No connection pool: changes are so rare that an idle connection would time out in between.
             response = self._requests.post(
@@ -205,7 +203,7 @@ class WebhookSink:
             raise DeliveryFailed(f"{self._host()}: {_reason(error)}") from error
         with response:
             return _WebhookAnswer(
-                response.status_code, retry_after_s(response.headers.get("Retry-After", ""), self._now_s())
+                response.status_code, retry_after_s(response.headers.get("Retry-After", ""), time())
             )
 
     def _host(self) -> str:

@@ -27,6 +27,7 @@ from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.devcluster import DevCluster, wait_for
+from polity_cli.system import clock
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -94,6 +95,7 @@ def costs(roles, voters):
         assert all(outcome.verdict is Verdict.WON for _, outcome in elections)
         for ledger in cluster.ledgers():
             ledger.close()
+    clock.source = clock.SYSTEM  # real clusters follow the simulated one
     return {
         "an election, by voter": median(took_s for took_s, _ in elections) / (voters + 1),
         "a list, by role and voter": list_s / roles / voters,

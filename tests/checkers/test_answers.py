@@ -2,13 +2,16 @@
 
 import pytest
 
+from polity_cli.consensus.electorate import first_record
 from polity_cli.consensus.operation import Outcome, Verdict
+from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import VACANT, Tenure
 from tests.checkers.answers import JUDGED_ELSEWHERE, check_answer, fields_of
 from tests.checkers.operation import Violation
-from tests.simulator.cluster import founded
+from tests.simulator.cluster import voter_set
+from tests.simulator.electorates import POLITY
 
-RECORD = founded(3)[1]
+RECORD = first_record(POLITY, voter_set(1, 2, 3).voters, SimpleMajority)
 YES = frozenset(entry.voter for entry in RECORD.voters)
 GIVEN = VACANT.filled_by("n1", b"claim-e1", "7").transferred("n2", b"claim-t1")
 TRUE = Outcome(Verdict.TRANSFERRED, GIVEN, "n1", YES, frozenset(), 3, 3, 2)

@@ -15,6 +15,7 @@ from polity_cli.run.slots.runs import SlotOutcome
 from polity_cli.status.evaluation import VoterHealth
 from polity_cli.status.idle import IdleCause
 from polity_cli.status.status import StatusView
+from tests.simulator.source import replace_source
 from tests.status.facts import NOW, YESTERDAY, crashes, ended, evaluate, held, job, service
 from tests.status.statuses import STATUS
 from tests.support.commands import answer_of, environment, polity
@@ -100,7 +101,7 @@ def test_hostile_names_stay_text():
 def status(monkeypatch):
     """Runs the command on these views in turn. Its last read is interrupted if it watches."""
     monkeypatch.setattr(Interruption, "listen", lambda *_, **__: None)
-    monkeypatch.setattr(command, "sleep", lambda _: None)
+    replace_source(monkeypatch, sleep=lambda _: None)
 
     def run(views, *words):
         def read(_):

@@ -8,7 +8,7 @@ from math import inf
 
 import pytest
 
-from polity_cli.client import broadcast, queries
+from polity_cli.client import queries
 from polity_cli.client.broadcast import (
     Broadcaster,
     Replied,
@@ -33,6 +33,7 @@ from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, r
 from tests.simulator.cluster import ROUND_TRIP_S, Cluster, founded, node_names, unreliable
 from tests.simulator.electorates import POLITY, ROLE
 from tests.simulator.faults import Slow
+from tests.simulator.source import replace_source
 
 # The longest wait between two looks at the clock.
 SLACK_S = 0.25
@@ -456,7 +457,7 @@ def test_an_agent_that_fails_before_a_proposal_is_a_serf_error() -> None:
 def test_rounds_grow_with_the_clock_up_to_what_voters_accept(
     says_s: float, floor: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(broadcast, "time", lambda: says_s)
+    replace_source(monkeypatch, time=lambda: says_s)
     assert SystemRandomness().round_floor() == floor
 
 
@@ -465,7 +466,7 @@ def test_a_clock_in_the_next_century_does_not_block_a_role(monkeypatch):
     cluster, record = founded(5)
 
     def decide(purpose, says_s, *down):
-        monkeypatch.setattr(broadcast, "time", lambda: says_s)
+        replace_source(monkeypatch, time=lambda: says_s)
         cluster.down = set(down)
         runner = Broadcaster(cluster.network, rng=SystemRandomness())
         order = Order(purpose, ROLE, "n1", runner.rng.id())

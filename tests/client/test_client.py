@@ -12,12 +12,16 @@ from polity_cli.client.connect import Dialer, connect_to_serf
 from polity_cli.client.connections import HolderTerms
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
+from polity_cli.consensus.electorate import first_record
+from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.rollback import ROLLED_BACK
 from polity_cli.errors import BadInput, SerfTimeout, SerfUnreachable, TwoPolities
 from polity_cli.serf.client import SerfClient
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
-from tests.simulator.cluster import founded
+from tests.simulator.cluster import voter_set
+from tests.simulator.electorates import POLITY
+from tests.simulator.source import replace_source
 from tests.transport.agents import hanging_agent
 from tests.transport.fakes import READ
 
@@ -52,7 +56,6 @@ class Node(Dialer):
         self.settings = Settings("mock.invalid:1", None, str(folder), "polity", None)
         self.name, self.error, self.now_s = "n1", None, 0.0
         self.dialed, self.serfs = [], []
-        self.clock = lambda: self.now_s
         self._stack = stack
 
     def serf(self, settings, limit_s):
@@ -86,8 +89,10 @@ class Node(Dialer):
 @pytest.fixture
 def node(tmp_path, monkeypatch):
     with ExitStack() as stack:
-        monkeypatch.setattr(Client, "dialer", Node(tmp_path, stack))
-        yield Client.dialer
+        node = Node(tmp_path, stack)
+        monkeypatch.setattr(Client, "dialer", node)
+        replace_source(monkeypatch, monotonic=lambda: node.now_s)
+        yield node
 
 
 @pytest.fixture
@@ -98,7 +103,9 @@ def client(node):
 
 @pytest.fixture(scope="module")
 def holding():
-    return HolderTerms("n1", founded(3)[1], serf_limit_s=0.3)
+    return HolderTerms(
+        "n1", first_record(POLITY, voter_set(1, 2, 3).voters, SimpleMajority), serf_limit_s=0.3
+    )
 
 
 def use(client, **options):

@@ -10,6 +10,7 @@ import pytest
 from polity_cli.client import gate
 from polity_cli.client.gate import Caller, _Gate, admitted
 from polity_cli.config.paths import file_of
+from tests.simulator.source import replace_source
 
 
 class Node:
@@ -58,7 +59,7 @@ class Node:
     def admitted(self, caller, is_stopped=lambda: False, has_agent=False, **options):
         rng = SimpleNamespace(jitter=lambda: 0.0)
         stop = SimpleNamespace(is_set=is_stopped, wait=self.sleep)
-        voters = SimpleNamespace(backlog=None, rng=rng, stop=stop, clock=lambda: self.now_s)
+        voters = SimpleNamespace(backlog=None, rng=rng, stop=stop)
         session = SimpleNamespace(voters=voters, has_agent=has_agent, node="n1", file_of=self.file_of)
         with admitted(session, caller, 15, **options):
             yield voters.backlog
@@ -73,8 +74,7 @@ class Node:
 def node(tmp_path, monkeypatch):
     with ExitStack() as stack:
         node = Node(tmp_path, stack)
-        monkeypatch.setattr(gate, "monotonic", lambda: node.now_s)
-        monkeypatch.setattr(gate, "sleep", node.sleep)
+        replace_source(monkeypatch, monotonic=lambda: node.now_s, sleep=node.sleep)
         yield node
 
 
@@ -94,7 +94,7 @@ def test_commands_enter_one_by_one_in_the_order_of_their_ranks(tmp_path):
 
 def test_a_stalled_command_at_the_gate_is_replaced_by_exactly_one_waiter(tmp_path, monkeypatch):
     now_s = 0.0
-    monkeypatch.setattr(gate, "monotonic", lambda: now_s)
+    replace_source(monkeypatch, monotonic=lambda: now_s)
     stopped, *waiters = gates = [_Gate(str(tmp_path / "gate")) for _ in range(3)]
     assert stopped.enter()
     for rank_s, waiter in enumerate(waiters):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.client.connect import Dialer
+from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.heartbeats import HeartbeatSender
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Enrolled, first_record
@@ -35,7 +35,7 @@ class Link:
 class HolderState:
     def __init__(self):
         self.links, self.serials = [], {}
-        self.sender = HeartbeatSender(self._connect, Dialer().randomness(), self._learn)
+        self.sender = HeartbeatSender(self._connect, SystemRandomness(), self._learn)
         self.send()
 
     def _connect(self):

@@ -10,8 +10,10 @@ from polity_cli.config.settings import Settings
 from polity_cli.doctor import node
 from polity_cli.doctor.finding import FAIL, OK, WARN
 from polity_cli.serf.types import Done, Response
+from polity_cli.system.clock import sleep
 from polity_cli.voter.handler import answer
 from polity_cli.voter.ledger import Ledger, ledger_path
+from tests.simulator.source import replace_source
 
 
 class Serf:
@@ -45,19 +47,14 @@ class Records:
         self.delay_s = delay_s
 
     def next(self, timeout_s):
-        node.monotonic.now_s += self.delay_s if self.records else 0.0
+        sleep(self.delay_s if self.records else 0.0)
         return self.records.pop() if self.records else Done()
 
 
 @pytest.fixture
 def settings(tmp_path, monkeypatch):
-    class Clock:
-        now_s = 0.0
-
-        def __call__(self):
-            return self.now_s
-
-    monkeypatch.setattr(node, "monotonic", Clock())
+    slept_s = []
+    replace_source(monkeypatch, monotonic=lambda: sum(slept_s), sleep=slept_s.append)
     monkeypatch.setattr("polity_cli.client.local.token_of", lambda *_: "")
     return Settings("", None, str(tmp_path), "polity", None)
 

@@ -4,8 +4,8 @@ import logging
 
 import pytest
 
-from polity_cli.failover import schedule
 from tests.failover.managing import give
+from tests.simulator.source import replace_source
 
 
 @pytest.fixture
@@ -16,7 +16,7 @@ def with_job(simulated, monkeypatch, caplog):
     def make(fails_s=None, *, holder="n1", voters=3, nodes=3):
         cluster = simulated(voters, nodes)
         cluster.caplog = caplog
-        monkeypatch.setattr(schedule, "_jitter", lambda: cluster.chance.uniform(0.5, 1.5))
+        replace_source(monkeypatch, uniform=cluster.chance.uniform)
         if holder:
             give(cluster, holder)
         cluster.now_s = 0.0

@@ -12,6 +12,7 @@ from tests.failover.managing import give, manage
 from tests.simulator.cluster import node_names
 from tests.simulator.electorates import voter_id
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.source import replace_source
 
 TURN_S = stagger_s("n2", ("n2", "n3"), "job", 0)
 """How long n2 waits for n3 once n1 is gone."""
@@ -262,7 +263,7 @@ def test_a_previous_holder_lets_the_others_go_first_even_if_its_process_has_just
 
 def test_no_query_is_needed_once_the_local_voter_learns_of_a_new_holder(with_job, monkeypatch):
     cluster = with_job(0.0)
-    monkeypatch.setattr("polity_cli.failover.schedule._jitter", lambda: 1.5)  # the first query would be late
+    replace_source(monkeypatch, uniform=max)  # the first query would be late
     cluster.at(0.5, give, cluster, None, "n3")
     managed = manage(cluster, "run_once")
     assert (managed.actions, managed.queries, managed.ended_s < 1.0) == ([], 0, True)
@@ -291,7 +292,7 @@ def test_an_ineligible_node_checks_whether_a_role_is_still_vacant(with_job, meth
 def test_an_announcement_of_an_old_vacancy_does_not_replace_a_query(with_job, monkeypatch):
     """n1 gave the role up, n3 won it and failed. n2 was away, and hears only of the vacancy, and late."""
     cluster = with_job()
-    monkeypatch.setattr("polity_cli.failover.schedule._jitter", lambda: 1.5)
+    replace_source(monkeypatch, uniform=max)
     give(cluster, None, "n3", unseen_by=["n2"])
     cluster.kill("n3")
     cluster.at(0.5, cluster.send_query, "n2", cluster.news[1])

@@ -2,13 +2,13 @@
 
 import pytest
 
-from polity_cli.failover import schedule as module
 from polity_cli.failover.schedule import QuerySchedule
+from tests.simulator.source import replace_source
 
 
 @pytest.fixture(autouse=True)
 def no_jitter(monkeypatch):
-    monkeypatch.setattr(module, "_jitter", lambda: 1.0)
+    replace_source(monkeypatch, uniform=lambda low, high: (low + high) / 2)
 
 
 def next_query_s(schedule):

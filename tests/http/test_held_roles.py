@@ -3,9 +3,9 @@
 import pytest
 
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.http import held_roles
 from polity_cli.http.held_roles import HeldRolesFile
 from polity_cli.http.holding import holds, updated
+from tests.simulator.source import replace_source
 
 HELD = VACANT.filled_by("n1", b"claim--1")
 OTHER = VACANT.filled_by("n2", b"claim--2")
@@ -35,7 +35,7 @@ def test_after_a_restart_a_holder_in_a_new_term_waits_before_reporting_its_role(
 
 
 def test_after_a_reboot_a_holder_waits_before_reporting_its_role(path, monkeypatch):
-    monkeypatch.setattr(held_roles, "boot_id", lambda: "another")
+    replace_source(monkeypatch, boot_id=lambda: "another")
     assert not holds("n1", after_restart(path, HELD), 100.1)
 
 

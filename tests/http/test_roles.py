@@ -7,11 +7,11 @@ from types import SimpleNamespace
 import pytest
 
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.http import roles
 from polity_cli.http.holding import TenureReading
 from polity_cli.http.role_reader import ReadPriority
 from polity_cli.http.roles import RoleRoute
 from polity_cli.http.server import BadRequest
+from tests.simulator.source import replace_source
 
 HELD = VACANT.filled_by("n1", b"claim--1")
 RECALLED = HELD.emptied(b"claim--2")
@@ -37,7 +37,7 @@ class Reader(SimpleNamespace):
 @pytest.fixture
 def clock(monkeypatch):
     clock = SimpleNamespace(now_s=100.0)
-    monkeypatch.setattr(roles, "boottime_s", lambda: clock.now_s)
+    replace_source(monkeypatch, boottime_s=lambda: clock.now_s)
     return clock
 
 

@@ -16,6 +16,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.http import server
 from polity_cli.http.server import HttpResponse
 from tests.http.servers import ask, blocking_route, receive_all, running, send, serving
+from tests.simulator.source import replace_source
 
 NOT_HTTP = "invalid HTTP/1.1 request line\n"
 
@@ -191,7 +192,7 @@ def test_a_request_flood_is_limited_to_a_third_of_the_time(monkeypatch):
         return HttpResponse(200)
 
     times = {"thread_time": lambda: clock.worked_s, "monotonic": lambda: clock.worked_s + clock.slept_s}
-    monkeypatch.setattr(server, "time", SimpleNamespace(time=time.time, sleep=sleep, **times))
+    replace_source(monkeypatch, sleep=sleep, **times)
     with serving({"/": work}) as address:
         for _ in range(200):
             assert ask(address, request("GET /")) == (200, "")

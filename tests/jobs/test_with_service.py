@@ -15,6 +15,7 @@ from polity_cli.run.reasons import ending_of
 from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.work import Ended
 from polity_cli.wire.report import NodeReport, WorkReport
+from tests.simulator.source import replace_source
 
 DUMP = JobDefinition("dump", ("true",), Schedule("@daily", "UTC"), with_service="db")
 RUN = Job("dump", ("true",), Bounds(grace_s=0.2), wait=True)
@@ -84,7 +85,7 @@ def test_a_service_crash_reported_just_after_the_job_exits_still_counts(
     reports = [{"db1": NodeReport(work=(work,))} for work in (up, up, up._replace(**news))]
     monkeypatch.setattr(with_service, "read_reports", Mock(side_effect=reports))
     monkeypatch.setattr(with_service, "start_thread", Mock())
-    monkeypatch.setattr(with_service, "sleep", Mock())
+    replace_source(monkeypatch, sleep=Mock())
     monkeypatch.setattr(SupervisedCommand, "run", lambda *_: Ended(0))
     command.check_eligible(SESSION, RUN)
     held = Mock(job=RUN._replace(bounds=Bounds()), client=Mock(session=lambda: nullcontext(SESSION)))

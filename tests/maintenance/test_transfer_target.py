@@ -8,12 +8,12 @@ from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.rescue import rescue
-from polity_cli.maintenance import transfer_target
 from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_be_unqueued_standby, read_target
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import electorate_codec
 from tests.simulator.calls import alter
 from tests.simulator.cluster import voter_set
+from tests.simulator.source import replace_source
 
 
 @pytest.fixture
@@ -55,12 +55,12 @@ def test_a_queue_entry_for_the_role_counts_for_each_seat(cluster):
 
 
 def test_a_standby_that_is_just_starting_is_awaited(cluster, monkeypatch):
-    monkeypatch.setattr(transfer_target, "sleep", lambda _: enter(cluster, "n2"))
+    replace_source(monkeypatch, sleep=lambda _: enter(cluster, "n2"))
     assert standby(cluster, "n2") == "present"
 
 
 def test_a_queue_entry_counts_even_if_the_local_voter_missed_it(cluster, monkeypatch):
-    monkeypatch.setattr(transfer_target, "sleep", lambda _: pytest.fail("waited for a known standby"))
+    replace_source(monkeypatch, sleep=lambda _: pytest.fail("waited for a known standby"))
     with cluster.without("n1"):
         enter(cluster, "n2")
     assert standby(cluster, "n2") == "present"

@@ -11,6 +11,7 @@ from polity_cli.consensus.messages import Renew
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import Unfit
 from polity_cli.membership.dissolve import Inventory, leave
+from tests.simulator.source import replace_source
 from tests.support.ledgers import NODE, open_ledger
 
 POLITY = b"polity-1"
@@ -20,7 +21,7 @@ def test_a_node_leaves_only_when_all_leases_have_expired(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     uptime_s = 1000.0
-    monkeypatch.setattr("polity_cli.voter.leases.boottime_s", lambda: uptime_s)
+    replace_source(monkeypatch, boottime_s=lambda: uptime_s)
     ledger = open_ledger(tmp_path / "x.ledger")
     with ledger.transaction(ELECTORATE) as turn:
         turn.enter(VoterIdentity(turn.me.voter, POLITY, 1, b""))

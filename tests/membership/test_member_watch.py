@@ -5,10 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.membership import member_watch
 from polity_cli.membership.member_watch import MemberWatch
-from polity_cli.serf import member_snapshot
 from polity_cli.serf.member_snapshot import MemberSnapshot, SnapshotClient
+from tests.simulator.source import replace_source
 
 VERSIONS = {kind + limit: 1 for kind in ("Protocol", "Delegate") for limit in ("Min", "Max", "Cur")}
 VOTERS = SimpleNamespace(
@@ -43,8 +42,7 @@ class Serf(SnapshotClient):
 @pytest.fixture
 def serf(monkeypatch):
     serf = Serf()
-    monkeypatch.setattr(member_snapshot, "monotonic", lambda: serf.now_s)
-    monkeypatch.setattr(member_watch, "monotonic", lambda: serf.now_s)
+    replace_source(monkeypatch, monotonic=lambda: serf.now_s)
     return serf
 
 

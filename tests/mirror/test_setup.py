@@ -20,6 +20,7 @@ from polity_cli.units.storage.mirror import drbd, handler, identity, keeper, mar
 from polity_cli.units.storage.mirror.rules import DiskState, MirrorLink, ReplicaState
 from polity_cli.units.storage.mirror.storage import MirrorStorage
 from polity_cli.wire.report import WorkReport
+from tests.simulator.source import replace_source
 
 STATUS = """version: 8.4.11 (api:1/proto:86-101)
  0: cs:SyncSource ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----
@@ -187,7 +188,7 @@ def test_a_resync_that_never_starts_is_reported_as_frozen(texts, monkeypatch, tm
     monkeypatch.setattr(keeper.MirrorController, "update_mark", lambda *_, **__: None)
     storage = mirror()
     for now_s in range(after_s):
-        monkeypatch.setattr(keeper, "boottime_s", lambda now_s=now_s: now_s)
+        replace_source(monkeypatch, boottime_s=lambda now_s=now_s: now_s)
         condition = storage.check_holder(SimpleNamespace(client=None))
     assert condition.fields["mirror_state"] == state
     assert bool(condition.problems) == (state == "frozen")

@@ -19,14 +19,14 @@ from polity_cli.status.status import Status
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.questions import encode
+from tests.simulator.source import replace_source
 from tests.support.watching import receiver, until
 
 
 @pytest.fixture(autouse=True)
 def sessions(monkeypatch):
     """Serf is down, and time passes 200 times as fast."""
-    for module in (service, status_reader):
-        monkeypatch.setattr(module, "monotonic", lambda: 200 * time.monotonic())
+    replace_source(monkeypatch, monotonic=lambda: 200 * time.monotonic())
     monkeypatch.setattr(Client, "session", Mock(side_effect=SerfUnreachable("serf is away")))
     return Client.session
 

@@ -9,6 +9,8 @@ from polity_cli.notify.message import compose
 from polity_cli.notify.notifier import ROUND_S, Notifier
 from polity_cli.notify.snapshot import Moment, StatusSnapshot
 from polity_cli.status.work import Level, Problem, Work
+from polity_cli.system import clock
+from tests.simulator.source import source_with
 
 SETTINGS = NotifySettings()
 EPOCH = 1_800_000_000
@@ -31,6 +33,7 @@ class World:
 
     def __init__(self, seed=0, size=3):
         self.rng = Random(seed)
+        clock.source = source_with(uniform=self.rng.uniform)
         self.names = [f"n{number + 1}" for number in range(size)]
         self.now_s, self.questions, self.looks, self.tries = 0.0, 0, 0, 0
         self.snapshot = StatusSnapshot(Work(), voters=size)
@@ -56,7 +59,7 @@ class World:
 
     def start(self, *names):
         for name in names:
-            self.up[name] = Notifier(name, SETTINGS.warn_after_s, self.rng, f"boot {self._boots[name]}")
+            self.up[name] = Notifier(name, SETTINGS.warn_after_s, f"boot {self._boots[name]}")
             self.up[name].restore(Journal(incidents_in(self._disks.get(name))))
 
     def boot(self, *names):

@@ -35,6 +35,7 @@ from tests.simulation.monitors import ElectorateMonitor, RoleMonitor
 from tests.simulator.electorates import POLITY, ROLE, THREE, enter, founding_record, voter_id
 from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
 from tests.simulator.network import Seeded, SimNet
+from tests.simulator.source import replace_source
 
 Patch = pytest.MonkeyPatch
 
@@ -197,7 +198,7 @@ def a_voter_that_lost_its_ledger_has_its_old_id(patch: Patch) -> None:
 
 @bug(Directed(_a_node_loses_its_ledger))
 def a_voter_id_comes_from_the_name_of_its_node(patch: Patch) -> None:
-    patch.setattr("polity_cli.voter.schema.os.urandom", lambda size: b"node one"[:size])
+    replace_source(patch, random_bytes=lambda size: b"node one"[:size])
 
 
 def _read_fields(

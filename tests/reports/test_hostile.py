@@ -14,6 +14,7 @@ from polity_cli.status.status import StatusView
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.questions import decode, encode
 from polity_cli.wire.report import MOST_WORK, NodeReport, Origin, Phase, WorkReport
+from tests.simulator.source import replace_source
 from tests.status.facts import NOW, evaluate, held, job, service
 
 _WORDS = [
@@ -108,8 +109,8 @@ def test_late_reports_respect_the_timeout_and_are_not_mistaken_for_clock_skew(no
 
     session = SimpleNamespace(ask_agents=ask_agents, stop=SimpleNamespace(wait=wait))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(reports, "monotonic", lambda: now[0])
-        found = reports.read_reports(session, "012", deadline=Deadline(3, lambda: now[0]))
+        replace_source(patch, monotonic=lambda: now[0])
+        found = reports.read_reports(session, "012", deadline=Deadline(3))
     assert now[0] <= 3.001
     assert [*found] == [str(number) for number, (_, is_stale) in enumerate(nodes) if not is_stale]
     assert all(abs(it.clock_at - NOW - now[0]) < 0.01 for it in found.values())

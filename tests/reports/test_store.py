@@ -6,13 +6,13 @@ from contextlib import closing
 import pytest
 
 from polity_cli.config.settings import Settings
-from polity_cli.reports import store as report_store_module
 from polity_cli.reports.inspector import Inspector
 from polity_cli.reports.store import ReportStore
 from polity_cli.system.disks import HUNG_S
 from polity_cli.system.stop import Stop
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire.report import CLEAR, REPORT, STEADY_S, NodeReport, WorkReport
+from tests.simulator.source import replace_source
 
 WEB = WorkReport("web", "service", "run", command="1234", phase="standby")
 NIGHTLY = WorkReport("backup", "job", "run", line="0 3 * * *", zone="UTC")
@@ -21,8 +21,7 @@ NIGHTLY = WorkReport("backup", "job", "run", line="0 3 * * *", zone="UTC")
 @pytest.fixture
 def clock(monkeypatch):
     now = [1000.0]
-    for name in ("monotonic", "time"):
-        monkeypatch.setattr(report_store_module, name, lambda: now[0])
+    replace_source(monkeypatch, monotonic=lambda: now[0], time=lambda: now[0])
     return now
 
 

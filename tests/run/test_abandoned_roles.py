@@ -15,6 +15,7 @@ from polity_cli.run import run_locks
 from polity_cli.run.abandoned_roles import AbandonedRoles, clear, release_abandoned
 from polity_cli.system.clock import Deadline
 from tests.run.jobs import ELECTORATE, SETTINGS, held_role
+from tests.simulator.source import replace_source
 from tests.support.needs import demand
 
 
@@ -145,6 +146,6 @@ def test_an_agent_releases_dead_holds_immediately_and_commands_later_with_backof
             lock.write(role, 7)
     orphans, due = AbandonedRoles(SETTINGS._replace(state_dir=str(tmp_path)), "n1", 4.0), []
     for now_s in range(5):
-        monkeypatch.setattr("polity_cli.run.abandoned_roles.monotonic", lambda now_s=now_s: now_s)
+        replace_source(monkeypatch, monotonic=lambda now_s=now_s: now_s)
         due.append(orphans.due())
     assert due == [{"block"}, {"block"}, set(), {"block"}, {"command"}]

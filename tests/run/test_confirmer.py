@@ -18,6 +18,7 @@ from polity_cli.transport.direct import HEARTBEAT_S, NOTICE
 from polity_cli.wire import codec
 from tests.run.jobs import held_role
 from tests.simulator.dialer import GivenLedger, NoNews
+from tests.simulator.source import replace_source
 from tests.support.heartbeats import Agent, Machine
 from tests.support.ledgers import Child
 from tests.voter.voters import POLITY, accept
@@ -36,7 +37,7 @@ class World(Dialer, NoNews):
     def __init__(self, folder, monkeypatch, opened):
         self._machine = Machine(monkeypatch)
         self._start_s = self.clock()
-        monkeypatch.setattr(confirmer, "boottime_s", self.clock)
+        replace_source(monkeypatch, monotonic=self.clock)
         monkeypatch.setattr(confirmer, "Renewer", lambda held, *_, **__: Renewer(self, held))
         self.agents = {node: Agent(folder / node, opened) for node in NODES}
         voters = [Enrolled(agent.ledger.me().voter, node) for node, agent in self.agents.items()]

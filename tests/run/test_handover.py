@@ -12,6 +12,7 @@ from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.handover import Wait, has_other_local_run, wait_for_runs
 from polity_cli.system.clock import Deadline
+from tests.simulator.source import replace_source
 
 FIRST = VACANT.filled_by("n1", b"claim--1")
 MINE = FIRST.emptied(b"claim--2").filled_by("n2", b"claim--3")
@@ -135,8 +136,7 @@ def test_the_query_to_a_dead_node_does_not_lengthen_the_wait(monkeypatch, left_s
     def stay_silent(role, node, *, deadline):
         now_s[0] += deadline.left_s()
 
-    monkeypatch.setattr("polity_cli.system.clock.monotonic", lambda: now_s[0])
-    monkeypatch.setattr("polity_cli.run.handover.boottime_s", lambda: now_s[0])
+    replace_source(monkeypatch, monotonic=lambda: now_s[0], boottime_s=lambda: now_s[0])
     monkeypatch.setattr(quorum, "ended", stay_silent)
     assert wait(quorum).left_s == wait_s
     assert now_s[0] == left_s - wait_s

@@ -18,13 +18,13 @@ from polity_cli.errors import (
     SerfUnreachable,
     TwoPolities,
 )
-from polity_cli.run import waiter
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import lock_run
 from polity_cli.system.clock import Deadline
 from tests.simulator.faults import Slow
+from tests.simulator.source import replace_source
 
 JOB = Job("job", ("true",), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
 
@@ -32,7 +32,7 @@ JOB = Job("job", ("true",), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
 @pytest.fixture
 def cluster(simulated, monkeypatch):
     made = simulated(3, 4)
-    monkeypatch.setattr(waiter, "random", Random(1))
+    replace_source(monkeypatch, uniform=Random(1).uniform)
     return made
 
 

@@ -11,11 +11,11 @@ from polity_cli.client import connect
 from polity_cli.client.client import Client
 from polity_cli.config.settings import load
 from polity_cli.errors import SerfUnreachable
-from polity_cli.run import queue, waiter
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.reload import LastGoodSettings
+from tests.simulator.source import replace_source
 
 GOOD = "[roles.job]\npriority = 1\n"
 
@@ -39,8 +39,7 @@ def config(tmp_path):
 
 def test_a_standby_survives_a_configuration_typo_and_gets_the_role(simulated, monkeypatch, config):
     cluster = simulated(3, 4)
-    monkeypatch.setattr(waiter, "random", Random(1))
-    monkeypatch.setattr(queue, "time", cluster.clock)
+    replace_source(monkeypatch, uniform=Random(1).uniform, time=cluster.clock)
     n2, frontend = cluster.session("n2"), Listener()
     n2.elect("job")
     cluster.at(10, lambda: config.write_text(f"{GOOD}[role.web]\n"))

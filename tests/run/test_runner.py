@@ -26,6 +26,7 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
 from tests.run.jobs import make_runner, run
 from tests.run.process.watchdogs import shell, written
+from tests.simulator.source import replace_source
 
 BRIEF = Bounds(check_s=0.2, grace_s=3.0, kill_grace_s=0.5)
 """Limits for commands that soon lose their role. On a busy machine a command takes over a second to start."""
@@ -160,8 +161,7 @@ def test_a_stopped_watchdog_is_killed_a_moment_after_the_kill_grace(tmp_path: Pa
     os.kill(runner._watchdog.pid, signal.SIGSTOP)
     os.waitid(os.P_PID, runner._watchdog.pid, os.WSTOPPED | os.WNOWAIT)
     due_s = runner._held.confirmed_s + Bounds().longest_s + 0.251
-    monkeypatch.setattr("polity_cli.run.runner.boottime_s", lambda: due_s)
-    monkeypatch.setattr("polity_cli.run.renewals.boottime_s", lambda: due_s)
+    replace_source(monkeypatch, boottime_s=lambda: due_s)
     assert runner.wait().may_run_on
     runner._watchdog.close()
     wait_for(lambda: not is_running(pid), 20, "the command to end")

@@ -27,7 +27,7 @@ from polity_cli.errors import (
     PolityError,
     SlotTaken,
 )
-from polity_cli.run import queue, takeover, waiter
+from polity_cli.run import queue, takeover
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, Job
 from polity_cli.run.lifecycle import Run
@@ -37,6 +37,7 @@ from polity_cli.status.survey import StatusSurvey
 from polity_cli.system.clock import Deadline
 from tests.simulator.calls import Died, alter
 from tests.simulator.cluster import voter_set
+from tests.simulator.source import replace_source
 
 SERVICE = Job("job", ("true",), Bounds.of_lease(2), wait=True, wait_for_s=100, takes_over=True)
 NIGHTLY = Job("job", ("true",), slot="8", takes_over=True)
@@ -46,8 +47,7 @@ WAITER = Job("job", ("true",), wait=True, wait_for_s=100)
 @pytest.fixture
 def cluster(simulated, monkeypatch):
     made = simulated(3, 4)
-    monkeypatch.setattr(waiter, "random", Random(1))
-    monkeypatch.setattr(queue, "time", made.clock)
+    replace_source(monkeypatch, uniform=Random(1).uniform, time=made.clock)
     return made
 
 

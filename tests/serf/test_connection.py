@@ -23,7 +23,6 @@ from polity_cli.errors import (
     SerfTimeout,
     SerfUnreachable,
 )
-from polity_cli.serf import client as client_module
 from polity_cli.serf import connection
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.codec import encode
@@ -35,6 +34,7 @@ from polity_cli.serf.types import (
 )
 from tests.serf.noise import cut, values
 from tests.serf.servers import DONE, LIMIT_S, MEMBER, USER, Peer, agent, server
+from tests.simulator.source import replace_source
 
 
 @pytest.mark.parametrize(
@@ -200,11 +200,7 @@ def test_a_client_that_was_suspended_still_waits_for_the_handshake(monkeypatch):
         peer.answer(seq)
         peer.until_closed()
 
-    # A client in a background thread must not use up the two readings.
-    clocks = {threading.get_ident(): iter([0, 2 * LIMIT_S]).__next__}
-    monkeypatch.setattr(
-        client_module, "monotonic", lambda: clocks.get(threading.get_ident(), time.monotonic)()
-    )
+    replace_source(monkeypatch, monotonic=iter([0, 2 * LIMIT_S]).__next__)
     with server(script, handshakes=False) as addr:
         SerfClient.connect(addr, connect_timeout_s=LIMIT_S).close()
 

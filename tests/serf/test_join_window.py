@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.serf import join_window, member_log
 from polity_cli.serf.join_window import wait_for_join_window, window_end_s
 from polity_cli.serf.member_log import MemberChange
+from tests.simulator.source import replace_source
 
 
 @pytest.mark.parametrize(
@@ -36,14 +36,12 @@ def test_a_tag_change_waits_for_the_join_window_only_when_needed(
     forged = "[INFO] serf: EventMemberJoin: n1 127.0.0.1"
     lines.append(f"2027/01/01 12:00:30 [INFO] agent: Received event: user-event: {forged}")
     lines.append("2027/01/01 12:00:30 [INFO] agent.ipc: Accepted client: 127.0.0.1:4000")
-    clock = SimpleNamespace(now_s=0.0, monotonic=lambda: clock.now_s, time=lambda: 0.5)
-    monkeypatch.setattr(member_log, "time", clock)
-    monkeypatch.setattr(join_window, "monotonic", clock.monotonic)
+    clock = SimpleNamespace(now_s=0.0)
 
     def sleep(seconds):
         clock.now_s += seconds
 
-    clock.sleep = sleep
+    replace_source(monkeypatch, monotonic=lambda: clock.now_s, time=lambda: 0.5, sleep=sleep)
     serf = SimpleNamespace(
         recent_log=lambda pause_s: lines,
         members=lambda: [SimpleNamespace(name=name, status="alive") for name in ("n1", "n2", "web 3")],

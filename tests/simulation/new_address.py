@@ -19,7 +19,6 @@ import pytest
 from polity_cli.client.client import Client
 from polity_cli.client.lost_majority import explain_lost_majority
 from polity_cli.errors import NoQuorum
-from polity_cli.failover import election
 from polity_cli.membership.advice import advice_on_voters
 from polity_cli.membership.readiness import check_readiness
 from polity_cli.membership.voters import answering_voters
@@ -204,8 +203,6 @@ def simulate(seed):
     with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
         cluster = SessionCluster(len(NODES), patch, folder)
         cluster.enter(cluster.found(len(VOTERS), MAJORITY), "n4")
-        patch.setattr(election, "boottime_s", cluster.clock)
-        patch.setattr(greetings, "monotonic", cluster.clock)
         pods = _Pods(cluster, rng)
         patch.setattr(Client.dialer, "network", lambda _, serf, agent: _Port(pods, serf.node))
         patch.setattr(Client.dialer, "ask_agents", pods.ask_agents)

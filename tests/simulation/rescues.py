@@ -38,7 +38,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport import questions
 from polity_cli.transport.sightings import CONTACTS
 from polity_cli.transport.spares import cluster_label
-from polity_cli.voter import handler, leases
+from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire.affiliation import AFFILIATION, Affiliation
 from polity_cli.wire.rescue_notes import RESCUE
@@ -80,8 +80,6 @@ class _Group(SessionCluster):
             node: RescueFollower(self.client(node), node, partial(self.affiliation, node))
             for node in self.voters()
         }
-        for module in (leases, notes):
-            patch.setattr(module, "boottime_s", self.clock)
         patch.setattr(Client.dialer, "network", lambda _, serf, agent: ProcessPort(self, serf.node))
         patch.setattr(Client.dialer, "send_to_agents", self._send_directly)
         patch.setattr(Client.dialer, "ask_agents", self._ask_agents)

@@ -131,7 +131,6 @@ class _HoldersAgent:
 def _stop_only_serf(race, patch):
     """Restart n1's Serf twice during elections, and then stop it permanently."""
     cluster, rng = race.cluster, race.rng
-    patch.setattr(store, "monotonic", cluster.clock)
     agent = _HoldersAgent(cluster, is_old=rng.random() < 0.3)
     patch.setattr(Client.dialer, "ask_agents", agent.answer)
     gone = rng.choice(["failed", "left", None])
@@ -165,7 +164,6 @@ def simulate(seed):
     with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
         cluster = SessionCluster(5, patch, folder)
         cluster.found(5, MAJORITY)
-        patch.setattr(election, "boottime_s", cluster.clock)
         patch.setattr(Client.dialer, "network", lambda _, serf, agent: ProcessPort(cluster, serf.node))
         race = TakeOverRace(cluster, rng)
         race.run_together(("n1", 0, lambda session: session.elect(ROLE)))

@@ -112,7 +112,10 @@ class _SimNode:
 
 
 class SimNet:
-    """All nodes, the messages under way, and the time. `tick` counts the events so far."""
+    """All nodes, the messages under way, and the time. `tick` counts the events so far.
+
+    A new network calls `use_clock`, so create it in a test and not at import.
+    """
 
     def __init__(
         self,

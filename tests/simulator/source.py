@@ -18,7 +18,7 @@ _leftover_threads = set()
 
 @pytest.fixture(autouse=True)
 def real_source():
-    """Starts and ends each test with the real source, and records which threads are not its own."""
+    """Records which threads are not the test's own, and restores the real source before and after it."""
     global _leftover_threads
     _leftover_threads = set(threading.enumerate()) - {threading.current_thread()}
     clock.source = clock.SYSTEM

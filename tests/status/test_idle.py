@@ -4,9 +4,9 @@ import pytest
 
 from polity_cli.client.session import Session
 from polity_cli.doctor.holders import check_holders
-from polity_cli.status import idle
 from polity_cli.status.idle import IdleCause, IdleRoles
 from polity_cli.system.clock import Deadline
+from tests.simulator.source import replace_source
 
 
 @pytest.fixture
@@ -86,7 +86,7 @@ def test_the_end_of_the_earlier_command_ends_the_hand_over(cluster):
 
 def test_a_failover_in_progress_does_not_count_as_idle(cluster, monkeypatch):
     run(cluster)
-    monkeypatch.setattr(idle, "sleep", lambda _: cluster.session("n3").transfer("web", "n3", leased=True))
+    replace_source(monkeypatch, sleep=lambda _: cluster.session("n3").transfer("web", "n3", leased=True))
     assert after(cluster, 6) is None
 
 
@@ -103,7 +103,7 @@ def test_a_service_is_idle_once_a_command_with_keep_has_ended(cluster):
 def test_no_failover_is_expected_without_a_standby(cluster, monkeypatch):
     run(cluster)
     cluster.sleep(6)
-    monkeypatch.delattr(idle, "sleep")
+    replace_source(monkeypatch, sleep=lambda _: pytest.fail("waited for a failover"))
     session = cluster.session("n2")
     assert IdleRoles(cluster.clock).find(session, session.holders(), 5, unattended={"web"}) == {
         "web": IdleCause.LEASE_OVER

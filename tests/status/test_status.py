@@ -10,6 +10,7 @@ from polity_cli.consensus.places import Place
 from polity_cli.status import status
 from polity_cli.system.clock import Deadline
 from polity_cli.view import queues
+from tests.simulator.source import replace_source
 from tests.status.histories import History
 
 
@@ -64,7 +65,7 @@ def test_two_clusters_are_reported_even_without_a_quorum(cluster):
 
 @pytest.mark.parametrize(("takes_s", "pause_s"), [(0.001, 2), (0.01, 10), (0.1, 14), (0.5, 50)])
 def test_a_costly_read_is_cached_for_longer(cluster, monkeypatch, takes_s, pause_s):
-    monkeypatch.setattr(status, "thread_time", count(0, takes_s).__next__)
+    replace_source(monkeypatch, thread_time=count(0, takes_s).__next__)
     reader = status.Status(cluster.settings("n1"))
     reader.read()
     cluster.sleep(1000)

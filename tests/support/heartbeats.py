@@ -3,9 +3,9 @@
 from contextlib import closing
 
 from polity_cli.consensus import messages as m
-from polity_cli.voter import heartbeats, leases
 from polity_cli.voter.heartbeats import HeartbeatVoter
 from polity_cli.wire import codec
+from tests.simulator.source import replace_source
 from tests.support.ledgers import open_ledger
 from tests.voter.voters import ATTEMPT, POLITY
 
@@ -40,6 +40,4 @@ def verdicts(voter, *asked, epoch=1):
 class Machine:
     def __init__(self, monkeypatch):
         self.now_s, self.boot = 1000.0, "first"
-        for module in heartbeats, leases:
-            monkeypatch.setattr(module, "boottime_s", lambda: self.now_s)
-        monkeypatch.setattr(leases, "boot_id", lambda: self.boot)
+        replace_source(monkeypatch, boottime_s=lambda: self.now_s, boot_id=lambda: self.boot)

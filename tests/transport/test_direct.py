@@ -17,6 +17,7 @@ from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.direct import NOTICE, QUERY_AFTER_S, DirectNetwork, connect
 from polity_cli.transport.port import Node, Received
 from polity_cli.wire import codec
+from tests.simulator.source import replace_source
 from tests.transport.fakes import READ, Link, Serf, answer
 from tests.transport.serf_agent import Agent
 
@@ -45,7 +46,8 @@ def network(link, serf, clock, monkeypatch):
 
     readable = SimpleNamespace(register=select.poll().register, poll=poll)
     monkeypatch.setattr(direct, "select", SimpleNamespace(POLLIN=select.POLLIN, poll=lambda: readable))
-    return DirectNetwork(link, serf, clock=lambda: clock.now_s)
+    replace_source(monkeypatch, monotonic=lambda: clock.now_s)
+    return DirectNetwork(link, serf)
 
 
 def test_an_answer_from_the_agent_needs_no_serf_query(network, link, serf, clock):
@@ -301,6 +303,6 @@ def test_only_a_holder_treats_a_slow_agent_as_hung(network, serf, is_holder, que
 
 def test_a_request_that_is_sent_only_once_bypasses_a_hung_agent(network, serf, clock):
     network._wait_limit_s = direct.AGENT_WAIT_LIMIT_S
-    voters = Broadcaster(network, clock=lambda: clock.now_s)
+    voters = Broadcaster(network)
     list(voters.answers(READ, Deadline(5), lambda asks: asks >= 1))
     assert serf.asked == [(READ, False)]

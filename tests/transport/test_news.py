@@ -16,9 +16,9 @@ from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.devcluster import wait_for
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
-from polity_cli.transport import news as news_module
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.news import News, Subscribers, Subscription
+from tests.simulator.source import replace_source
 from tests.support.delays import ends_although_delayed
 from tests.transport.agents import FakeSerf, agents, hanging_agent
 
@@ -197,7 +197,7 @@ def test_without_an_agent_a_wait_times_out_and_reconnects_with_backoff(news, add
     subscription, started_s = subscribe(news, "job"), monotonic()
     assert (heard(news, subscription, 0.01), subscription.served) == (set(), set())
     for second in range(60):
-        monkeypatch.setattr(news_module, "monotonic", lambda second=second: started_s + second)
+        replace_source(monkeypatch, monotonic=lambda second=second: started_s + second)
         heard(news, subscription, 0)
     assert 5 <= address.tries <= 10
 

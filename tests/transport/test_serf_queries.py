@@ -15,6 +15,7 @@ from polity_cli.transport import serf_queries
 from polity_cli.transport.port import Received
 from polity_cli.transport.serf_queries import RELAY_FACTOR, SerfNetwork
 from polity_cli.wire import codec
+from tests.simulator.source import replace_source
 from tests.transport.serf_agent import ATTEMPT, POLITY, Agent, Asked
 
 STAND = m.Stand(
@@ -83,7 +84,7 @@ def test_a_repeated_stand_message_goes_to_all_nodes() -> None:
 def test_the_answer_time_is_the_median_of_the_latest_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     agent, network = network_of("n1", "n2", "n3")
     now_s = 100.0
-    monkeypatch.setattr("polity_cli.transport.serf_queries.monotonic", lambda: now_s)
+    replace_source(monkeypatch, monotonic=lambda: now_s)
 
     def answers(query: int, node: str, at_s: float) -> None:
         def wait_any(queries: list[Asked], timeout_s: float) -> Asked | None:

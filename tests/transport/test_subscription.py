@@ -7,8 +7,8 @@ import pytest
 from polity_cli.errors import SerfRequestError, SerfTimeout, SerfUnreachable
 from polity_cli.serf.types import QueryEvent
 from polity_cli.system.stop import Stop
-from polity_cli.transport import subscription
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, SafeDisconnect, subscribe
+from tests.simulator.source import replace_source
 
 
 class Agent:
@@ -60,7 +60,7 @@ def query(payload):
 @pytest.fixture
 def now(monkeypatch):
     time_s = [100.0]
-    monkeypatch.setattr(subscription, "monotonic", lambda: time_s[0])
+    replace_source(monkeypatch, monotonic=lambda: time_s[0])
     return time_s
 
 

@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 
 from polity_cli.errors import BadInput
-from polity_cli.system import interfaces
+from polity_cli.system import clock, interfaces
 from polity_cli.units.definition import Definition
-from polity_cli.units.members import address_keeper
 from polity_cli.units.members.address_keeper import AddressKeeper, lifetime_within
 from polity_cli.units.members.addresses import Address, NetworkInterfaces, NoInterface, addresses_of
 from polity_cli.units.setup import address_conflicts
 from tests.hosts.hosts import wait_for
 from tests.hosts.machine import obstacle
+from tests.simulator.source import source_with
 from tests.support.needs import demand
 
 NETWORK = """
@@ -74,10 +74,9 @@ def a_pulled_cable():
 
 def a_late_thread():
     keeper = AddressKeeper([Address(f"10.0.0.{number}/24") for number in range(100, 200)])
-    clock = address_keeper.boottime_s
     with keeper._changing:  # holds the thread up, but not the caller
         keeper.keep(600, may_add=True)
-        address_keeper.boottime_s = lambda: clock() + 500
+        clock.source = source_with(boottime_s=lambda: clock.SYSTEM.boottime_s() + 500)
     wait_for(lambda: keeper.is_kept, 30, "the thread")
     lifetimes = [
         int(rest.partition("sec")[0]) for rest in ip("-4 address show dynamic").split("valid_lft")[1:]

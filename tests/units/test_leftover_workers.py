@@ -6,6 +6,7 @@ from unittest import mock
 import pytest
 
 from polity_cli.units.members import login_sessions
+from tests.simulator.source import replace_source
 
 
 @pytest.mark.parametrize(
@@ -16,7 +17,7 @@ def test_an_active_unit_keeps_a_daemon_from_before_the_supervisor(
     monkeypatch, active_state, stopped_s, is_signalled
 ):
     session = SimpleNamespace(opened_us=1, control_group="/session")
-    monkeypatch.setattr(login_sessions, "monotonic", lambda: 100)
+    replace_source(monkeypatch, monotonic=lambda: 100)
     monkeypatch.setattr(login_sessions, "_sessions_of", lambda state: [session])
     monkeypatch.setattr(login_sessions, "_processes_in", lambda sessions: {42})
     state = {

@@ -18,6 +18,7 @@ from polity_cli.units.members.containers import Container, ContainerState, Conta
 from polity_cli.units.members.mounts import is_system_mount_point
 from polity_cli.units.members.restarts import Restarts
 from polity_cli.units.members.stop_commands import pending_commands_of
+from tests.simulator.source import replace_source
 
 
 def command(line, ending="(null) ; status=0/0", ignores="no"):
@@ -176,6 +177,6 @@ def test_a_container_that_the_unit_has_waited_for_may_end(monkeypatch, line, is_
 def test_a_restart_counts_for_ten_minutes_and_only_for_its_own_resource(monkeypatch, tmp_path):
     restarts = Restarts(str(tmp_path / "restarts"))
     for unit, now_s in (("db", 0), ("db", 2), ("web", 601)):
-        monkeypatch.setattr("polity_cli.units.members.restarts.boottime_s", lambda now_s=now_s: now_s)
+        replace_source(monkeypatch, boottime_s=lambda now_s=now_s: now_s)
         restarts.add(unit)
     assert restarts.counts() == {"db": 1, "web": 1}

@@ -4,11 +4,12 @@ from unittest.mock import Mock
 
 from polity_cli.units.definition import Definition
 from polity_cli.units.members import removal
+from tests.simulator.source import replace_source
 
 
 def test_a_long_stop_is_still_in_progress_between_two_resources(monkeypatch):
     clock = Mock(return_value=0.0)
-    monkeypatch.setattr(removal, "monotonic", clock)
+    replace_source(monkeypatch, monotonic=clock)
     monkeypatch.setattr(removal, "run_in_thread", Mock())
     monkeypatch.setattr(removal.Removal, "_remove_units", lambda *_: ["srv.mount is active"])
     members = Mock(definition=Definition("db", ("srv.mount", "db.service")))

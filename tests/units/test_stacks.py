@@ -22,6 +22,7 @@ from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.stacks import LABEL
 from polity_cli.units.members.stop_commands import pending_commands_of
 from polity_cli.wire.managed_services import Effect
+from tests.simulator.source import replace_source
 
 SHOP = "shop.service"
 ALONE = Definition("shop", (SHOP,))
@@ -240,7 +241,7 @@ def test_a_container_may_be_replaced_but_not_removed(docker, members, monkeypatc
     docker.containers.clear()
     docker.leave_trace()
     assert members.observe(SHOP, unit()).doubt
-    monkeypatch.setattr(stack_watch, "monotonic", lambda: monotonic() + 601)
+    replace_source(monkeypatch, monotonic=lambda: monotonic() + 601)
     assert "was removed" in members.observe(SHOP, unit()).lost
 
 

@@ -17,10 +17,10 @@ from polity_cli.errors import LedgerError
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
-from polity_cli.voter import leases
 from polity_cli.voter.heartbeats import STALL_S, HeartbeatVoter
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
+from tests.simulator.source import replace_source
 from tests.support.heartbeats import Agent, Machine, verdicts
 from tests.support.ledgers import NODE, ballot, footprint, open_ledger
 from tests.support.releases import BEFORE_STATUS, export
@@ -416,7 +416,7 @@ def test_an_agent_that_could_not_unregister_its_leases_no_longer_trusts_its_memo
     thread.join()
     hook.memory = voter.memory
     later_s = boottime_s() + 20  # the next agent may have kept beats until then
-    monkeypatch.setattr(leases, "boottime_s", lambda: later_s)
+    replace_source(monkeypatch, boottime_s=lambda: later_s)
     assert hook.lease("job").left_s == 10
 
 
@@ -450,7 +450,7 @@ def test_an_earlier_version_reports_the_expiry_bound_and_preserves_registered_he
         pytest.skip(f"this checkout lacks the commit {release}")
     began_s = boottime_s()
     with monkeypatch.context() as patch:
-        patch.setattr(leases, "boot_id", lambda: "an earlier boot")
+        replace_source(patch, boot_id=lambda: "an earlier boot")
         start_agent().keep(JOB)
     command = [sys.executable, "-c", _EARLIER, path, NODE]
     older_s, leased_s, source = json.loads(subprocess.check_output(command, cwd=tmp_path))

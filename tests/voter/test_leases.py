@@ -15,9 +15,10 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.places import Place, key_of
 from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
 from polity_cli.system import clock
-from polity_cli.voter import handler, leases
+from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.source import replace_source
 from tests.support.ledgers import open_ledger
 from tests.voter.voters import (
     ATTEMPT,
@@ -32,7 +33,7 @@ from tests.voter.voters import (
 def uptime(ledger, monkeypatch):
     """The seconds since the boot of the machine, which tests can change."""
     uptime_s = [1000.0]
-    monkeypatch.setattr("polity_cli.voter.leases.boottime_s", lambda: uptime_s[0])
+    replace_source(monkeypatch, boottime_s=lambda: uptime_s[0])
     if isinstance(ledger, MemoryLedger):
         ledger._clock = lambda: uptime_s[0]
     return uptime_s
@@ -119,7 +120,7 @@ def test_a_late_lease_from_another_cluster_is_ignored(ledger):
 
 
 def test_a_replaced_voter_knows_how_long_commands_may_still_run(tmp_path, monkeypatch):
-    monkeypatch.setattr("polity_cli.voter.leases.boottime_s", lambda: 1000.0)
+    replace_source(monkeypatch, boottime_s=lambda: 1000.0)
     ledger = open_ledger(tmp_path / "x.ledger")
     found(ledger)
     ask(ledger, renew("n1", 3, 41))
@@ -154,8 +155,7 @@ def test_a_replaced_voter_ignores_leases_of_released_roles(tmp_path):
 def test_a_lease_of_unknown_age_restarts(tmp_path, monkeypatch, reads):
     """Each read has the seconds since the boot, the boot ID, and the expected remaining seconds."""
     uptime_s, boot = [1000.0], ["here"]
-    monkeypatch.setattr(leases, "boottime_s", lambda: uptime_s[0])
-    monkeypatch.setattr(leases, "boot_id", lambda: boot[0])
+    replace_source(monkeypatch, boottime_s=lambda: uptime_s[0], boot_id=lambda: boot[0])
     ledger = open_ledger(tmp_path / "x.ledger")
     found(ledger)
     ask(ledger, renew("n1", 3, 41))
@@ -186,8 +186,7 @@ def machine(tmp_path, monkeypatch):
     """Its ledger has a lease of 41 s for `job`, and one of 50 s from a change of the voters."""
     with closing(open_ledger(tmp_path / "x.ledger")) as ledger:
         made = Machine(ledger)
-        monkeypatch.setattr(leases, "boottime_s", lambda: made.uptime_s)
-        monkeypatch.setattr(leases, "boot_id", made.boot_id)
+        replace_source(monkeypatch, boottime_s=lambda: made.uptime_s, boot_id=made.boot_id)
         found(ledger)
         ask(ledger, renew("n1", 3, 41))
         ask(ledger, renew("n1", 0, 50, ELECTORATE))

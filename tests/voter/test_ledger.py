@@ -26,6 +26,7 @@ from polity_cli.voter.backup import copy_ledger
 from polity_cli.voter.database import LedgerDb
 from polity_cli.wire import codec, electorate_codec
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.source import replace_source
 from tests.support import strategies as some
 from tests.support.ledgers import (
     NODE,
@@ -354,7 +355,7 @@ def test_serial_numbers_for_other_voters_are_ignored(path):
 def test_a_serial_number_older_than_the_kept_serial_numbers_does_not_indicate_a_rollback(path, monkeypatch):
     monkeypatch.setattr("polity_cli.voter.ledger._KEPT_SERIALS", 5)
     monkeypatch.setattr("polity_cli.voter.ledger._STEP_BYTES", 0)
-    monkeypatch.setattr("polity_cli.voter.ledger.os.urandom", lambda count: (63).to_bytes(1))
+    replace_source(monkeypatch, random_bytes=lambda count: (63).to_bytes(1))
     ledger = open_ledger(path)
     for number in range(1, 9):
         promise(ledger, "leader", number)

@@ -20,6 +20,7 @@ from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec, electorate_codec
 from tests.simulator.electorates import THREE, enter, founding_record
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.source import replace_source
 from tests.support import strategies as some
 from tests.support.ledgers import (
     ballot,
@@ -157,7 +158,7 @@ def test_the_first_failure_of_a_service_stays_until_the_service_has_recovered(tm
     found(ledger)
 
     def run(term, minute, reason):
-        monkeypatch.setattr("polity_cli.voter.registers.time", lambda: 60 * minute)
+        replace_source(monkeypatch, time=lambda: 60 * minute)
         accept(ledger, term, Tenure(term, "n1", b"%08d" % term))
         accept(ledger, term + 1, Tenure(term + 1, None, b"its end!"), reason)
         return [seen.term for seen in ledger.history("leader", term - 400, 100)]
@@ -174,7 +175,7 @@ def test_the_first_failure_of_a_service_stays_until_the_service_has_recovered(tm
 
 @pytest.mark.parametrize("says_s", [-62_135_596_800.0, 1e18])
 def test_an_absurd_wall_clock_does_not_prevent_history(tmp_path, monkeypatch, says_s):
-    monkeypatch.setattr("polity_cli.voter.registers.time", lambda: says_s)
+    replace_source(monkeypatch, time=lambda: says_s)
     ledger = open_ledger(tmp_path / "x.ledger")
     found(ledger)
     accept(ledger, 1, VACANT.filled_by("n1", b"claim--1"))

@@ -2,11 +2,15 @@
 
 import logging
 import threading
+from contextlib import contextmanager
 
 import pytest
 
+from polity_cli.client.client import Client
+from polity_cli.system.clock import SYSTEM
 from polity_cli.system.stop import Stop
 from polity_cli.watch.poller import ask_quorum
+from tests.simulator.source import replace_source
 
 
 @pytest.fixture(autouse=True)
@@ -15,8 +19,27 @@ def _log_info(caplog):
 
 
 @pytest.fixture
-def roles(simulated):
-    return Roles(simulated(3))
+def roles(simulated, monkeypatch):
+    """Watchers run real threads and commands, so a thread has the simulated time only during a session."""
+    real_wait, real_session, in_session = Stop.wait, Client.session, []
+    cluster = simulated(3)
+
+    @contextmanager
+    def session(*arguments, **options):
+        in_session.append(thread := threading.current_thread())
+        try:
+            with real_session(*arguments, **options) as opened:
+                yield opened
+        finally:
+            in_session.remove(thread)
+
+    def monotonic():
+        return cluster.now_s if threading.current_thread() in in_session else SYSTEM.monotonic()
+
+    monkeypatch.setattr(Client, "session", session)
+    monkeypatch.setattr(Stop, "wait", real_wait)
+    replace_source(monkeypatch, monotonic=monotonic, sleep=SYSTEM.sleep)
+    return Roles(cluster)
 
 
 class Roles:

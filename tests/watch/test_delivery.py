@@ -13,6 +13,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.watch.delivery import DeliveryWorker
 from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, SinkClosed
+from tests.simulator.source import replace_source
 from tests.support.watching import FakeSink, add, until
 
 
@@ -107,18 +108,12 @@ def test_a_sink_that_hangs_does_not_delay_other_sinks() -> None:
 
 
 def test_pauses_between_retries_double_up_to_a_limit(monkeypatch) -> None:
-    monkeypatch.setattr("random.uniform", max)
     now = [0.0]
+    replace_source(monkeypatch, monotonic=lambda: now[0], uniform=max)
     sink = FakeSink(fails=lambda role, term, attempt: True)
     outbox = Outbox(None, ("fake",))
     add(outbox, "backup", 1)
-    worker = DeliveryWorker(
-        sink,
-        outbox,
-        stop=Stop(),
-        longest_retry_s=300.0,
-        now_s=lambda: now[0],
-    )
+    worker = DeliveryWorker(sink, outbox, stop=Stop(), longest_retry_s=300.0)
     pauses = []
     for _ in range(12):
         change = worker._wait_for_change()
@@ -135,8 +130,9 @@ def test_pauses_between_retries_double_up_to_a_limit(monkeypatch) -> None:
     assert worker._retries == {}
 
 
-def test_a_pause_requested_by_the_receiver_applies_to_all_roles() -> None:
+def test_a_pause_requested_by_the_receiver_applies_to_all_roles(monkeypatch) -> None:
     now = [0.0]
+    replace_source(monkeypatch, monotonic=lambda: now[0])
 
     class Busy(FakeSink):
         def deliver(self, change: RoleChange) -> None:
@@ -145,7 +141,7 @@ def test_a_pause_requested_by_the_receiver_applies_to_all_roles() -> None:
     outbox = Outbox(None, ("fake",))
     add(outbox, "backup", 1)
     add(outbox, "primary", 1)
-    worker = DeliveryWorker(Busy(), outbox, stop=Stop(), now_s=lambda: now[0])
+    worker = DeliveryWorker(Busy(), outbox, stop=Stop())
     first = worker._wait_for_change()
     assert first is not None
     worker._deliver(first)

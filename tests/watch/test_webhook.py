@@ -24,6 +24,7 @@ from polity_cli.watch.delivery import DeliveryWorker
 from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped
 from polity_cli.watch.webhook import WebhookSink, idempotency_key, read_secrets, retry_after_s
+from tests.simulator.source import replace_source
 from tests.support.shapes import mismatches
 from tests.support.watching import POLITY, Receiver, Request, add, change, receiver, secret_file, until
 
@@ -90,10 +91,11 @@ def test_without_the_library_the_error_names_it(monkeypatch: pytest.MonkeyPatch)
         WebhookSink("http://localhost", "secret", timeout_s=1, stop=Stop())
 
 
-def test_each_try_has_the_same_body_and_key_and_a_new_time_stamp(tmp_path: Path) -> None:
+def test_each_try_has_the_same_body_and_key_and_a_new_time_stamp(tmp_path: Path, monkeypatch) -> None:
     now = [1_789_000_000.9]
+    replace_source(monkeypatch, time=lambda: now[0])
     with receiver() as server:
-        sink = WebhookSink(server.url, secret_file(tmp_path), timeout_s=5, stop=Stop(), now_s=lambda: now[0])
+        sink = WebhookSink(server.url, secret_file(tmp_path), timeout_s=5, stop=Stop())
         sink.deliver(change())
         now[0] += 100
         sink.deliver(change())

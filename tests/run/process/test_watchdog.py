@@ -21,6 +21,7 @@ from polity_cli.run.process.watchdog import _wait_for
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
 from tests.run.process.watchdogs import TIMEOUT_S, Runner, Start, shell, wait_until_gone, written
+from tests.simulator.source import replace_source
 from tests.support.privileges import AS_NOBODY
 
 
@@ -138,7 +139,7 @@ def test_each_signal_is_sent_on_time(monkeypatch, order, wakes_s, expected) -> N
         kill=lambda _: sent.setdefault("KILL", now_s),
     )
     monkeypatch.setenv("POLITY_TERM", "")  # the watchdog sets it
-    monkeypatch.setattr(watchdog, "boottime_s", lambda: now_s)
+    replace_source(monkeypatch, boottime_s=lambda: now_s)
     monkeypatch.setattr(watchdog, "_wait_for", wait)
     monkeypatch.setattr(watchdog, "launch", lambda *_: command)
     for name in ("continue_if_stopped", "pass_terminal"):

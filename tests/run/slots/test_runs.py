@@ -20,6 +20,7 @@ from polity_cli.run.slots.runs import (
 from polity_cli.run.slots.slot_user import noted, split_note, user_of
 from polity_cli.system.clock import Deadline
 from tests.run.slots.logs import log
+from tests.simulator.source import replace_source
 
 
 @pytest.mark.parametrize(
@@ -85,7 +86,7 @@ def test_a_slot_is_due_some_minutes_after_its_time(
     monkeypatch: pytest.MonkeyPatch, now: str, due: list[str]
 ) -> None:
     at = datetime.fromisoformat(f"2026-11-24T03:{now}+00:00")
-    monkeypatch.setattr(slots, "time", at.timestamp)
+    replace_source(monkeypatch, time=at.timestamp)
     monkeypatch.setattr(slots, "latest_slots", lambda line, count, now: _slots_before(line, at, count))
     assert slots.due_slots("0 3 * * *", 1) == due
 

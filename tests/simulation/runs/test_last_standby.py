@@ -20,6 +20,7 @@ from tests.simulation.runs.maintenance import simulate
 from tests.simulation.runs.maintenance_bugs import drain_of
 from tests.simulation.runs.maintenance_plan import SERVICE, Order, Script, Verb, script_of, service
 from tests.simulation.runs.plan import Incident, Kind, Stall
+from tests.simulator.source import replace_source
 
 pytestmark = pytest.mark.slow
 
@@ -100,7 +101,7 @@ def test_a_renewal_that_one_voter_has_missed_does_not_prove_that_the_holder_is_a
     place = Place("n1", 0, 7, 0)
     view = View(members={"n1": "alive"}, queues={"web": [place]})
     monkeypatch.setattr(confirmation, "ask_to_renew", lambda *_: None)
-    monkeypatch.setattr(confirmation, "monotonic", lambda: 0.0)
+    replace_source(monkeypatch, monotonic=lambda: 0.0)
     watch = confirmation.StandbyConfirmation("web")
 
     def is_ready(**left_s: int) -> bool:

@@ -9,6 +9,7 @@ from polity_cli.consensus.tenure import VACANT
 from polity_cli.transport.exchange import answering
 from polity_cli.transport.exchange.answering import VoterThread
 from polity_cli.wire import codec
+from tests.simulator.source import replace_source
 from tests.transport.exchange.messages import READ
 
 NEWS = codec.encode(m.Announce(b"polity-1", 1, "job", ZERO, VACANT))
@@ -83,11 +84,11 @@ def test_after_a_long_wait_queries_are_dropped_but_votes_are_not(monkeypatch):
     async def check():
         voter = Voter()
         thread = VoterThread("voter", lambda: voter, per_commit=10, most_queued=10)
-        monkeypatch.setattr(answering, "monotonic", lambda: 0.0)
+        replace_source(monkeypatch, monotonic=lambda: 0.0)
         ask(thread, b"first")
         await asyncio.to_thread(voter.started.wait, 20)
         answers = [ask(thread, READ), ask(thread, b"vote")]
-        monkeypatch.setattr(answering, "monotonic", lambda: 6.0)
+        replace_source(monkeypatch, monotonic=lambda: 6.0)
         answers.append(ask(thread, READ))
         voter.disk.set()
         assert await asyncio.gather(*answers) == [b"", b"vote", READ]

@@ -7,6 +7,7 @@ import pytest
 
 from polity_cli.system.stop import Stop
 from polity_cli.transport.exchange import keyring
+from tests.simulator.source import replace_source
 
 REMOVAL = "serf: Received remove-key query"
 
@@ -76,8 +77,7 @@ def burst(serf):
 def watch(monkeypatch, actions, *, votes):
     """Return the agent, and the times at which the token was replaced."""
     serf, times_s = Serf(actions), []
-    monkeypatch.setattr(keyring, "monotonic", lambda: serf.now_s)
-    monkeypatch.setattr(keyring, "random", SimpleNamespace(uniform=max))
+    replace_source(monkeypatch, monotonic=lambda: serf.now_s, uniform=max)
     keyring.KeyWatch(lambda: serf, lambda _: times_s.append(serf.now_s), lambda: votes).run(serf.stop)
     return serf, times_s
 

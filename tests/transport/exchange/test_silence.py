@@ -15,6 +15,7 @@ from polity_cli.transport.exchange import path, silence
 from polity_cli.transport.exchange.path import Path, TcpInfo
 from polity_cli.transport.exchange.silence import ReplyTimer
 from polity_cli.wire import codec
+from tests.simulator.source import replace_source
 from tests.transport.agents import FakeSerf, Voter, agents
 from tests.transport.fakes import READ, Link, Serf, answer
 from tests.transport.serf_agent import Agent
@@ -23,8 +24,7 @@ from tests.transport.serf_agent import Agent
 @pytest.fixture
 def clock(monkeypatch):
     clock = SimpleNamespace(now_s=1000.0)
-    for module in (silence, path):
-        monkeypatch.setattr(module, "monotonic", lambda: clock.now_s)
+    replace_source(monkeypatch, monotonic=lambda: clock.now_s)
     return clock
 
 
@@ -128,7 +128,7 @@ def test_a_serf_query_is_sent_when_the_answers_are_overdue(fast, tmp_path, monke
 )
 def test_an_unresponsive_agent_is_awaited_once_however_often_a_message_is_repeated(clock, message, after_s):
     serf = Serf("n1", "n2", "n3")
-    network = DirectNetwork(Link(), serf, clock=lambda: clock.now_s)
+    network = DirectNetwork(Link(), serf)
     for again in (False, True):
         network.ask(message, again=again)
         network.listen(0)
