@@ -25,19 +25,20 @@ class FitnessCheck:
         self._output = b""
         self._is_killed = False
         try:
-            self._process = subprocess.Popen(
-                policy.only_if,
-                env={**os.environ, "POLITY_ROLE": policy.role, "POLITY_NODE": node},
-                stdin=subprocess.DEVNULL,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.STDOUT,
-                start_new_session=True,
-                preexec_fn=precedence.before_exec(),
+            self._process = process_exit.start_child(
+                lambda: subprocess.Popen(
+                    policy.only_if,
+                    env={**os.environ, "POLITY_ROLE": policy.role, "POLITY_NODE": node},
+                    stdin=subprocess.DEVNULL,
+                    stdout=subprocess.PIPE,
+                    stderr=subprocess.STDOUT,
+                    start_new_session=True,
+                    preexec_fn=precedence.before_exec(),
+                )
             )
         except OSError as error:
             self._error = f"only_if cannot be started: {error.strerror}"
         else:
-            process_exit.add_child(self._process)
             assert self._process.stdout is not None
             os.set_blocking(self._process.stdout.fileno(), False)
 

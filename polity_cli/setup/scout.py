@@ -122,10 +122,17 @@ def _temporary_agent(name: str, bind: GossipAddress, key: str) -> Iterator[SerfC
         "-config-file=/dev/stdin",
         "-log-level=err",
     ]
-    with subprocess.Popen(
-        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace"
-    ) as agent:
-        process_exit.add_child(agent)  # timeout(1) creates a process group
+    agent = process_exit.start_child(
+        lambda: subprocess.Popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            errors="replace",
+            process_group=0,
+        )
+    )
+    with agent:
         assert agent.stdin is not None
         assert agent.stdout is not None
         try:

@@ -4,10 +4,18 @@ After Ctrl-C, bash stops a script only if the current command has died from SIGI
 with status 130, bash assumes that it has handled the key, and continues with the next step.
 """
 
+import errno
 import os
 import signal
+from collections.abc import Callable
 from contextlib import suppress
-from typing import NoReturn, Protocol
+from typing import NoReturn, Protocol, TypeVar
+
+from polity_cli.system.clock import SYSTEM
+from polity_cli.system.threads import run_in_thread
+
+_LONGEST_START_S = 2.0
+"""How long the exit waits for a child that is starting. Its program may be on a disk that hangs."""
 
 
 class GroupLeader(Protocol):
@@ -15,6 +23,9 @@ class GroupLeader(Protocol):
 
     pid: int
     returncode: int | None
+
+
+_Child = TypeVar("_Child", bound=GroupLeader)
 
 
 def foreground_group() -> int | None:
@@ -44,6 +55,8 @@ class ProcessExit:
         self._has_forwarded_sigint = False
         self._group_signal = 0
         self._children: set[GroupLeader] = set()
+        self._starting: set[object] = set()
+        self._is_exiting = False
 
     def note_start(self) -> None:
         """Record whether this process is the foreground job.
@@ -68,10 +81,29 @@ class ProcessExit:
             self._group_signal = number
             self.note_signal(number)
 
-    def add_child(self, child: GroupLeader) -> None:
-        """Kill the child's process group at the exit, unless the child has been reaped by then."""
-        self._children -= {known for known in self._children.copy() if known.returncode is not None}
-        self._children.add(child)
+    def start_child(self, start: Callable[[], _Child]) -> _Child:
+        """Start a child, and kill its process group at the exit unless it has been reaped by then.
+
+        `start` runs in another thread. In the main thread, a signal handler could end the command after the
+        child has started but before its process ID is known.
+        """
+        try:
+            started = run_in_thread("child start", lambda: self._start_and_record(start))
+        except RuntimeError as error:  # threads count against the same limit as processes
+            raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN)) from error
+        return started.result()
+
+    def _start_and_record(self, start: Callable[[], _Child]) -> _Child:
+        self._starting.add(start)
+        try:
+            if self._is_exiting:
+                raise OSError(errno.ECANCELED, os.strerror(errno.ECANCELED))
+            child = start()
+            self._children -= {known for known in self._children.copy() if known.returncode is not None}
+            self._children.add(child)
+            return child
+        finally:
+            self._starting.discard(start)
 
     def exit(self, code: int) -> NoReturn:
         """Exit with `code`, or die from SIGINT after Ctrl-C. This skips the interpreter's cleanup."""
@@ -92,6 +124,10 @@ class ProcessExit:
         os._exit(128 + number)  # the first process of a container cannot kill itself
 
     def _kill_children(self) -> None:
+        self._is_exiting = True
+        until_s = SYSTEM.monotonic() + _LONGEST_START_S
+        while self._starting and SYSTEM.monotonic() < until_s:
+            SYSTEM.sleep(0.001)
         for child in self._children.copy():
             if child.returncode is None:
                 with suppress(ProcessLookupError, PermissionError):

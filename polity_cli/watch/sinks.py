@@ -168,21 +168,22 @@ class CommandSink:
         # Stdout belongs to the watcher's own lines. Without stderr, descriptor 2 may be any file.
         output = subprocess.DEVNULL if sys.stderr is None else 2
         try:
-            process = subprocess.Popen(
-                ["/bin/sh", "-c", self._command],
-                env={**os.environ, **variables},
-                stdin=stdin,
-                stdout=output,
-                stderr=output,
-                pass_fds=fds,
-                process_group=0,
-                preexec_fn=precedence.before_exec(),
+            process = process_exit.start_child(
+                lambda: subprocess.Popen(
+                    ["/bin/sh", "-c", self._command],
+                    env={**os.environ, **variables},
+                    stdin=stdin,
+                    stdout=output,
+                    stderr=output,
+                    pass_fds=fds,
+                    process_group=0,
+                    preexec_fn=precedence.before_exec(),
+                )
             )
         except OSError as error:
             raise DeliveryFailed(f"cannot start the command: {error.strerror}") from error
         except ValueError as error:  # a node name contains a character that is invalid in an environment
             raise DeliveryFailed(f"cannot start the command: {error}") from error
-        process_exit.add_child(process)
         code = self._wait(process)
         if code is None:
             self._terminate(process)
