@@ -16,17 +16,17 @@ import click
 
 from polity_cli.cli.common.options import EXIT_CODES
 from polity_cli.cli.group import SECTIONS, cli
+from tests.support.pages import blocks
 
 _HEAD = """\
 # Command reference
 
-This page describes every command and option. The [glossary](glossary.md) defines terms such as role, holder,
-term and quorum. To print the version, run `polity --version`. Where a command links to a guide, read that
-guide or the command's `--help` before you use it, because this page does not repeat their explanations.
+The [glossary](glossary.md) defines the terms. To print the version, run `polity --version`. Where a command
+links to a guide, read that guide or the command's `--help` before you use it, because this page does not
+repeat the guide's explanations and examples.
 
 For SECONDS and DURATION, use a number of seconds or a value with a unit, for example `30s`, `5m` or `2h`.
-Options without a default are off unless you specify them. An option that several commands share is described
-once, and the others link to it.
+Options without a default are off unless you specify them.
 
 All commands use the same [exit codes](json.md#exit-codes). This page mentions a code only where it has a more
 specific meaning; a command's `--help` lists all of its codes.
@@ -56,6 +56,8 @@ _PAGES = {
     "service add": "../guides/services.md",
     "service accept-loss": "../guides/recipes/mirror.md#accept-a-loss",
     "service unblock": "../operations/troubleshooting.md#blocked",
+    "service test-fence": "../guides/disk-fence.md#enabling-and-testing-the-fence",
+    "serf-config": "samples.md#serf-hook",
     "clear": "../operations/troubleshooting.md#unfit",
     "status": "../operations/status.md",
     "forget": "../operations/maintenance.md#retiring-a-role",
@@ -70,7 +72,7 @@ _PAGES = {
     "voters replace": "../operations/nodes.md#changing-the-voters",
     "voters rescue": "../operations/nodes.md#when-a-majority-is-lost",
     "voters rule": "../operations/nodes.md#changing-the-voters",
-    "voters sync": "cluster.md#automatic-changes",
+    "voters sync": "../operations/nodes.md#changing-the-voters",
     "metrics": "../operations/http.md#metrics",
     "guard": "../guides/fencing.md",
     "dissolve": "../operations/nodes.md#two-clusters-were-joined",
@@ -87,6 +89,8 @@ _PAGES = {
 }
 # The manual covers the whole help text of these commands, so the page has only its first paragraph.
 _SUMMARY_ONLY = {
+    "agent",
+    "elect",
     "export",
     "guard",
     "init",
@@ -95,25 +99,33 @@ _SUMMARY_ONLY = {
     "leave",
     "pause",
     "pin",
+    "rebalance",
     "run",
     "service accept-loss",
     "service add",
     "status",
+    "undrain",
     "upgrade",
     "voters rescue",
+    "voters sync",
     "watch",
 }
 # The opening words of single paragraphs that the manual covers.
 _COVERED = {
-    "agent": ("To add leader election", "Up to five such nodes"),
-    "transfer": ("ROLE is never vacant",),
-    "elect": ("A holder keeps ROLE", "The old holder may"),
+    "transfer": ("ROLE is never vacant", "For a service or"),
+    "service reload": ("If you omit ROLE",),
     "job remove": ("If all other nodes confirm",),
     "service remove": ("If all other nodes confirm",),
     "drain": ("Use this before", "If a service fails to start"),
-    "rebalance": ("Services that are pinned",),
-    "found": ("With three or more voters",),
+    "found": ("With three or more voters", "By default a quorum"),
     "dissolve": ("Use this if two", "With --yes, it saves"),
+    "service unblock": ("A service is blocked",),
+    "service test-fence": ("For --fence disk",),
+    "slots": ("The list is read",),
+    "serf-config": ("The output sets",),
+    "clear": ("A node on which",),
+    "voters": ("Voters are the nodes",),
+    "succeed": ("`polity agent` does this",),
     "unpin": ("Running units are left alone",),
 }
 # Meanings that only reword the general meaning of their exit code.
@@ -121,6 +133,7 @@ _REWORDED = {
     "outcome unknown: run the command again",
     "outcome unknown: the quorum was lost during the command",
     "CMD cannot be started: not enough memory or processes",
+    "CMD cannot be started: not executable",
     "CMD cannot be started: not found",
 }
 
@@ -194,7 +207,7 @@ def _description(words: str, command: click.Command, described_at: dict[Row, str
     if name in _PAGES:
         yield f"See [the guide]({_PAGES[name]})."
     example = command.example.strip()
-    if example != words:
+    if example != words and not _guide_shows(name):
         yield f"```sh\n{example}\n```"
     rows = _rows(command)
     if own := [row for row in rows if row not in described_at]:
@@ -208,6 +221,15 @@ def _description(words: str, command: click.Command, described_at: dict[Row, str
         yield "\n".join(
             fill(f"- Exit code {code}: {_marked(command.meanings[code])}.", "  ") for code in codes
         )
+
+
+def _guide_shows(name: str) -> bool:
+    """Return whether the command's guide has an example of it in a code block."""
+    if name not in _PAGES:
+        return False
+    page = _PAGES[name].partition(".md")[0]
+    examples = [*blocks(f"reference/{page}", "console"), *blocks(f"reference/{page}", "sh")]
+    return any(f"polity {name}" in example for example in examples)
 
 
 def _links(rows: list[Row], described_at: dict[Row, str]) -> list[str]:
