@@ -120,6 +120,13 @@ def test_the_holder_has_no_clock_and_no_input_or_output():
     assert modules - PURE - records == {"logging"}, "only for the numbers of its levels"
 
 
+def test_the_routing_rules_have_no_clock_and_no_input_or_output():
+    modules = set(imports(ast.parse((PACKAGE / "transport" / "exchange" / "routing.py").read_text())))
+    others = {it for it in modules - PURE if not it.startswith(("polity_cli.consensus.", "polity_cli.wire."))}
+    names = {"direct", "questions", "exchange.answering", "exchange.link", "exchange.silence"}
+    assert others <= {f"polity_cli.transport.{name}" for name in names}, "only for types and message kinds"
+
+
 def test_the_rules_of_a_supervisor_have_no_clock_and_no_input_or_output():
     units = PACKAGE / "units"
     of_members = [units / "members" / f"{name}.py" for name in ("starts", "unit_verdicts", "snapshot")]

@@ -12,7 +12,7 @@ Messages may get lost here, as in Serf: they are dropped if a connection fails o
 process that sent a message then sends it through Serf as well (see `../direct.py`).
 
 An *announcement* tells all nodes about a decision. A *notice* tells a waiting local process which answers are
-overdue (`silence.py`).
+overdue (`silence.py`). `routing.py` decides where each request goes.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from typing import Any, Protocol, TypeVar
 
 import msgpack
 
-from polity_cli.consensus.messages import AskEnd, Beat, Fetch, Stand
+from polity_cli.consensus.messages import Beat
 from polity_cli.errors import SerfError, Unfit
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import Deadline, monotonic
@@ -39,7 +39,7 @@ from polity_cli.transport.announcements import decode_announcement, is_epoch_not
 from polity_cli.transport.direct import ABSENT, NOTICE, is_served
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.announcements import DELIVERED, FEW_NON_VOTERS, RELAY, AnnouncementRouter
-from polity_cli.transport.exchange.answering import BatchVoter, VoterThread, is_read_request
+from polity_cli.transport.exchange.answering import BatchVoter, VoterThread
 from polity_cli.transport.exchange.connection import MessageStream
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.exchange.dispatcher import TopicDispatcher
@@ -49,6 +49,7 @@ from polity_cli.transport.exchange.listener import listen_locally, listen_shared
 from polity_cli.transport.exchange.local_port import LocalPort
 from polity_cli.transport.exchange.peer_port import PeerPort
 from polity_cli.transport.exchange.reachability import Reachability, probe_node
+from polity_cli.transport.exchange.routing import RequestRouter
 from polity_cli.transport.exchange.silence import Notices, ReplyTimer, WaitingProcess
 from polity_cli.transport.exchange.tls import SECRET_BYTES, client_context
 from polity_cli.transport.lending import OPEN_RUN_FILE, SAVE_END
@@ -62,12 +63,6 @@ from polity_cli.wire.report import TELL
 T = TypeVar("T")
 _ReportHandler = Callable[[Body, Callable[[Body], object]], None]
 """Takes a status report from a local process, and a function that sends the reply."""
-_Forward = Callable[[str, bytes | None], None]
-"""Passes a node's name and its answer to the local process that asked.
-
-None means that the node cannot be reached, so the process should try another route, such as Serf. Empty bytes
-mean that there is no answer, for example because the node is overloaded.
-"""
 
 _POLL_EVERY_S = 5.0
 """The interval between polls of Serf's member list.
@@ -95,8 +90,6 @@ _HEARTBEAT_LINK_IDLE_S = 60.0
 _MAX_QUEUED = 100
 """How many messages may wait for a worker. More are dropped."""
 _PER_COMMIT, _MAX_QUEUED_VOTES = 256, 4096
-_MAX_UNANSWERED = 32
-"""The limit on pending status requests, which reserves half of a link's window for heartbeats."""
 _MAX_CALLS = 1024
 """The limit on queued requests to the `RunFileProvider`."""
 
@@ -172,9 +165,7 @@ class Exchange:
         self._unlinked: frozenset[str] = frozenset()
         self._non_voters: frozenset[str] = frozenset()
         self._subscribers = Subscribers()
-        self._own_reply_timer = ReplyTimer()
-        self._notices = Notices(self._why_overdue)
-        self._heartbeat_notices = Notices(self._heartbeat_link_fault)
+        self._requests = RequestRouter(node, self, ReplyTimer(), Notices)
         self._repolled_at_s: dict[str, float] = {}
         self._polled = asyncio.Event()
         """Set, and then replaced, after each poll."""
@@ -253,7 +244,7 @@ class Exchange:
 
     async def _serve(self) -> None:
         token = secrets.token_urlsafe(SECRET_BYTES)
-        port = PeerPort(self._listen_on, self._answer, self._tasks, token)
+        port = PeerPort(self._listen_on, self.answer, self._tasks, token)
         while is_served(self._path):  # by another agent of this node; take over when that agent stops
             await asyncio.sleep(_POLL_EVERY_S)
         with listen_locally(self._path) as listener, listen_shared(token) as shared:
@@ -363,20 +354,6 @@ class Exchange:
     def _voter_links(self) -> dict[str, Link]:
         return {node: link for node, link in self._links.items() if node not in self._non_voters}
 
-    def _why_overdue(self, node: str) -> str:
-        if node == self._node:
-            return self._own_reply_timer.fault()
-        link = self._links.get(node)
-        return "" if link is None else link.why_overdue()
-
-    def _heartbeat_link_fault(self, node: str) -> str:
-        """Return a heartbeat link's fault even before it delays a reply.
-
-        The holder decides how long to wait.
-        """
-        link = self._heartbeat_links.get(node)
-        return "" if link is None else link.fault()
-
     def _keeps_unlisted(self, node: str) -> bool:
         """Whether to keep the link to an agent that Serf no longer lists.
 
@@ -401,32 +378,23 @@ class Exchange:
         def reply_to_run(number: int, answer: Body) -> None:
             self._loop.call(forward, number, self._node, encode(answer))
 
-        process = WaitingProcess(lambda node: forward(NOTICE, node, None))
+        process = WaitingProcess(forward)
         with ExitStack() as stack:
             subscribe = stack.enter_context(self._subscribers.of_connection())
             handle_report = stack.enter_context(self._open_report_channel())
-            stack.callback(self._notices.forget, process)
-            stack.callback(self._heartbeat_notices.forget, process)
+            stack.callback(self._requests.forget, process)
             while True:
                 number, data = await connection.receive()
                 nodes, message = msgpack.unpackb(data)
+                question = decode(message.removeprefix(QUESTION)) if message.startswith(QUESTION) else None
                 if nodes is None:
                     self._announce(message)
                 elif message.startswith(SUBSCRIBE):
                     subscribe(number, message, partial(forward, number, self._node))
-                elif is_kind(message, Beat):
-                    self._ask_over_heartbeat_link(process, nodes, message, partial(forward, number))
-                elif message.startswith(QUESTION):
-                    body = decode(message.removeprefix(QUESTION)) or {}
-                    if body.get("topic") == TELL:
-                        handle_report(body, partial(reply_to_run, number))
-                    else:
-                        self._ask_over_heartbeat_link(process, nodes, message, partial(forward, number))
-                elif nodes and not (self._node in nodes and is_kind(message, Stand)):
-                    self._ask_nodes(process, nodes, message, partial(forward, number))
+                elif question and question.get("topic") == TELL:
+                    handle_report(question, partial(reply_to_run, number))
                 else:
-                    on_done = partial(forward, NOTICE, "", pack([number]))
-                    self._ask_all(process, nodes, message, partial(forward, number), on_done)
+                    self._requests.route(process, number, nodes, message)
 
     async def _answer_call(self, request: list[Any]) -> FileIO | None:
         if (
@@ -447,85 +415,26 @@ class Exchange:
             self._greeter.report_win()
         elif announcement := decode_announcement(message):
             self._router.announce(announcement, message)
-            self._answer(message, lambda answer: None)
+            self.answer(message, lambda answer: None)
 
     async def _send_event(self, message: bytes) -> None:
         await _result_of(self._serf_worker, self._directory.announce, message)
 
-    def _ask_all(
-        self,
-        process: WaitingProcess,
-        nodes: list[str],
-        message: bytes,
-        forward: _Forward,
-        on_done: Callable[[], None],
-    ) -> None:
-        """Send a message to `nodes`, or else to all known voters, and call `on_done` after the last answer.
+    # The methods of `RouterHost`, which only the event loop's thread may call
 
-        If no majority can be reached directly, this node's voter is asked only after another voter has
-        answered. The other voters then get the message by Serf, which is slower. Without this delay, every
-        candidate would get its own vote first, and the vote would split; see `SerfNetwork.ask`.
-        """
-        others = [node for node in nodes or (*self._voter_links(), *self._unlinked) if node != self._node]
-        links = [self._links[node] for node in others if node in self._links]
-        is_own_deferred = 2 * sum(link.is_responsive for link in links) < len(others)
-        # A deferred voter may never be asked, so the process must not wait for its answer.
-        silent = set(others) if is_own_deferred else {self._node, *others}
+    def voters(self) -> list[str]:
+        """Return the other voters, including those without a link."""
+        return [*self._voter_links(), *self._unlinked]
 
-        def on_answer(node: str, answer: bytes | None) -> None:
-            nonlocal is_own_deferred
-            forward(node, answer)
-            silent.discard(node)
-            if answer and is_own_deferred:
-                is_own_deferred = False
-                silent.add(self._node)
-                self._ask(process, self._node, message, on_answer)
-            elif not silent:
-                on_done()
+    def link(self, node: str) -> Link | None:
+        return self._links.get(node)
 
-        for node in others:
-            self._poll_for_new_tag(node)
-            self._ask(process, node, message, on_answer)
-        if not is_own_deferred:
-            self._ask(process, self._node, message, on_answer)
+    def heartbeat_link(self, node: str) -> Link | None:
+        if node in self._links and node not in self._heartbeat_links:
+            self._heartbeat_links[node] = self._new_link(self._links[node].peer)
+        return self._heartbeat_links.get(node)
 
-    def _ask_over_heartbeat_link(
-        self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
-    ) -> None:
-        """Send a heartbeat or a status request over the links that never wait for a commit."""
-
-        def on_answer(node: str, answer: bytes | None) -> None:
-            self._heartbeat_notices.settle(process, node)
-            forward(node, answer)
-
-        for node in nodes:
-            if node != self._node and node in self._links and node not in self._heartbeat_links:
-                self._heartbeat_links[node] = self._new_link(self._links[node].peer)
-            link = self._heartbeat_links.get(node)
-            if node == self._node:
-                self._answer(message, partial(forward, node))
-            elif link is None or not (self._links[node].may_connect or self._links[node].is_connected):
-                forward(node, None)
-            elif link.is_clogged:
-                forward(node, b"")
-            elif link.unanswered >= _MAX_UNANSWERED and message.startswith(QUESTION):
-                # None would make the process connect directly, which would burden a slow peer with a
-                # handshake.
-                forward(node, b"" if link.is_late else None)
-            else:
-                self._heartbeat_notices.expect(process, node)
-                link.ask(message, partial(on_answer, node))
-
-    def _ask_nodes(
-        self, process: WaitingProcess, nodes: list[str], message: bytes, forward: _Forward
-    ) -> None:
-        for node in nodes:
-            if self._poll_for_new_tag(node) and (is_kind(message, AskEnd) or is_kind(message, Fetch)):
-                self._tasks.create_task(self._ask_after_poll(process, node, message, forward))
-            else:
-                self._ask(process, node, message, forward)
-
-    def _poll_for_new_tag(self, node: str) -> bool:
+    def poll_for_new_tag(self, node: str) -> bool:
         """Start a poll if that may find a new agent on an unreachable node. Returns whether it did."""
         if node == self._node or monotonic() < self._repolled_at_s.get(node, -inf) + _REPOLL_AFTER_S:
             return False
@@ -535,37 +444,21 @@ class Exchange:
         self._poll_now.set()
         return True
 
-    async def _ask_after_poll(
-        self, process: WaitingProcess, node: str, message: bytes, forward: _Forward
-    ) -> None:
-        """Send a message to a node whose new tag the process may have seen before this agent."""
-        if node not in self._links or self._links[node].has_failed:
-            await wait_for_event(self._polled, _POLL_TIMEOUT_S)
-        self._ask(process, node, message, forward)
+    def after_poll(self, node: str, ask: Callable[[], None]) -> None:
+        """Delay a request to a node whose new tag the process may have seen before this agent."""
 
-    def _ask(self, process: WaitingProcess, node: str, message: bytes, forward: _Forward) -> None:
-        """Send a message to one voter. Forwarding None makes the process fall back to Serf at once."""
+        async def wait_and_ask() -> None:
+            if node not in self._links or self._links[node].has_failed:
+                await wait_for_event(self._polled, _POLL_TIMEOUT_S)
+            ask()
 
-        def on_answer(answer: bytes | None) -> None:
-            self._notices.settle(process, node)
-            if answer is None and is_kind(message, Fetch):
-                self._reachability.investigate(node)  # so that later roll calls can skip a stopped agent
-            forward(node, answer)
+        self._tasks.create_task(wait_and_ask())
 
-        self._notices.expect(process, node)
-        link = self._links.get(node)
-        if node == self._node:
-            self._answer(message, self._own_reply_timer.timed(on_answer))
-        elif link is None or (link.is_clogged and is_read_request(message)):
-            on_answer(None)
-        else:
-            if link.seems_lost:
-                forward(node, None)  # a late direct answer still counts
-            link.ask(message, on_answer)
+    def investigate(self, node: str) -> None:
+        """Find out why a node is unreachable, so that later roll calls can skip a stopped agent."""
+        self._reachability.investigate(node)
 
-    # This node's answers
-
-    def _answer(self, message: bytes, reply: Callable[[bytes], object]) -> None:
+    def answer(self, message: bytes, reply: Callable[[bytes], object]) -> None:
         """Call `reply` with this node's answer to a message, or with empty bytes if there is no answer.
 
         Messages about many roles have a thread of their own, because they take long.

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
-from polity_cli.transport.direct import HEARTBEAT_S
+from polity_cli.transport.direct import HEARTBEAT_S, NOTICE
 
 T = TypeVar("T", bound=bytes | None)
 
@@ -65,10 +65,10 @@ class ReplyTimer:
 
 
 class WaitingProcess:
-    """The answers that a process waits for. `notify` sends it a voter's name, or "" as a heartbeat."""
+    """The answers that a process waits for. `send` passes it a request number, a node and an answer."""
 
-    def __init__(self, notify: Callable[[str], object]) -> None:
-        self.notify = notify
+    def __init__(self, send: Callable[[int, str, bytes | None], None]) -> None:
+        self.send = send
         self.awaited: Counter[str] = Counter()
         self.heartbeat_at_s = 0.0
 
@@ -89,7 +89,7 @@ class Notices:
     def expect(self, process: WaitingProcess, node: str) -> None:
         """Record that `process` has asked the voter on `node`."""
         if self._has_fault(node):
-            process.notify(node)
+            process.send(NOTICE, node, None)
             return
         if not process.awaited:
             process.heartbeat_at_s = monotonic() + HEARTBEAT_S
@@ -97,7 +97,7 @@ class Notices:
         self._waiting.add(process)
         self._checks = 0
         if self._timer is None:
-            self._schedule()
+            self._timer = self._check_after(_CHECK_EVERY_S)
 
     def settle(self, process: WaitingProcess, node: str) -> None:
         """Record that `process` has an answer from `node`, or knows that none will come."""
@@ -120,9 +120,8 @@ class Notices:
             logger.debug("not waiting for a direct reply from %s: %s", node, fault)
         return bool(fault)
 
-    def _schedule(self) -> None:
-        pause_s = _CHECK_EVERY_S if self._checks < _QUICK_CHECKS else HEARTBEAT_S
-        self._timer = asyncio.get_running_loop().call_later(pause_s, self._check)
+    def _check_after(self, pause_s: float) -> asyncio.TimerHandle:
+        return asyncio.get_running_loop().call_later(pause_s, self._check)
 
     def _check(self) -> None:
         now_s = monotonic()
@@ -131,12 +130,12 @@ class Notices:
         for process in self._waiting:
             for node in faulty.intersection(process.awaited):
                 del process.awaited[node]
-                process.notify(node)
+                process.send(NOTICE, node, None)
             if process.awaited and now_s >= process.heartbeat_at_s:
                 process.heartbeat_at_s = now_s + HEARTBEAT_S - _CHECK_EVERY_S / 2
-                process.notify("")
+                process.send(NOTICE, "", None)
         self._waiting = {process for process in self._waiting if process.awaited}
         self._checks += 1
         self._timer = None
         if self._waiting:
-            self._schedule()
+            self._timer = self._check_after(_CHECK_EVERY_S if self._checks < _QUICK_CHECKS else HEARTBEAT_S)
