@@ -52,6 +52,7 @@ def all_bugs() -> dict[str, Bug]:
         "harmless_reconfiguration",
         "horizon",
         "ways",
+        "routing",
         "heartbeats",
         "holder",
         "other_clusters",

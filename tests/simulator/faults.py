@@ -59,6 +59,9 @@ class Caller(Protocol):
 
     def receive(self, parcel: Parcel) -> None: ...
 
+    def on_arrival(self) -> None:
+        """Continue, because something has been added to an inbox of this process."""
+
 
 class Fault(Protocol):
     """Returns the parcels that go on in place of this one."""

@@ -12,7 +12,7 @@ Messages travel in the wire format, and voters answer with the function that is 
 Listening at a port lets the time pass for all nodes. To run several operations at once, use `SimOperation`
 (`operations.py`): its steps are events like all others.
 
-Messages travel by Serf queries and, between nodes with an agent, directly (`Route`, `ports.py`).
+Messages travel by Serf queries and, between nodes with an agent, directly (`ports.py`, `agent.py`).
 
 `faults.py` has what may go wrong with messages. These methods are for what may go wrong with nodes:
 
@@ -38,6 +38,7 @@ from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
+from tests.simulator.agent import SimAgent
 from tests.simulator.crashes import Crash, Point, crashing
 from tests.simulator.faults import Caller, Fault, Parcel, Route, Way, fault_for
 from tests.simulator.ports import SimPort
@@ -101,14 +102,13 @@ class _SimNode:
         self.down_since_s = 0.0
         self.is_paused = False
         self.point: Point | None = None
-        self.agent: object | None = None
+        self.agent: SimAgent | None = None
         """A new object for each start of the agent."""
         self.agent_until_s = -UNNOTICED_S
         self.waiting: list[tuple[Callable[[Any], None], Any]] = []
 
     def open(self, ledger: Ledger) -> None:
         self.ledger, self.voter, self.is_up, self.point = ledger, ledger.me().voter, True, None
-        self.agent = None if self.agent is None else object()
 
 
 class SimNet:
@@ -116,6 +116,8 @@ class SimNet:
 
     A new network calls `use_clock`, so create it in a test and not at import.
     """
+
+    agent_type = SimAgent
 
     def __init__(
         self,
@@ -130,6 +132,8 @@ class SimNet:
         self.faults = tuple(faults)
         self.chance = Random(seed)
         self.observer = observer or Observer()
+        self.lost_at_s: dict[frozenset[str], float] = {}
+        """When a direct message between two nodes was last lost."""
         self._answer = answer
         self._nodes: dict[str, _SimNode] = {}
         self._queue: list[tuple[float, int, str, Callable[[Any], None], Any]] = []
@@ -183,6 +187,8 @@ class SimNet:
         place = self._nodes[node]
         before = place.voter
         place.open(ledger or self.ledger(node))
+        if place.agent is not None:
+            place.agent = self.agent_type(self, node)
         self.observer.happened(node, "starts again" if place.voter == before else "starts without its ledger")
 
     def arm(self, node: str, point: Point | None) -> None:
@@ -214,7 +220,7 @@ class SimNet:
 
     def start_agent(self, node: str) -> None:
         """Connect a node directly with the others that have an agent."""
-        self._nodes[node].agent = object()
+        self._nodes[node].agent = self.agent_type(self, node)
         self.observer.happened(node, "runs an agent")
 
     def stop_agent(self, node: str) -> None:
@@ -223,7 +229,7 @@ class SimNet:
         place.agent, place.agent_until_s = None, self.now_s
         self.observer.happened(node, "runs no agent")
 
-    def agent(self, node: str) -> object | None:
+    def agent(self, node: str) -> SimAgent | None:
         """The agent that runs on a node; another object after each start, and None without one."""
         place = self._nodes[node]
         return place.agent if place.is_up or place.ledger is None else None
@@ -313,6 +319,8 @@ class SimNet:
             passed = chain[at](parcel, self.chance)
             at += 1
             if len(passed) != 1:
+                if not passed and parcel.route is Route.DIRECT:
+                    self.lost_at_s[frozenset((parcel.source, parcel.target))] = self.now_s
                 for each in passed:
                     self._pass(each, chain, at)
                 return
@@ -323,7 +331,10 @@ class SimNet:
     def deliver(self, parcel: Parcel) -> None:
         """Deliver a parcel now, and send the answer to it."""
         if parcel.way is Way.ANSWER:
-            if parcel.caller.is_active:
+            agent = self.agent(parcel.target) if parcel.route is Route.DIRECT else None
+            is_routed = agent is not None and agent.receive(parcel)
+            # Duplicates and stray answers bypass the router, so that the process has to cope with them.
+            if not is_routed and parcel.caller.is_active:
                 parcel.caller.receive(parcel)
             return
         place, is_direct = self._nodes[parcel.target], parcel.route is Route.DIRECT

@@ -88,6 +88,9 @@ class SimProcess:
         self._port.receive(parcel)
         self._listen()
 
+    def on_arrival(self) -> None:
+        self._listen()
+
     def _listen(self) -> None:
         """Hear what has arrived. The network may want to go on later, to use another way to the voters."""
         try:

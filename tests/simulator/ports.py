@@ -1,7 +1,7 @@
 """The network as a process on a node sees it: simulated Serf queries and, if its agent runs, both ways.
 
 The shipped `DirectNetwork` chooses between the ways here too. Only what is below it is simulated: the
-connection to the agent, which passes messages to the agents of other nodes, and Serf's queries.
+connection to the agent (`agent.py`), and Serf's queries.
 """
 
 from __future__ import annotations
@@ -75,6 +75,10 @@ class SimPort:
             self.inbox.append(parcel)
         else:
             self.link.inbox.append((parcel.number, parcel.source, parcel.data))
+        self.on_arrival()
+
+    def on_arrival(self) -> None:
+        pass
 
     def ask(self, message: Query, *, again: bool, only=()) -> None:
         self._net.broadcast(
@@ -129,8 +133,13 @@ class SimLink:
         self._net = net
         self._home = home
         self._caller = caller
-        self._agent = net.agent(home)
         self._asked = 0
+        self._connect()
+
+    def _connect(self) -> None:
+        self._agent = self._net.agent(self._home)
+        if self._agent is not None:
+            self._process = self._agent.connect(self._caller, self.inbox)
 
     @property
     def is_open(self) -> bool:
@@ -138,24 +147,20 @@ class SimLink:
 
     def reconnect(self) -> None:
         if self._reconnects:
-            self._agent = self._net.agent(self._home)
+            self._connect()
 
     def close_if_broken(self) -> None:
         pass
 
     def ask(self, data: bytes, nodes: list[str] | None) -> int:
-        """Have the agent pass a message on. It knows at once which voters it cannot reach at present."""
+        """Pass a request to the agent. An announcement travels as a Serf event."""
         self._asked += 1
         if not self.is_open or data == WON:
             return self._asked
         if nodes is None:
             self._net.broadcast(self._caller, Way.NEWS, self._asked, data)
-            return self._asked
-        for node in nodes or self._net.voters():
-            if self._net.is_linked(node):
-                self._net.post(Way.ASK, self._caller, self._asked, self._home, node, data, Route.DIRECT)
-            else:
-                self.inbox.append((self._asked, node, None))
+        else:
+            self._agent.request(self._caller, self._process, self._asked, nodes, data)
         return self._asked
 
     def next(self) -> tuple[int, str, bytes | None] | None:
@@ -164,6 +169,8 @@ class SimLink:
         return self.inbox.pop(0) if self.inbox else None
 
     def close(self) -> None:
+        if self._agent is not None:
+            self._agent.router.forget(self._process)
         self._agent = None
 
 

@@ -46,7 +46,6 @@ if TYPE_CHECKING:
     import pytest
 
     from tests.simulator.electorates import Voters
-    from tests.simulator.faults import Parcel
 
 _PORT = 7373
 
@@ -277,8 +276,7 @@ class _Port(SimPort):
         self._environment = environment
         self._process: Process | None = None
 
-    def receive(self, parcel: Parcel) -> None:
-        super().receive(parcel)
+    def on_arrival(self) -> None:
         if self._process is not None:
             self._process.wake()
 

@@ -1,8 +1,4 @@
-"""Slow voters get at most twice the messages of quick ones, and stop no service.
-
-The shipped holders and standbys get the heartbeats that an agent sends while all its paths are sound.
-`tests/transport/exchange/` checks that an agent does so.
-"""
+"""Slow voters get at most twice the messages of quick ones, and stop no service."""
 
 from collections import Counter
 from math import floor
@@ -12,10 +8,10 @@ import pytest
 
 from polity_cli.client import waiters
 from polity_cli.client.heartbeats import SentHeartbeat
-from polity_cli.transport.direct import HEARTBEAT_S, NOTICE
 from tests.simulation.runs.crowd import VOTERS, Crowd
 from tests.simulation.runs.schedule import IN_MEMORY
 from tests.simulation.runs.takeover_bugs import service
+from tests.simulator.agent import TimedAgent
 from tests.simulator.faults import Route, Way
 
 SLOW_FROM_S = 8.0
@@ -30,6 +26,7 @@ class Fleet(Crowd):
         self.roles = set()
         self._pause_s = pause_s
         super().__init__(size - len(VOTERS) - 1, (), folder, SPAN_S)
+        self.environment.net.agent_type = TimedAgent
 
     def plan_runs(self, names, options):
         runs = [
@@ -40,16 +37,10 @@ class Fleet(Crowd):
         return runs
 
     def _observe(self, parcel, chance):
-        if parcel.way is not Way.ASK or parcel.sent_s < SLOW_FROM_S:
+        if parcel.way is not Way.ASK or parcel.sent_s < SLOW_FROM_S or parcel.target not in VOTERS:
             return (parcel,)
         self.sent[parcel.route] += 1
         due_s = max(parcel.due_s, floor(parcel.due_s) + self._pause_s)
-        if parcel.route is Route.DIRECT and parcel.target == VOTERS[0]:
-            heartbeat = parcel._replace(number=NOTICE, source="", data=None)
-            for number in range(1, 1 + int((due_s - parcel.sent_s) / HEARTBEAT_S)):
-                self.environment.net.call_at(
-                    parcel.sent_s + number * HEARTBEAT_S, parcel.caller.receive, heartbeat
-                )
         return (parcel._replace(due_s=due_s),)
 
 
