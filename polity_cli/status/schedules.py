@@ -1,7 +1,4 @@
-"""Determines when a job is due, from the cron schedules that the nodes report or else from its last run.
-
-A *line* is a cron expression, such as `0 3 * * *`.
-"""
+"""Determines when a job is due, from the cron schedules that the nodes report or else from its last run."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

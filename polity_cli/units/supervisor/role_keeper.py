@@ -1,7 +1,4 @@
-"""Acquires, renews and releases the role of a managed service.
-
-A *run* (`ServiceRun`) is one cycle of waiting for the role, holding it and releasing it.
-"""
+"""Acquires, renews and releases the role of a managed service."""
 
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
