@@ -46,7 +46,7 @@ from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.retry_loop import TIMEOUT_S, RetryLoop
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
-from polity_cli.run.job import Bounds, Job
+from polity_cli.run.job import BlockSpec, Bounds, Job, Slot
 from polity_cli.run.user_reasons import user_reason
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
@@ -276,16 +276,14 @@ class Polity:
             raise BadInput("a service has no slots", hint="pass either service or slot")
         job = Job(
             role,
-            (),
+            BlockSpec(is_service=service),
             Bounds.of(lease_s, check_s, grace_s, kill_grace_s),
-            slot and check_slot(slot),
+            Slot(check_slot(slot)) if slot else None,
             reason=user_reason(reason),
             wait=bool(wait),
             wait_for_s=inf if isinstance(wait, bool) or not wait else wait,
             takes_over=take_over,
             seats=max,
-            is_block=True,
-            is_service=service,
         )
         return self._backend.hold(job, self._closed, kill=kill, log=lambda: self.log)
 

@@ -1,7 +1,4 @@
-"""Runs one attempt of a job as a supervised command, saves its output, and follows its --with service.
-
-`JobDefinition` is what `polity job add` stored. `Job` holds the options for one run of its role.
-"""
+"""Runs one attempt of a job as a supervised command, saves its output, and follows its --with service."""
 
 from collections.abc import Callable
 from functools import partial
@@ -13,7 +10,7 @@ from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.with_service import OwnService
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import Job
+from polity_cli.run.job import Job, slot_name
 from polity_cli.run.only_if import CheckFailed, check_failed
 from polity_cli.run.runner import UNHEALTHY, SupervisedCommand
 from polity_cli.run.work import Ended
@@ -50,7 +47,7 @@ class CapturedCommand(SupervisedCommand):
             raise check_failed(str(error), str(error), error.hint) from None
 
     def run(self, held: HeldRole) -> Ended:
-        save = partial(output.save, self._definition, self._state_dir, held.job.slot)
+        save = partial(output.save, self._definition, self._state_dir, slot_name(held.job.slot))
         with self._capture.attempt(save):
             if self._service is None:
                 return super().run(held)

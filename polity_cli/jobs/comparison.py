@@ -6,7 +6,7 @@ from contextlib import suppress
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definition import LOCATION, JobDefinition, option_args
 from polity_cli.jobs.program import account_of
-from polity_cli.run.job import LINGER_S, Job
+from polity_cli.run.job import LINGER_S, RETRY_DELAY_S, CommandSpec, Job
 
 _NODE_SPECIFIC_OPTIONS = (*LOCATION, "since")
 _VERSION_OPTIONS = ("cron_environment", "cron_umask")
@@ -16,13 +16,13 @@ It sets them for a new job, but not for a job that an earlier version added.
 """
 _SCHEDULE_OPTIONS = ("at", "time_zone")
 """`status/schedules.py` compares these by their times."""
-_DEFAULT_JOB = Job("", ())
+_DEFAULT_JOB = Job("", CommandSpec(()))
 _DEFAULTS = option_args(
     {
         "user": "root",
-        "retries": str(_DEFAULT_JOB.retries),
-        "retry_delay": f"{_DEFAULT_JOB.retry_delay_s:g}",
-        "stop_signal": str(_DEFAULT_JOB.stop_signal),
+        "retries": "0",
+        "retry_delay": f"{RETRY_DELAY_S:g}",
+        "stop_signal": str(_DEFAULT_JOB.command.stop_signal),
         "check": f"{_DEFAULT_JOB.bounds.check_s:g}",
         "grace": f"{_DEFAULT_JOB.bounds.grace_s:g}",
         "kill_grace": f"{_DEFAULT_JOB.bounds.kill_grace_s:g}",

@@ -22,7 +22,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import Busy, NotFounded, SlotTaken, Unfit
 from polity_cli.jobs.install import copy_drop_ins
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.run.job import Job
+from polity_cli.run.job import Job, Slot
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.retries import described
 from polity_cli.run.slots.runs import SlotOutcome, read_runs
@@ -54,14 +54,16 @@ def slot_for(session: Session, role: str, due: str, deadline: Deadline) -> str:
 
 def as_manual_run(job: Job, settings: Settings) -> Job:
     """Convert a scheduled run into a single attempt that does not wait or retry. Raises PolityError."""
+    assert job.slot is not None
+    name = job.slot.name
     with (
         suppress(NotFounded),
         closing(Client(settings)) as client,
         client.session(limit_s=job.timeout_s) as session,
     ):
-        job = job._replace(slot=slot_for(session, job.role, job.slot, Deadline(job.timeout_s)))
+        name = slot_for(session, job.role, name, Deadline(job.timeout_s))
     reason = job.reason or "started by hand"
-    return job._replace(wait=False, wait_for_s=inf, retries=0, start_within_s=inf, reason=reason)
+    return job._replace(slot=Slot(name, job.slot.line), wait=False, wait_for_s=inf, reason=reason)
 
 
 def report_path(role: str) -> str:

@@ -39,6 +39,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import HolderOrder
 from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
+from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.arguments import checks_types
 from polity_cli.system.callers import Callers
@@ -288,7 +289,7 @@ class Hold:
         self._run.is_nested = lambda: any(validity.may_work for validity in outer)
         if (job := self._job).wait:
             # A hold must not queue behind one that may be refused where it is not, as on a drained node.
-            kind = self._key, job.seats, job.slot, job.takes_over, job.is_service, bool(outer)
+            kind = self._key, job.seats, job.slot, job.takes_over, job.work, bool(outer)
             self._wait_list = _wait_lists.setdefault(kind, self._wait_list)
 
     def _encloses_caller(self, task: "asyncio.Task[object] | None") -> bool:
@@ -506,7 +507,7 @@ class Hold:
             if code is None:
                 self._run.abandon()
             else:
-                self._run.release(held, Ended(code, self._validity.why, is_endless=self._job.is_service))
+                self._run.release(held, Ended(code, self._validity.why, is_endless=is_service(self._job)))
         finally:
             self._close()
 

@@ -14,7 +14,7 @@ from math import inf
 from polity_cli.client.session import Session
 from polity_cli.errors import Busy
 from polity_cli.hints import Hint
-from polity_cli.run.job import Job
+from polity_cli.run.job import BlockSpec, Job
 from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import is_locked_by
 from polity_cli.run.seats import SeatState
@@ -81,7 +81,7 @@ def _is_python_worker(job: Job) -> bool:
     multiprocessing = sys.modules.get("multiprocessing")
     is_spawned = multiprocessing is not None and multiprocessing.parent_process() is not None
     is_forked = bool(_stat_field(os.getpid(), 9) & _FORKED_WITHOUT_EXEC)
-    return job.is_block and (job.is_service or is_spawned or is_forked)
+    return isinstance(job.work, BlockSpec) and (job.work.is_service or is_spawned or is_forked)
 
 
 def _passes_through_command(lineage: Sequence[int]) -> bool:

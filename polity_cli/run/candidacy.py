@@ -15,7 +15,7 @@ from polity_cli.membership import founding  # noqa: F401
 from polity_cli.membership.first_election import RETRY_S, elect_or_found
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import has_other_local_run
-from polity_cli.run.job import Job
+from polity_cli.run.job import BlockSpec, Job, slot_name
 from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS, Cause, ending_of, lease_over
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.slots.runs import finished_slot_error, slot_not_run_error, slot_paused_error
@@ -66,7 +66,7 @@ class Candidacy:
             return None
         tenure = outcome.tenure
         error = error_of((Purpose.ELECT, job.role), outcome, session.electorate(), session.last_members)
-        if outcome.verdict in (Verdict.LOST, Verdict.HELD) and tenure and tenure.has_had(job.slot):
+        if outcome.verdict in (Verdict.LOST, Verdict.HELD) and tenure and tenure.has_had(slot_name(job.slot)):
             error = slot_taken(job.role, tenure)
         if isinstance(error, LostElection | NoQuorum | SlotTaken):
             lock.clear()  # this election won nothing, and cannot win later
@@ -90,11 +90,11 @@ class Candidacy:
                     session,
                     job.role,
                     deadline=deadline,
-                    slot=job.slot,
+                    slot=slot_name(job.slot),
                     spares_slot=True,
                     leased=not job.keep,
                     reason=noted(job, job.reason),
-                    default_rule=SimpleMajority if job.is_block else None,
+                    default_rule=SimpleMajority if isinstance(job.work, BlockSpec) else None,
                 )
             except (NoQuorum, FoundingRefused) as error:
                 # Leave the retry to the standby loop, which does not block other local commands.
@@ -136,8 +136,8 @@ class Candidacy:
         """Take over if the holder's lease has expired and the job allows it, or raise LostElection."""
         held = lost.tenure
         assert held is not None
-        if job.is_skipped_in(held):
-            raise slot_paused_error(job)
+        if skipped := slot_paused_error(job, held):
+            raise skipped
         if not (job.wait or job.slot):
             self._first_seen_held.setdefault(job.role, held)
         state = self._evaluate_holder(session, job, held)
@@ -163,7 +163,7 @@ class Candidacy:
         A non-waiting block normally gives up, because a later block takes over once the lease expires. It has
         to keep checking only if the holder died before it recorded a lease.
         """
-        if not job.is_block or job.wait or _may_leave_slot_free(job, held):
+        if not isinstance(job.work, BlockSpec) or job.wait or _may_leave_slot_free(job, held):
             return True
         return not (seems_alive(session, held.holder) or self._watches[job.role].has_seen_lease)
 

@@ -8,7 +8,7 @@ from polity_cli.client.client import Client
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadConfiguration, LostElection, PolityError, SlotTaken
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import Job
+from polity_cli.run.job import Job, Slot
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun
@@ -68,10 +68,12 @@ class CommandRuns:
         self._survivable_errors = failures
 
     @property
-    def is_slot_free(self) -> bool:
-        """Whether the latest run won the first attempt of a slot, and then released the role."""
+    def free_slot(self) -> Slot | None:
+        """The slot of the latest run, if it won the first attempt and then released the role."""
         run = self.latest
-        return run is not None and bool(run.job.slot) and run.job.attempt == 1 and run.was_released
+        if run and run.was_released and run.job.slot and run.job.slot.attempt == 1:
+            return run.job.slot
+        return None
 
     def execute(self, job: Job) -> Ended:
         """Create and execute one run. Raises PolityError."""
@@ -87,24 +89,24 @@ class CommandRuns:
         if not ended.unstarted:
             self.started = Started(run, ended)
             if job.slot:
-                self.slot_runs.append(_slot_run(run, ended))
-        if job.retries:
+                self.slot_runs.append(_slot_run(run, job.slot, ended))
+        if job.has_retries:
             run.close()  # Other runs on this node, and possibly the agent, need the lock between attempts.
         return ended
 
 
-def _slot_run(run: Run, ended: Ended) -> SlotRun:
+def _slot_run(run: Run, slot: Slot, ended: Ended) -> SlotRun:
     """Return an attempt that has just ended, as `polity slots` will show it."""
     assert run.held is not None
     now_s = time()
     took_s = boottime_s() - run.held.confirmed_s
     begun = SlotRun(
-        run.job.plain_slot,
+        slot.plain_name,
         SlotOutcome.RUNNING,
         run.node,
         run.held.tenure.term,
         int(now_s - took_s),
-        attempt=run.job.attempt,
+        attempt=slot.attempt,
     )
     return begun.ended(ended.reason, int(now_s))
 
@@ -138,6 +140,6 @@ def check_machine(job: Job, settings: Settings) -> None:
             hint="mount the /proc of polity's own process namespace, as `nsenter --mount --pid` and "
             "`unshare --mount-proc` do",
         )
-    processes.find_program(job.argv[0])
+    processes.find_program(job.command.argv[0])
     if not job.wait and Client.dialer.is_disk_hung(settings, job.timeout_s):
         raise hung_disk(settings.state_dir)

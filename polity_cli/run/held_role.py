@@ -15,7 +15,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown
 from polity_cli.hints import Hint
 from polity_cli.run.holder import Holder
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job, slot_name
 from polity_cli.run.run_locks import RunLock
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
@@ -73,7 +73,8 @@ class HeldRole(NamedTuple):
         start.
         """
         self._renew(session, deadline)
-        outcome = session.use_slot(self.job.role, self.tenure, self.job.slot, deadline=deadline)
+        slot = slot_name(self.job.slot)
+        outcome = session.use_slot(self.job.role, self.tenure, slot, deadline=deadline)
         if outcome.verdict in (Verdict.USED, Verdict.GUARD) and outcome.tenure is not None:
             return outcome.tenure
         why = _no_answer_text(outcome)
@@ -82,9 +83,9 @@ class HeldRole(NamedTuple):
         raise OutcomeUnknown(
             f"nothing was started for {self.job.role}: {why}",
             hint=Hint(
-                f"the slot {self.job.slot} may have been recorded as used; run the same command again, "
+                f"the slot {slot} may have been recorded as used; run the same command again, "
                 "which starts the job only if the slot is still free",
-                for_library=f"the slot {self.job.slot} may have been recorded as used; call hold() again, "
+                for_library=f"the slot {slot} may have been recorded as used; call hold() again, "
                 "which succeeds only if the slot is still free",
             ),
         )

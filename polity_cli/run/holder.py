@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, Job
+from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, Job, ServiceSpec
 
 TOO_OLD = "its last confirmation is too old"
 """The reason that is recorded if the role is lost before the work has started."""
@@ -202,7 +202,7 @@ class Holder:
     def _warn_unconfirmed(self, error: PolityError, left_s: float) -> None:
         if not self._is_unconfirmed:
             self._contact_losses += 1
-            work = self._job.unit or "the work"
+            work = self._job.work.resources if isinstance(self._job.work, ServiceSpec) else "the work"
             shown_s = round(left_s, 1 if left_s < 2 else 0)
             consequence = f"Unless a quorum of voters responds, {work} will be stopped in {shown_s:g} s"
             if self.is_pinned:

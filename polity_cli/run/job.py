@@ -20,6 +20,8 @@ LINGER_S = 30.0
 It is long enough to send mail, and short enough that a job that runs every minute and leaves a daemon behind
 does not overrun.
 """
+RETRY_DELAY_S = 60.0
+"""The default for --retry-delay: enough for a database to restart, but shorter than most job intervals."""
 MAX_CLOCK_RATE_RATIO = 1.1 / 0.9
 """The largest ratio between two clocks' rates. Linux may slew each by up to 10% (adjtimex(2))."""
 
@@ -112,85 +114,111 @@ class HealthCheck(NamedTuple):
     start_period_s: float = 0.0
 
 
-class Job(NamedTuple):
-    """A command to run while this node holds a role. With a `slot`, it runs only once in the cluster.
+class CommandSpec(NamedTuple):
+    """A command that polity starts under a watchdog."""
 
-    It also holds the options of any other run, such as a service or a lock.
-    """
-
-    role: str
     argv: tuple[str, ...]
-    bounds: Bounds = Bounds()
-    slot: str = NO_SLOT
-    """The slot as the voters record it, including the suffix of a retry."""
-    line: str = ""
-    """The cron schedule that the slot was derived from, if any."""
-    reason: str = ""
-    """The reason to record in the role's log."""
     connection_options: tuple[str, ...] = ()
     """The command line options that locate the Serf agent and the ledger."""
-    timeout_s: float = DEFAULT_TIMEOUT_S
-    """The time limit of each election."""
-    wait: bool = False
-    """Whether to stand by while the role cannot be won."""
-    keep: bool = False
-    """Whether the node keeps the role after the command has ended."""
-    wait_for_s: float = inf
-    """The maximum time to wait for the role."""
-    takes_over: bool = False
-    """Whether to take over the role from a run whose lease has expired."""
     stop_signal: int = signal.SIGTERM
-    """The signal that asks the command to stop."""
-    health: HealthCheck | None = None
-    max_runtime_s: float = inf
-    seats: int = 1
-    """How many runs may hold the role at the same time."""
-    seat: int = 1
-    is_block: bool = False
-    """Whether the work is a block of Python in this process, and so cannot outlive the process."""
-    is_service: bool = False
-    """Whether the block should always be running on some node. Its other options do not imply this."""
-    retries: int = 0
-    """The maximum number of retries after the slot's first attempt."""
-    retry_delay_s: float = 60.0
-    """The delay before a retry: enough for a database to restart, but shorter than most job intervals."""
-    is_rerun: bool = False
-    """Whether the user has requested one more attempt with --rerun."""
-    start_within_s: float = inf
-    """How long after the time of its slot the command may start."""
-    unit: str = ""
-    """The resources of a managed service, which replace the command. A failed one counts as unhealthy."""
-    prefer: str = ""
-    """The preferred node of a service, which is first among its standbys."""
     linger_s: float = 0.0
     """How long background processes may keep running under the role after the command exits."""
     leaves_running: bool = False
     """Whether background processes are spared if the command exits by itself."""
 
+
+class BlockSpec(NamedTuple):
+    """A block of Python in this process, which it cannot outlive."""
+
+    is_service: bool = False
+    """Whether the block should always be running on some node. Its other options do not imply this."""
+
+
+class ServiceSpec(NamedTuple):
+    """A managed service. It counts as unhealthy if one of its resources fails."""
+
+    resources: str
+    """The names of the resources, for messages."""
+
+
+class Slot(NamedTuple):
+    """An occasion for which work runs only once in the cluster, and the rules for its attempts."""
+
+    name: str
+    """The slot as the voters record it, including the suffix of a retry."""
+    line: str = ""
+    """The cron schedule that the slot was derived from, if any."""
+    start_within_s: float = inf
+    """How long after its scheduled time the command may start."""
+    retries: int = 0
+    """The maximum number of retries after the first attempt."""
+    retry_delay_s: float = RETRY_DELAY_S
+    is_rerun: bool = False
+    """Whether the user has requested one more attempt with --rerun."""
+
     @property
-    def plain_slot(self) -> str:
-        """The slot without the suffix of a retry."""
-        return split_attempt(self.slot)[0]
+    def plain_name(self) -> str:
+        """The name without the suffix of a retry."""
+        return split_attempt(self.name)[0]
 
     @property
     def attempt(self) -> int:
-        return split_attempt(self.slot)[1]
+        return split_attempt(self.name)[1]
+
+
+def slot_name(slot: Slot | None) -> str:
+    """Return the value that messages and reports use for a slot, or for its absence."""
+    return slot.name if slot else NO_SLOT
+
+
+class Job(NamedTuple):
+    """The options of one run: its work, and how it acquires and holds the role, whatever that work is."""
+
+    role: str
+    work: CommandSpec | BlockSpec | ServiceSpec
+    bounds: Bounds = Bounds()
+    slot: Slot | None = None
+    reason: str = ""
+    """The reason to record in the role's log."""
+    timeout_s: float = DEFAULT_TIMEOUT_S
+    """The time limit of each election."""
+    wait: bool = False
+    """Whether to stand by while the role cannot be won."""
+    keep: bool = False
+    """Whether the node keeps the role after the work has ended."""
+    wait_for_s: float = inf
+    """The maximum time to wait for the role."""
+    takes_over: bool = False
+    """Whether to take over the role from a run whose lease has expired."""
+    health: HealthCheck | None = None
+    max_runtime_s: float = inf
+    seats: int = 1
+    """How many runs may hold the role at the same time."""
+    seat: int = 1
+    prefer: str = ""
+    """The preferred node, which is first among the standbys."""
 
     @property
-    def is_cron_slot(self) -> bool:
-        return bool(self.line)
+    def command(self) -> CommandSpec:
+        """The work, for code that only ever handles commands."""
+        assert isinstance(self.work, CommandSpec)
+        return self.work
+
+    @property
+    def has_retries(self) -> bool:
+        return self.slot is not None and self.slot.retries > 0
 
     def is_skipped_in(self, tenure: Tenure) -> bool:
         """Return whether a pause skips this run, so that slots do not pile up. Retries wait instead."""
         if not tenure.is_paused or not self.slot:
             return False
-        if self.attempt > 1 and not self.is_rerun:
+        if self.slot.attempt > 1 and not self.slot.is_rerun:
             return False
-        return self.is_cron_slot or not self.wait
+        return bool(self.slot.line) or not self.wait
 
     def ends_in(self, tenure: Tenure) -> bool:
         """Return whether this tenure makes waiting pointless, because the slot is used or skipped."""
-        return tenure.has_had(self.slot) or self.is_skipped_in(tenure)
+        return tenure.has_had(slot_name(self.slot)) or self.is_skipped_in(tenure)
 
     @property
     def query_timeout_s(self) -> float:

@@ -58,7 +58,7 @@ from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.handover import Wait, wait_for_runs
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job, slot_name
 from polity_cli.run.local_lock import LocalLock
 from polity_cli.run.nesting import is_inside_run
 from polity_cli.run.only_if import CheckFailed, check_eligible
@@ -196,7 +196,7 @@ class Run:
     def release(self, held: HeldRole, ended: Ended) -> None:
         """Release the role, unless the job has --keep."""
         if ended.has_cut_children:
-            self._reporter.describe(children_ended_in=self.job.slot)
+            self._reporter.describe(children_ended_in=slot_name(self.job.slot))
         self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
         if ended.has_lost_quorum:
             self._reporter.on_lost_quorum(held.tenure.term)
@@ -309,7 +309,7 @@ class Run:
         # A cron job must exit, because cron sends its mail only then. Standbys, and runs that have reached
         # Serf before, survive a token change, because each attempt reloads the settings.
         if isinstance(error, SerfAuthError | SerfProtocolError):
-            return bool(self.job.slot) and not self.job.is_block and not self.node
+            return bool(self.job.slot) and not isinstance(self.job.work, BlockSpec) and not self.node
         # A standby must survive a full disk, so that it is available again once space is freed.
         is_disk_full = getattr(error.__cause__, "errno", 0) == ENOSPC
         if is_disk_full and is_service(self.job) and self.why_waiting:
@@ -345,8 +345,8 @@ class Run:
         if not self._waiter.is_following:
             self._role = self._resolve_name(session)
         self._reporter.connect(session, self._role)
-        if is_too_old(self.job):
-            raise self._slot_error(session) or too_old(self.job)
+        if self.job.slot and is_too_old(self.job.slot):
+            raise self._slot_error(session) or too_old(self.job.role, self.job.slot)
         policy = settings.failover_of(self._role)
         configured = policy.priority if policy else 0
         priority = priority_of(session.node, configured, self.job.prefer, is_unfit=self._reporter.is_unfit)
@@ -496,12 +496,13 @@ class Run:
 
     def _check_clock(self, session: Session, held: HeldRole) -> None:
         """Raise PolityError if the slot lies in the future, by the clocks of other nodes."""
-        if not self.job.is_cron_slot:
+        slot = self.job.slot
+        if not slot or not slot.line:
             return
         deadline = Deadline(min(ANSWER_S, first_lease_s(self.job.bounds) / 4))
-        error = future_slot(session, self.job, held.tenure.slot, deadline)
+        error = future_slot(session, self.job.role, slot, held.tenure.slot, deadline)
         if error:
-            why = f"its clock was far ahead when it chose the slot {self.job.plain_slot}"
+            why = f"its clock was far ahead when it chose the slot {slot.plain_name}"
             self._reporter.on_failed_start(why)
             raise error
 
@@ -572,8 +573,8 @@ class Run:
 
     def _confirm(self, session: Session, held: HeldRole) -> HeldRole | None:
         """Have a quorum confirm the role, and use the slot. Returns None if the role was lost."""
-        if is_too_old(self.job):
-            raise too_old(self.job)
+        if self.job.slot and is_too_old(self.job.slot):
+            raise too_old(self.job.role, self.job.slot)
         held.lock.note_free(self.job.role, held.tenure.term, held.electorate.polity)
         asked_s = boottime_s()
         deadline = Deadline(self.job.query_timeout_s)

@@ -13,7 +13,7 @@ from polity_cli.errors import (
 from polity_cli.run.candidacy import already_running_error
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.handover import is_lease_expired_or_replaced
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job
 from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import RunLock, has_runner, lock_run, term_of_block
 from polity_cli.run.slots.runs import slot_not_run_error
@@ -69,7 +69,7 @@ class LocalLock:
                 session.node,
                 job.role,
                 agent=address,
-                is_block=job.is_block,
+                is_block=isinstance(job.work, BlockSpec),
                 agent_files=session.agent_files(),
                 passes_frozen=passes_frozen,
             )
@@ -77,7 +77,7 @@ class LocalLock:
 
     def _is_locked_by_frozen_block(self, session: Session, job: Job, settings: Settings) -> bool:
         """Return whether the local lock belongs to a block whose lease has expired."""
-        if not (job.is_block and job.takes_over):
+        if not (isinstance(job.work, BlockSpec) and job.takes_over):
             return False
         term = term_of_block(
             settings.state_dir,
@@ -92,6 +92,4 @@ class LocalLock:
 
     def _lock_busy_error(self, session: Session, job: Job) -> PolityError:
         """Return the error for a lock that is in use. For a job, it describes the state of the slot."""
-        if job.slot and (error := slot_not_run_error(session, job)):
-            return error
-        return already_running_error(job.role, session.node)
+        return slot_not_run_error(session, job) or already_running_error(job.role, session.node)

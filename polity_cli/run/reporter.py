@@ -13,8 +13,8 @@ from typing import Any
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.consensus.uses import Kind
-from polity_cli.run.job import Job
-from polity_cli.run.slots.slot_user import user_of
+from polity_cli.run.job import BlockSpec, CommandSpec, Job, ServiceSpec
+from polity_cli.run.slots.slot_user import command_digest
 from polity_cli.run.use import use_of
 from polity_cli.system.clock import backoff_s, boottime_s, monotonic, time
 from polity_cli.system.log import logger, set_level
@@ -28,6 +28,7 @@ _RECONNECT_S = 3.0
 """The initial reconnect delay. It is short, so that a restarted agent quickly learns what is running."""
 _MAX_RECONNECT_S = 60.0
 """The maximum reconnect delay. On a node that votes through a hook, each attempt costs a call to Serf."""
+_ORIGINS = {CommandSpec: Origin.RUN, BlockSpec: Origin.BLOCK, ServiceSpec: Origin.TIE}
 
 
 class Reporter:
@@ -272,14 +273,6 @@ class Reporter:
             self._work = self._work._replace(failure="", mounted_beside="")
 
 
-def _origin_of(job: Job) -> Origin:
-    if job.unit:
-        return Origin.TIE
-    if job.is_block:
-        return Origin.BLOCK
-    return Origin.RUN
-
-
 def _initial_report(job: Job) -> WorkReport:
     """Return the initial report for a job. It is empty for a plain lock."""
     use = use_of(job)
@@ -288,14 +281,14 @@ def _initial_report(job: Job) -> WorkReport:
     return WorkReport(
         role=job.role,
         kind=use.kind,
-        origin=_origin_of(job),
-        command=user_of(job).command,
+        origin=_ORIGINS[type(job.work)],
+        command=command_digest(job.work),
         lease_s=job.bounds.lease_s,
         seats=job.seats,
         prefer=job.prefer,
         line=use.line,
         zone=use.zone,
-        retries=job.retries,
-        retry_delay_s=job.retry_delay_s if job.retries else 0.0,
+        retries=job.slot.retries if job.slot else 0,
+        retry_delay_s=job.slot.retry_delay_s if job.slot and job.slot.retries else 0.0,
         phase=Phase.STANDBY if use.kind is Kind.SERVICE else "",
     )

@@ -93,6 +93,7 @@ class Runner:
 
     def __init__(self, held: HeldRole, watchdog: WatchdogLink) -> None:
         self._held = held
+        self._command = held.job.command
         self._bounds = held.job.bounds
         self._watchdog = watchdog
         self._holder = held.new_holder(self._bounds.kill_grace_s + _WATCHDOG_READS_S)
@@ -163,7 +164,7 @@ class Runner:
         self._stop_checks()
         self._renewals.confirmer.stop()
         signal.set_wakeup_fd(self._previous_wakeup_fd, warn_on_full_buffer=False)
-        if self._held.job.retries:  # the command of the next attempt would ignore them too
+        if self._held.job.has_retries:  # the command of the next attempt would ignore them too
             for number in self._ignored_signals:
                 signal.signal(number, signal.SIG_DFL)
         assert self._ended is not None
@@ -286,7 +287,7 @@ class Runner:
                     self._note_signal(number)
 
     def _note_signal(self, number: int) -> None:
-        if number in (signal.SIGHUP, signal.SIGQUIT) and number != self._held.job.stop_signal:
+        if number in (signal.SIGHUP, signal.SIGQUIT) and number != self._command.stop_signal:
             self._unclear_signal = number
             self._unclear_signal_s = boottime_s()
         elif number in STOP_SIGNALS:
@@ -339,25 +340,25 @@ class Runner:
         """Note that the watchdog stops these processes, which have outlived the command."""
         job = self._held.job
         if job.slot:
-            self._has_stopped_children = job.linger_s > 0
+            self._has_stopped_children = self._command.linger_s > 0
             logger.warning(
                 "the command of %s exited but left background processes, which polity is stopping: %s. Use "
                 "--linger (currently %.10g s) to give them more time; --max-runtime and stop requests "
                 "still apply",
                 job.role,
                 names,
-                job.linger_s,
+                self._command.linger_s,
             )
             return
         self._has_detached = is_service(job)
         advice = "Run servers in the foreground, for example `nginx -g 'daemon off;'`"
-        if job.leaves_running:
+        if self._command.leaves_running:
             advice = "--leave-running does not apply to a command that was killed or stopped"
         elif not self._has_detached:
             advice += ", or add --leave-running if they should keep running without the lock"
         logger.warning(
             "%s exited but left background processes, which polity is stopping: %s. %s",
-            job.argv[0],
+            self._command.argv[0],
             names,
             advice,
         )
@@ -383,7 +384,7 @@ class Runner:
 
     def _report_start_failure(self, number: int) -> Ended:
         """Report that the command failed to start with errno `number`. The exit code follows env(1)."""
-        why = f"{self._held.job.argv[0]} cannot be started: {os.strerror(number)}"
+        why = f"{self._command.argv[0]} cannot be started: {os.strerror(number)}"
         logger.error("%s", why)
         return Ended(_EXIT_CODE_BY_ERRNO.get(number, 126), unstarted=why)
 

@@ -21,7 +21,7 @@ from polity_cli.client.session import Session
 from polity_cli.client.waiters import has_heartbeats_here, has_local_queues, queue_of
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job, slot_name
 from polity_cli.run.queue import UNANSWERED_QUEUE_RETRY_S, Position, QueueView, own_address
 from polity_cli.run.run_locks import has_runner
 from polity_cli.run.takeover import FIRST_LEASE_S
@@ -280,10 +280,10 @@ class Seats:
             return False
         job = self._job
         tenure = seat.tenure
-        if tenure is None or tenure.holder != self._node or tenure.has_had(job.slot):
+        if tenure is None or tenure.holder != self._node or tenure.has_had(slot_name(job.slot)):
             return True
         has_expired = seat.hint is not None and seat.hint.lease_term == tenure.term and not seat.hint.lease_ms
-        if has_expired and job.is_block and job.takes_over:
+        if has_expired and isinstance(job.work, BlockSpec) and job.takes_over:
             return True  # the holder may be frozen
         if self._is_single_attempt:
             return True

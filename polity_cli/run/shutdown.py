@@ -4,7 +4,7 @@ import signal
 
 from polity_cli.client.client import Client
 from polity_cli.run import reasons
-from polity_cli.run.job import Job
+from polity_cli.run.job import BlockSpec, Job
 from polity_cli.run.only_if import check_failed
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.use import is_service
@@ -37,7 +37,8 @@ def check_no_shutdown(job: Job, node: str, reporter: Reporter, client: Client, *
     if not is_service(job):
         return
     notice, _ = reporter.shutdown_notice()
-    if notice is None and ask_systemd and not job.is_block and client.dialer.is_shutting_down():
+    may_ask = ask_systemd and not isinstance(job.work, BlockSpec)
+    if notice is None and may_ask and client.dialer.is_shutting_down():
         notice = ShutdownNotice.NODE
     if notice is not None:
         raise check_failed(f"{node} does not take over {job.role}: {notice.text}", notice.text, SHUTDOWN_HINT)

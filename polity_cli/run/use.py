@@ -7,7 +7,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.errors import PolityError
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job
 from polity_cli.run.slots.time_zone import zone_name
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -20,11 +20,11 @@ def use_of(job: Job) -> RoleUse | None:
     short piece of work.
     """
     if job.slot:
-        line = " ".join(job.line.split())
+        line = " ".join(job.slot.line.split())
         zone = zone_name() if line else ""
         return RoleUse(Kind.JOB, line=line, zone=zone)
-    if job.is_block:
-        return RoleUse(Kind.SERVICE, job.seats) if job.is_service else None
+    if isinstance(job.work, BlockSpec):
+        return RoleUse(Kind.SERVICE, job.seats) if job.work.is_service else None
     waits_for_ever = job.wait and job.wait_for_s == inf
     if waits_for_ever and job.takes_over and not job.keep:
         return RoleUse(Kind.SERVICE, job.seats)

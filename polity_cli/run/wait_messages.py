@@ -11,7 +11,7 @@ from polity_cli.errors import (
     SerfUntrusted,
 )
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import Job
+from polity_cli.run.job import BlockSpec, Job
 from polity_cli.run.only_if import CheckFailed
 
 
@@ -48,6 +48,6 @@ def _hint_for(job: Job, why: PolityError) -> str:
     if isinstance(why, SerfAuthError | SerfUntrusted | SerfProtocolError):
         return why.hint or "see `polity doctor`"
     # Applications usually show only warnings.
-    if job.is_block and not isinstance(why, LostElection | Busy | NotFit):
+    if isinstance(job.work, BlockSpec) and not isinstance(why, LostElection | Busy | NotFit):
         return why.hint or "see `polity doctor`"
     return ""

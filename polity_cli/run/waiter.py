@@ -32,7 +32,7 @@ from polity_cli.errors import (
 from polity_cli.run.ancestor_lock import AncestorCheck
 from polity_cli.run.candidacy import HolderInDoubt, already_running_error, lost_election_error
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job, ServiceSpec
 from polity_cli.run.queue import OwnPlace
 from polity_cli.run.quorum_backoff import QuorumBackoff
 from polity_cli.run.relapse import restart_delay_for
@@ -128,7 +128,7 @@ class Waiter:
     @property
     def is_out_of_time(self) -> bool:
         """Whether a block's wait has timed out. A command that has won always waits for its predecessor."""
-        return self._job.is_block and not (self._job.wait and self.has_time)
+        return isinstance(self._job.work, BlockSpec) and not (self._job.wait and self.has_time)
 
     def may_try_next_seat(self, why: PolityError) -> bool:
         """Return whether this error refuses only one of several seats."""
@@ -408,7 +408,8 @@ class Waiter:
         Return whether a delay was started. Raises NoQuorum.
         """
         job = self._job
-        is_checked_service = bool(job.health or job.unit) and job.wait and not job.slot
+        is_checked = job.health is not None or isinstance(job.work, ServiceSpec)
+        is_checked_service = is_checked and job.wait and not job.slot
         if not is_checked_service or seat.paused_until_s is not None:
             return False
         vacancy = seat.tenure

@@ -17,7 +17,7 @@ from polity_cli.library.hold import Hold
 from polity_cli.run.candidacy import already_running_error
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import UNCONFIRMED
-from polity_cli.run.job import Job
+from polity_cli.run.job import Job, slot_name
 from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS
 from polity_cli.run.slots.runs import slot_paused_error
 from polity_cli.run.use import is_service, use_of
@@ -153,12 +153,12 @@ class FakeRun:
         job, session, blocks = self._job, self._session, self._blocks
         names = [seat_name(self.role, number) for number in range(1, job.seats + 1)]
         seats = [Seat(number, name, session.tenure_of(name)) for number, name in enumerate(names, 1)]
-        if seats[0].tenure.has_had(job.slot):
+        if seats[0].tenure.has_had(slot_name(job.slot)):
             raise slot_taken(self.role, seats[0].tenure)
         if self.is_drained:
             raise drained(self.node)
-        if job.is_skipped_in(seats[0].tenure):
-            raise slot_paused_error(job)
+        if skipped := slot_paused_error(job, seats[0].tenure):
+            raise skipped
         if seats[0].tenure.is_paused:
             raise paused(self.role, seats[0].tenure)
         for seat in seats:
@@ -211,7 +211,7 @@ class FakeRun:
         if self._blocks.working_on(held.job.role)[0] is not self and not is_lease_over:
             return None
         if self._job.slot:
-            self._session.use_slot(held.job.role, held.tenure, self._job.slot)
+            self._session.use_slot(held.job.role, held.tenure, self._job.slot.name)
         return held
 
 

@@ -36,18 +36,21 @@ def test_failover_is_the_default_with_a_lease_or_a_slot(job_of, words, takes_ove
 
 @pytest.mark.parametrize("words", ["--wait --max 3", "--wait-for 1h --take-over", "--lease 20"])
 def test_any_lock_may_leave_processes_running(job_of, words):
-    assert job_of(f"--leave-running {words}").leaves_running
+    assert job_of(f"--leave-running {words}").command.leaves_running
 
 
 def test_limits_and_signals_are_accepted_in_common_notations(job_of):
     job = job_of("--lease 1m --wait-for 10m --stop-signal sigint")
-    assert (job.bounds, job.wait, job.wait_for_s, job.stop_signal) == (
+    assert (job.bounds, job.wait, job.wait_for_s, job.command.stop_signal) == (
         (6, 36, 6, 60, 0),
         True,
         600,
         signal.SIGINT,
     )
-    assert (job_of("--wait").wait_for_s, job_of("--stop-signal 3").stop_signal) == (inf, signal.SIGQUIT)
+    assert (job_of("--wait").wait_for_s, job_of("--stop-signal 3").command.stop_signal) == (
+        inf,
+        signal.SIGQUIT,
+    )
 
 
 @pytest.mark.parametrize(

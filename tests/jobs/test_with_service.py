@@ -10,7 +10,7 @@ from polity_cli.jobs import with_service
 from polity_cli.jobs.command import CapturedCommand
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.schedule import Schedule
-from polity_cli.run.job import Bounds, Job
+from polity_cli.run.job import Bounds, CommandSpec, Job
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.work import Ended
@@ -18,7 +18,7 @@ from polity_cli.wire.report import NodeReport, WorkReport
 from tests.simulator.source import replace_source
 
 DUMP = JobDefinition("dump", ("true",), Schedule("@daily", "UTC"), with_service="db")
-RUN = Job("dump", ("true",), Bounds(grace_s=0.2), wait=True)
+RUN = Job("dump", CommandSpec(("true",)), Bounds(grace_s=0.2), wait=True)
 SESSION = Mock(node="db1", name_of=lambda role, deadline: role)
 
 

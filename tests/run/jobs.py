@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from signal import SIGTERM
 
 from polity_cli.client.client import Client
 from polity_cli.config.settings import Settings
@@ -12,7 +13,7 @@ from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.run import run_locks
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import Bounds, Job
+from polity_cli.run.job import Bounds, CommandSpec, Job, Slot
 from polity_cli.run.process.watchdog_link import WatchdogLink
 from polity_cli.run.runner import Runner
 from polity_cli.run.work import Ended
@@ -28,13 +29,15 @@ def held_role(
     slot: str = "",
     bounds: Bounds = Bounds(),  # noqa: B008
     ago_s: float = 0.0,
+    stop_signal: int = SIGTERM,
     **job: object,
 ) -> HeldRole:
     """The role `job`, whose term was confirmed `ago_s` seconds ago."""
     lock = run_locks.lock_run(str(folder), "polity", "n1", "job", agent=str(folder))
     assert lock is not None
+    command = CommandSpec(argv, ("--state-dir", str(folder)), stop_signal)
     return HeldRole(
-        job=Job("job", argv, bounds, slot, connection_options=("--state-dir", str(folder)), **job),
+        job=Job("job", command, bounds, Slot(slot) if slot else None, **job),
         client=Client(SETTINGS._replace(state_dir=str(folder))),
         node="n1",
         tenure=Tenure(7, "n1", b"claim---", slot="2026-W9"),

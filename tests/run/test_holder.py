@@ -6,9 +6,9 @@ from hypothesis import strategies as st
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.holder import TOO_OLD, Holder, HolderOrder
-from polity_cli.run.job import Bounds, HealthCheck, Job
+from polity_cli.run.job import Bounds, CommandSpec, HealthCheck, Job
 
-JOB = Job("web", (), Bounds.of_lease(10), health=HealthCheck("check", retries=1))
+JOB = Job("web", CommandSpec(()), Bounds.of_lease(10), health=HealthCheck("check", retries=1))
 OWN, LATER = Tenure(7, "n1", b"claim---"), Tenure(9, "n1", b"claim---")
 
 

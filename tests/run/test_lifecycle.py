@@ -19,14 +19,14 @@ from polity_cli.errors import (
     TwoPolities,
 )
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import Bounds, Job
+from polity_cli.run.job import Bounds, CommandSpec, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import lock_run
 from polity_cli.system.clock import Deadline
 from tests.simulator.faults import Slow
 from tests.simulator.source import replace_source
 
-JOB = Job("job", ("true",), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
+JOB = Job("job", CommandSpec(("true",)), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from polity_cli.client.client import Client
 from polity_cli.config.settings import load
 from polity_cli.errors import SerfUnreachable
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import Job
+from polity_cli.run.job import CommandSpec, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.reload import LastGoodSettings
 from tests.simulator.source import replace_source
@@ -49,7 +49,11 @@ def test_a_standby_survives_a_configuration_typo_and_gets_the_role(simulated, mo
         return cluster.settings("n1")._replace(roles=load(config=str(config), environ={}).roles)
 
     run = Run(
-        Job("job", ("true",), wait=True, wait_for_s=300), Mock(), Client(settings()), frontend, settings
+        Job("job", CommandSpec(("true",)), wait=True, wait_for_s=300),
+        Mock(),
+        Client(settings()),
+        frontend,
+        settings,
     )
     with closing(run):
         held = run.acquire()

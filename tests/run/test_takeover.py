@@ -29,7 +29,7 @@ from polity_cli.errors import (
 )
 from polity_cli.run import queue, takeover
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import Bounds, Job
+from polity_cli.run.job import Bounds, CommandSpec, Job, Slot
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import RunLock, lock_number
 from polity_cli.run.use import record_use
@@ -39,9 +39,9 @@ from tests.simulator.calls import Died, alter
 from tests.simulator.cluster import voter_set
 from tests.simulator.source import replace_source
 
-SERVICE = Job("job", ("true",), Bounds.of_lease(2), wait=True, wait_for_s=100, takes_over=True)
-NIGHTLY = Job("job", ("true",), slot="8", takes_over=True)
-WAITER = Job("job", ("true",), wait=True, wait_for_s=100)
+SERVICE = Job("job", CommandSpec(("true",)), Bounds.of_lease(2), wait=True, wait_for_s=100, takes_over=True)
+NIGHTLY = Job("job", CommandSpec(("true",)), slot=Slot("8"), takes_over=True)
+WAITER = Job("job", CommandSpec(("true",)), wait=True, wait_for_s=100)
 
 
 @pytest.fixture
@@ -307,7 +307,11 @@ def test_the_table_of_the_role_applies_to_each_seat(cluster, tmp_path):
     n2.recall("job#2")
     cluster.at(3.0, (tmp_path / "fit").unlink)
     with pytest.raises(NotFit):
-        acquire(cluster, Job("job", ("true",), seats=2), only_if=("test", "-e", str(tmp_path / "fit")))
+        acquire(
+            cluster,
+            Job("job", CommandSpec(("true",)), seats=2),
+            only_if=("test", "-e", str(tmp_path / "fit")),
+        )
     assert n2.who("job#2").tenure[:2] == (4, None)
 
 

@@ -8,13 +8,13 @@ from polity_cli.client import uses
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.membership import voters
-from polity_cli.run.job import Job
+from polity_cli.run.job import BlockSpec, CommandSpec, Job, Slot
 from polity_cli.run.use import record_use, use_of
 from polity_cli.system.clock import Deadline
 
-LOCK = Job("web", ("true",))
+LOCK = Job("web", CommandSpec(("true",)))
 SERVICE = LOCK._replace(wait=True, takes_over=True)
-NIGHTLY = LOCK._replace(slot="2026-01-01T03:00Z", line="0  3 * * *")
+NIGHTLY = LOCK._replace(slot=Slot("2026-01-01T03:00Z", "0  3 * * *"))
 
 
 @pytest.fixture
@@ -44,10 +44,10 @@ def recorded(cluster, node="n2"):
         (SERVICE._replace(seats=2), RoleUse(Kind.SERVICE, 2)),
         (SERVICE._replace(wait_for_s=60), None),
         (SERVICE._replace(takes_over=False), None),
-        (SERVICE._replace(is_block=True, wait_for_s=inf), None),
-        (SERVICE._replace(is_block=True, is_service=True, seats=2), RoleUse(Kind.SERVICE, 2)),
+        (SERVICE._replace(work=BlockSpec(), wait_for_s=inf), None),
+        (SERVICE._replace(work=BlockSpec(is_service=True), seats=2), RoleUse(Kind.SERVICE, 2)),
         (NIGHTLY, RoleUse(Kind.JOB, 1, "0 3 * * *", "Europe/Berlin")),
-        (NIGHTLY._replace(line=""), RoleUse(Kind.JOB)),
+        (NIGHTLY._replace(slot=Slot(NIGHTLY.slot.name)), RoleUse(Kind.JOB)),
     ],
 )
 def test_a_run_records_what_its_role_is_used_for(cluster, job, use):
@@ -56,7 +56,8 @@ def test_a_run_records_what_its_role_is_used_for(cluster, job, use):
 
 
 def test_a_schedule_that_is_too_long_is_left_out_of_the_usage_record(cluster):
-    run(cluster, NIGHTLY._replace(line=",".join(map(str, range(59))) + " * * * *"))
+    line = ",".join(map(str, range(59))) + " * * * *"
+    run(cluster, NIGHTLY._replace(slot=Slot(NIGHTLY.slot.name, line)))
     assert recorded(cluster) == RoleUse(Kind.JOB)
 
 

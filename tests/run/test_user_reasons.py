@@ -6,7 +6,7 @@ import pytest
 from polity_cli.cli.group import cli
 from polity_cli.consensus.tenure import MAX_REASON_BYTES
 from polity_cli.run import reasons
-from polity_cli.run.job import Job
+from polity_cli.run.job import CommandSpec, Job, Slot
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.slots.slot_user import noted, split_note
 from polity_cli.run.user_reasons import user_reason
@@ -25,7 +25,7 @@ CAUSES = [
 
 def test_a_user_reason_is_never_parsed_as_a_built_in_cause():
     assert {ending_of(text).cause for text in CAUSES} == set(Cause)
-    job = Job("backup", ("true",), slot="1")
+    job = Job("backup", CommandSpec(("true",)), slot=Slot("1"))
     for cause in [*CAUSES, "the lease of the office"]:
         for text in (cause, f"\n {cause}", f"{cause} {'ä' * 30}", f"{cause} {'x' * 200}"):
             stored = user_reason(text)

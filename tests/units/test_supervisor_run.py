@@ -4,7 +4,7 @@ from contextlib import closing
 from logging import INFO
 from unittest.mock import Mock
 
-from polity_cli.run.job import Job
+from polity_cli.run.job import CommandSpec, Job
 from polity_cli.run.reporter import Reporter
 from polity_cli.system.stop import Stop
 from polity_cli.units.supervisor.supervisor_run import ServiceRun
@@ -12,7 +12,7 @@ from polity_cli.units.supervisor.supervisor_run import ServiceRun
 
 def test_a_node_that_wins_a_seat_immediately_reports_no_wait(simulated, caplog):
     caplog.set_level(INFO, "polity")
-    job = Job("web", ("true",), seats=2, wait=True)
+    job = Job("web", CommandSpec(("true",)), seats=2, wait=True)
     client = simulated(3).client("n1")
     run = ServiceRun(Mock(job=job, client=client, load_settings=None), Reporter(client, job), Mock())
     with closing(run.acquire(Stop()).lock):

@@ -1,7 +1,4 @@
-"""Parses the options that define a job. Most are shared with `polity run`, and validated in the same way.
-
-A `JobDefinition` is what `polity job add` stores. A `Job` holds the settings for one run of it.
-"""
+"""Parses the options that define a job. Most are shared with `polity run`, and validated in the same way."""
 
 import os
 import re
@@ -26,7 +23,7 @@ from polity_cli.errors import BadInput
 from polity_cli.jobs.definition import JobDefinition, shell_command
 from polity_cli.jobs.environment import check_assignment
 from polity_cli.jobs.schedule import Schedule
-from polity_cli.run.job import Bounds, Job
+from polity_cli.run.job import Bounds, CommandSpec, Job, Slot
 from polity_cli.run.slots.cron import current_datetime, slot_of
 from polity_cli.run.slots.time_zone import zone_name
 
@@ -217,20 +214,17 @@ def run_of(definition: JobDefinition, given: Mapping[str, Any]) -> Job:
     bounds = Bounds(given["check"], given["grace"], given["kill_grace"])
     if given["lease"]:
         bounds = bounds_of(given["lease"])
+    connection_options = Location(**definition.location).args()
     job = Job(
         definition.role,
-        definition.argv,
+        CommandSpec(definition.argv, connection_options, given["stop_signal"], given["linger"]),
         bounds,
-        slot,
-        line=schedule.line,
+        Slot(slot, schedule.line),
         reason=given["reason"],
-        connection_options=Location(**definition.location).args(),
         wait=True,
         # The timer cannot start the run for the next slot while this run waits.
         wait_for_s=(schedule.next(now) - now).total_seconds(),
         takes_over=True,
-        stop_signal=given["stop_signal"],
         max_runtime_s=given["max_runtime"] or inf,
-        linger_s=given["linger"],
     )
     return with_attempts(job, given["retries"], given["retry_delay"], False, given["start_within"])

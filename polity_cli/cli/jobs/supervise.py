@@ -12,12 +12,12 @@ from polity_cli.jobs import manual, program
 from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.command import CapturedCommand
 from polity_cli.jobs.definition import JobDefinition
-from polity_cli.run.job import Job
+from polity_cli.run.job import Job, slot_name
 
 
 def carry_out(definition: JobDefinition, job: Job, location: Location, *, is_manual: bool) -> int:
     """Run the job with its output captured, and return the exit code."""
-    if not is_manual and definition.is_newer_than(job.slot):
+    if not is_manual and definition.is_newer_than(slot_name(job.slot)):
         return 0
     os.environ["CRON_TZ"] = definition.schedule.zone
     journal = os.dup(1)
@@ -44,8 +44,8 @@ def _run(definition: JobDefinition, job: Job, options: Options, capture: Capture
     with run_report.report_start_failure(report, job.role):
         if not definition.with_service:
             program.check_startable(definition)
-        job = job._replace(argv=program.command_of(definition))
-        run_command.check(job._replace(line=""), options)  # without the warnings about cron
+        job = job._replace(work=job.command._replace(argv=program.command_of(definition)))
+        run_command.check(job._replace(slot=None), options)  # without the warnings about cron
         # Scripts write to /dev/stderr, which only the owner of a pipe can open.
         os.fchown(capture.input, program.account_of(definition.user).pw_uid, -1)
         if is_manual:

@@ -1,7 +1,4 @@
-"""Validates and runs the command of `polity run`, and turns the result into an exit code.
-
-A `Job` holds the settings of one `polity run`, whether or not it is scheduled.
-"""
+"""Validates and runs the command of `polity run`, and turns the result into an exit code."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,7 +16,7 @@ from polity_cli.consensus.names import invisible_in
 from polity_cli.errors import LostElection, OutcomeUnknown, PolityError, SlotTaken
 from polity_cli.run.command_runs import CommandRuns, RunOutcome, check_machine, leaves_work_undone, result_of
 from polity_cli.run.frontend import not_started
-from polity_cli.run.job import Job
+from polity_cli.run.job import Job, slot_name
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.slots.cron import warnings_about
@@ -32,15 +29,15 @@ _FAILURES = (PolityError, Interrupted)
 
 def check(job: Job, options: Options) -> None:
     """Raise PolityError if the run cannot succeed, before it acquires a role and uses up a slot."""
-    check_seats(job.role, job.seats, job.slot)
+    check_seats(job.role, job.seats, slot_name(job.slot))
     settings = options.location.settings()
     job.bounds.check()
     table = settings.misspelt_table(job.role)
     if table is not None:
         why = "it has an invisible character" if invisible_in(job.role) else "names are case-sensitive"
         terminal.say(f"polity: the [roles.{table}] table does not apply to {shell_word(job.role)}: {why}")
-    if job.line:
-        for warning in warnings_about(job.line):
+    if job.slot and job.slot.line:
+        for warning in warnings_about(job.slot.line):
             terminal.say(f"polity: {warning}")
     check_machine(job, settings)
 
@@ -59,14 +56,16 @@ def execute(
     client = Client(options.location.settings())
     new_work = partial(new_command or SupervisedCommand, cancelled_by=lambda: frontend.interruption.signal)
     runs = CommandRuns(client, frontend, new_work, options.location.settings, _FAILURES)
-    attempts = Attempts(job, client, frontend, is_silent=not conflict_exit_code)
+    attempts = None
+    if job.slot:
+        attempts = Attempts(job, job.slot, client, frontend, is_silent=not conflict_exit_code)
     try:
-        ended = attempts.make(runs.execute)
+        ended = attempts.make(runs.execute) if attempts else runs.execute(job)
     except _FAILURES as error:
         if runs.is_working:  # a report that says "not_started" would invite a second run
             raise
         code, reason = _report_failure(error, frontend.interruption, runs, job, conflict_exit_code)
-        if attempts.own_latest is not None and not frontend.interruption.signal:
+        if attempts and attempts.own_latest is not None and not frontend.interruption.signal:
             code = result_of(attempts.own_latest).code
     else:
         _, code, reason = result_of(ended)
@@ -79,7 +78,7 @@ def execute(
 
 
 def _build_report(
-    job: Job, runs: CommandRuns, attempts: Attempts, code: int, reason: str, seconds: float
+    job: Job, runs: CommandRuns, attempts: Attempts | None, code: int, reason: str, seconds: float
 ) -> dict[str, object]:
     """Return the report on the last run that started the command, or on the latest run if none did."""
     run = runs.latest
@@ -90,14 +89,15 @@ def _build_report(
         outcome = result_of(runs.started.ended).outcome
         cause = ending_of(runs.started.ended.reason).cause
     held = None if run is None else run.held
-    by_number = {slot_run.attempt: slot_run for slot_run in (*attempts.progress.runs, *runs.slot_runs)}
+    recorded = attempts.progress.runs if attempts else ()
+    by_number = {slot_run.attempt: slot_run for slot_run in (*recorded, *runs.slot_runs)}
     return run_report.content(
         held.job.role if held is not None and held.job.seat > 1 else job.role,
         outcome,
         code,
         node="" if run is None else run.node,
         term=None if held is None else held.tenure.term,
-        slot=job.slot,
+        slot=slot_name(job.slot),
         attempt=runs.slot_runs[-1].attempt if runs.slot_runs else None,
         attempts=[by_number[number] for number in sorted(by_number)],
         was_released=run is not None and run.was_released,
@@ -111,13 +111,13 @@ def _report_end(ended: Ended, runs: CommandRuns, job: Job) -> None:
     """Print the details of the last run that its exit code does not convey."""
     if ended.unstarted:
         _report_unused_slot(runs)
-    elif job.retries and ended.has_failed:  # cron mails output, not exit codes
+    elif job.has_retries and ended.has_failed:  # cron mails output, not exit codes
         terminal.say(f"polity: {described(job.role, runs.slot_runs[-1])}")
 
 
 def _report_unused_slot(runs: CommandRuns) -> None:
-    if runs.latest is not None and runs.is_slot_free:
-        terminal.say(f"  the slot {runs.latest.job.slot} is still free")
+    if slot := runs.free_slot:
+        terminal.say(f"  the slot {slot.name} is still free")
 
 
 def _report_failure(
@@ -135,7 +135,7 @@ def _report_failure(
     code = 128 + number if number else error.exit_code
     # With --retries, a job that was not completed keeps a nonzero exit code, because some wrappers hide the
     # output of a successful command.
-    if code == LostElection.exit_code and not (is_undone and job.retries):
+    if code == LostElection.exit_code and not (is_undone and job.has_retries):
         code = conflict_code
     # With --conflict-exit-code 0, a conflict is reported only if no node runs the command.
     if code or is_undone:

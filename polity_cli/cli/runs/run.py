@@ -25,9 +25,9 @@ from polity_cli.cli.runs import execution as run_command
 from polity_cli.cli.runs import report as run_report
 from polity_cli.cli.runs.lock_habits import equivalent_run
 from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
-from polity_cli.consensus.slot import NO_SLOT, check_slot
+from polity_cli.consensus.slot import check_slot
 from polity_cli.errors import BadInput
-from polity_cli.run.job import LINGER_S, Bounds, Job
+from polity_cli.run.job import LINGER_S, RETRY_DELAY_S, Bounds, CommandSpec, Job, Slot
 from polity_cli.run.process.privileges import renounce
 from polity_cli.run.slots.attempts import MAX_JOB_RETRIES, check_id_for_attempts
 from polity_cli.run.slots.cron import slot_of
@@ -150,7 +150,7 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     "--retry-delay",
     type=SecondsRange(0, 86_400),
     metavar="DURATION",
-    default=60,
+    default=int(RETRY_DELAY_S),
     show_default=True,
     help="How long to wait after a failure before the next attempt.",
 )
@@ -290,27 +290,21 @@ def run(
         terminal.log_to_terminal()
         bounds = Bounds(check, grace, kill_grace) if lease is None else bounds_of(lease)
         slot = _slot(line, slot_id, keep)
+        health = health_of(health_cmd, health_interval, health_timeout, health_retries, health_start_period)
         job = Job(
             role,
-            argv,
+            CommandSpec(argv, options.location.args(), stop_signal, _linger_s(linger, slot), leave_running),
             bounds,
             slot,
-            line=line or "",
             reason=reason,
-            connection_options=options.location.args(),
             timeout_s=options.timeout,
             wait=options.wait or wait_for is not None,
             keep=keep,
             wait_for_s=wait_for or inf,
             takes_over=bool(slot or lease) if take_over is None else take_over,
-            stop_signal=stop_signal,
-            health=health_of(
-                health_cmd, health_interval, health_timeout, health_retries, health_start_period
-            ),
+            health=health,
             max_runtime_s=max_runtime or inf,
             seats=seats,
-            linger_s=_linger_s(linger, slot),
-            leaves_running=leave_running,
         )
         if leave_running:
             _check_leave_running(job)
@@ -337,38 +331,42 @@ def bounds_of(lease_s: int) -> Bounds:
 
 def with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s: float | None) -> Job:
     """Return the job with its retry, rerun and start time options applied. Raises BadInput."""
+    slot = job.slot
     has_delay = click.get_current_context().get_parameter_source("retry_delay") is not ParameterSource.DEFAULT
     if has_delay and not retries:
         raise BadInput("--retry-delay has no effect without --retries", hint="add --retries N, such as 2")
-    if within_s is not None and not job.line:
+    if within_s is not None and not (slot and slot.line):
         raise BadInput(
             "--start-within needs --slot",
             hint="add --slot with the job's cron schedule; the limit is measured from each scheduled time",
         )
     if retries or rerun:
-        _check_attempts(job, "--rerun" if rerun else "--retries")
+        _check_attempts(slot, "--rerun" if rerun else "--retries")
+    if not slot:
+        return job
     if rerun:  # the user has added --rerun to the job's usual command
-        return job._replace(is_rerun=True)
+        return job._replace(slot=slot._replace(is_rerun=True))
     if retries and not job.takes_over:
         raise BadInput(
             "--retries and --no-take-over cannot be used together",
             hint="omit one of them: a retry must be able to take the role over from a node that has died",
         )
-    return job._replace(retries=retries, retry_delay_s=delay_s, start_within_s=within_s or inf)
+    slot = slot._replace(retries=retries, retry_delay_s=delay_s, start_within_s=within_s or inf)
+    return job._replace(slot=slot)
 
 
-def _check_attempts(job: Job, option: str) -> None:
-    """Raise BadInput unless the job's slot can have several attempts."""
-    if not job.slot:
+def _check_attempts(slot: Slot | None, option: str) -> None:
+    """Raise BadInput unless there is a slot that can have several attempts."""
+    if not slot:
         raise BadInput(
             f"{option} needs --slot or --slot-id",
             hint="only scheduled runs can be retried. To keep a service running, use --wait and --lease",
         )
-    if not job.line:
-        check_id_for_attempts(job.slot, option)
+    if not slot.line:
+        check_id_for_attempts(slot.name, option)
 
 
-def _linger_s(linger: float, slot: str) -> float:
+def _linger_s(linger: float, slot: Slot | None) -> float:
     """Return how long background processes may outlive the command. Raises BadInput."""
     if slot:
         return linger
@@ -396,10 +394,10 @@ def _check_leave_running(job: Job) -> None:
         )
 
 
-def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:
-    """Return the slot that these options ask for, or "". Raises BadInput."""
+def _slot(line: str | None, slot_id: str | None, keep: bool) -> Slot | None:
+    """Return the slot that these options ask for, if any. Raises BadInput."""
     if line is None and slot_id is None:
-        return NO_SLOT
+        return None
     if keep or None not in (line, slot_id):
         raise BadInput(
             "--slot, --slot-id and --keep cannot be used together",
@@ -407,7 +405,7 @@ def _slot(line: str | None, slot_id: str | None, keep: bool) -> str:
             "role",
         )
     if slot_id is not None:
-        return check_slot(slot_id)
+        return Slot(check_slot(slot_id))
 
     assert line is not None
-    return slot_of(line)
+    return Slot(slot_of(line), line)

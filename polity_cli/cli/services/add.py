@@ -1,7 +1,4 @@
-"""Implements `polity service add`, which adds or changes a managed service on this node.
-
-A `Job` here is not a scheduled job: it holds the role, lease and health check settings of the service.
-"""
+"""Implements `polity service add`, which adds or changes a managed service on this node."""
 
 import os
 import signal

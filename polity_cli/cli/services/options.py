@@ -15,7 +15,7 @@ from polity_cli.cli.common.options import (
 )
 from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
 from polity_cli.client.seats import check_seats
-from polity_cli.run.job import Bounds, Job
+from polity_cli.run.job import Bounds, Job, ServiceSpec
 from polity_cli.system.clock import DAY_S
 from polity_cli.units.definition import SHORTEST_LEASE_S, Definition
 from polity_cli.units.managed_service import HEALTH_OPTIONS, unit_named
@@ -54,8 +54,9 @@ def with_service_definition(function: Function) -> Function:
             prefer=given.pop("prefer"),
         )
         admission.check_definition(definition, lease, seats)
-        job = Job(role or "", (), Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
-        job = job._replace(seats=seats, unit=definition.text, prefer=definition.prefer or "")
+        work = ServiceSpec(definition.text)
+        job = Job(role or "", work, Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
+        job = job._replace(seats=seats, prefer=definition.prefer or "")
         return function(job=job, definition=definition, **given)
 
     return add_options(

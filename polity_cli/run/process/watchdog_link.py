@@ -92,24 +92,24 @@ def environment_of(job: Job, node: str) -> dict[str, str]:
     return {
         "POLITY_ROLE": job.role,
         "POLITY_NODE": node,
-        "POLITY_SLOT": job.plain_slot,
-        "POLITY_ATTEMPT": str(job.attempt),
+        "POLITY_SLOT": job.slot.plain_name if job.slot else "",
+        "POLITY_ATTEMPT": str(job.slot.attempt if job.slot else 1),
         "POLITY_SEAT": str(job.seat),
     }
 
 
 def assignment_of(job: Job, node: str, lock: RunLock) -> watchdog.Assignment:
     # The watchdog has no connection to the voters, so it runs `polity resign` to release the role.
-    resign = [sys.executable, "-P", "-m", "polity_cli", "resign", *job.connection_options]
+    resign = [sys.executable, "-P", "-m", "polity_cli", "resign", *job.command.connection_options]
     return watchdog.Assignment(
         role=job.role,
-        argv=job.argv,
+        argv=job.command.argv,
         environment=environment_of(job, node),
         kill_grace_s=job.bounds.kill_grace_s,
         locks=lock.fds,
         resign=[*resign, "--released", "--reason", KILLED, "--timeout", "60", "--wait"],
-        stop_signal=job.stop_signal,
+        stop_signal=job.command.stop_signal,
         lock_name=lock.name,
-        linger_s=job.linger_s,
-        leaves_running=job.leaves_running,
+        linger_s=job.command.linger_s,
+        leaves_running=job.command.leaves_running,
     )

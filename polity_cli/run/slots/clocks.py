@@ -9,29 +9,29 @@ from datetime import timedelta
 from polity_cli.client.session import Session
 from polity_cli.consensus.slot import is_after
 from polity_cli.errors import SerfError, Unfit
-from polity_cli.run.job import Job
+from polity_cli.run.job import Slot
 from polity_cli.run.slots.cron import cron_zone, slot_of, time_of
 from polity_cli.run.slots.runs import MAY_TAKE_S
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.wire.report import REPORT, NodeReport
 
 
-def future_slot(session: Session, job: Job, used: str, deadline: Deadline) -> Unfit | None:
+def future_slot(session: Session, role: str, slot: Slot, used: str, deadline: Deadline) -> Unfit | None:
     """Return an error if most of the responding voters' clocks put the slot far in the future.
 
     In a tie, the job may still use the slot directly after `used`. At worst that loses one run, whereas a
     larger jump could block the job for a year.
     """
     voters = {voter.node for voter in session.electorate().voters}
-    earliest_at = time_of(job.plain_slot).timestamp() - MAY_TAKE_S
+    earliest_at = time_of(slot.plain_name).timestamp() - MAY_TAKE_S
     agreeing, behind = _ask_clocks(session, voters, earliest_at, deadline)
     if not behind or len(behind) < agreeing:
         return None
     is_undecided = len(behind) == agreeing or len(behind) < min(2, len(voters))
-    if is_undecided and _is_next_slot(job, used):
+    if is_undecided and _is_next_slot(slot, used):
         return None
     return Unfit(
-        f"nothing was started for the slot {job.plain_slot} of {job.role}: this node's clock appears to be "
+        f"nothing was started for the slot {slot.plain_name} of {role}: this node's clock appears to be "
         f"ahead, because the time on the voters is only {utc(int(max(behind)))}",
         hint=f"correct the clock of {session.node}; check it with `timedatectl`",
     )
@@ -58,7 +58,7 @@ def _ask_clocks(
     return agreeing, behind
 
 
-def _is_next_slot(job: Job, used: str) -> bool:
-    """Return whether the job's schedule has no other slot between `used` and the job's slot."""
-    before = time_of(job.plain_slot) - timedelta(minutes=1)
-    return not is_after(slot_of(job.line, before.astimezone(cron_zone())), used)
+def _is_next_slot(slot: Slot, used: str) -> bool:
+    """Return whether the job's schedule has no other slot between `used` and `slot`."""
+    before = time_of(slot.plain_name) - timedelta(minutes=1)
+    return not is_after(slot_of(slot.line, before.astimezone(cron_zone())), used)

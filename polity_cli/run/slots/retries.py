@@ -43,7 +43,7 @@ from polity_cli.errors import (
 )
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.held_role import check_released
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job, Slot
 from polity_cli.run.reasons import Cause, ending_of, lease_over
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.cron import cron_zone, next_slot, time_of
@@ -137,15 +137,16 @@ def _wait_limit_s(job: Job, conflict: PolityError) -> float:
 
 
 class Attempts:
-    """Manages the attempts of one `polity run`. With `is_silent`, ordinary conflicts produce no output.
+    """Manages a command's attempts at a slot. With `is_silent`, ordinary conflicts produce no output.
 
     `progress` is the latest state from a quorum, and `own` contains the attempts that this process started.
     """
 
-    def __init__(self, job: Job, client: Client, frontend: Frontend, *, is_silent: bool) -> None:
+    def __init__(self, job: Job, slot: Slot, client: Client, frontend: Frontend, *, is_silent: bool) -> None:
         self.progress = SlotProgress()
         self.own: dict[int, Ended] = {}
         self._job = job
+        self._slot = slot
         self._client = client
         self._frontend = frontend
         self._is_silent = is_silent
@@ -168,22 +169,25 @@ class Attempts:
 
         Return the result of the final attempt. Raises PolityError if this process did not make it.
         """
-        job = self._job_for_rerun() if self._job.is_rerun else self._job
+        slot = self._slot_for_rerun() if self._slot.is_rerun else self._slot
+        job = self._job._replace(slot=slot)
         while True:
             try:
                 ended = execute(job)
             except PolityError as error:
-                if error.exit_code != SlotTaken.exit_code or not job.slot:
+                if error.exit_code != SlotTaken.exit_code:
                     raise
                 self._after_conflict(job, error)
             else:
                 if ended.unstarted:
                     return ended  # the slot is free again, so other nodes can request it
-                self.own[job.attempt] = ended
+                self.own[slot.attempt] = ended
                 must_end = ended.stopped_by or self._frontend.was_signalled
-                if not ended.has_failed or job.attempt > job.retries or must_end:
+                if not ended.has_failed or slot.attempt > slot.retries or must_end:
                     return ended
-            job = self._await_next_attempt()
+            slot = self._await_next_attempt()
+            # A later attempt waits through outages, and for a role that is held.
+            job = job._replace(slot=slot, wait=True, wait_for_s=min(self._job.wait_for_s, self._left_s()))
 
     def _after_conflict(self, job: Job, error: PolityError) -> None:
         """Return if another node is running the slot and it should be monitored.
@@ -191,13 +195,13 @@ class Attempts:
         Otherwise raise the final error.
         """
         is_reported = isinstance(error, LostElection) and error.is_gone
-        if is_reported or not (job.retries or self._is_silent) or self._frontend.stop.is_set():
+        if is_reported or not (self._slot.retries or self._is_silent) or self._frontend.stop.is_set():
             raise error
-        if job.is_rerun:
+        if self._slot.is_rerun:
             raise SlotTaken(str(error), is_news=True, hint=error.hint)
         if not isinstance(error, SlotTaken):
             error = self._await_slot_use(job, error, min(_wait_limit_s(job, error), self._left_s()))
-        if error.is_news or isinstance(error, SlotPaused) or not job.retries:
+        if error.is_news or isinstance(error, SlotPaused) or not self._slot.retries:
             raise error
 
     def _await_slot_use(self, job: Job, why: PolityError, wait_limit_s: float) -> SlotTaken:
@@ -213,30 +217,30 @@ class Attempts:
                         return used
                 if monotonic() >= until_s:
                     return SlotTaken(
-                        f"nothing was started for the slot {job.plain_slot} of {job.role}: {why}",
+                        f"nothing was started for the slot {self._slot.plain_name} of {job.role}: {why}",
                         is_news=True,
                         hint=why.hint if isinstance(why, NotFit) else self._hint(),
                     )
                 self._sleep(min(until_s - monotonic(), _WAIT_FOR_OTHERS_S / 4))
 
-    def _job_for_rerun(self) -> Job:
-        """Return the job for one more attempt. Raises SlotTaken if the latest has succeeded or still runs."""
-        job = self._job
+    def _slot_for_rerun(self) -> Slot:
+        """Return the slot of one more attempt. Raises SlotTaken if the latest has succeeded or still runs."""
+        slot = self._slot
         with suppress(NotFounded), self._closing_follower(), self._session() as session:
             self._refresh_progress(session)
         tenure, runs = self.progress
-        if not tenure.has_had(job.slot):
-            return job
+        if not tenure.has_had(slot.name):
+            return slot
         why = self._why_superseded()
         if runs and (runs[0].exit_code == 0 or runs[0].fate is SlotOutcome.RUNNING):
-            why = described(job.role, runs[0])
-        elif runs and job.line and runs[0].has_other_schedule(job.line):
+            why = described(self._job.role, runs[0])
+        elif runs and slot.line and runs[0].has_other_schedule(slot.line):
             why = f"{runs[0].user} has used the slot"
         if why:
             raise SlotTaken(f"nothing was started: {why}", is_news=True)
-        return job._replace(slot=check_slot(attempt_slot(job.slot, runs[0].attempt + 1)))
+        return slot._replace(name=check_slot(attempt_slot(slot.name, runs[0].attempt + 1)))
 
-    def _await_next_attempt(self) -> Job:
+    def _await_next_attempt(self) -> Slot:
         """Wait until this node should make an attempt. Raises PolityError if there will be none."""
         failures = 0
         may_have_changed = True
@@ -254,24 +258,21 @@ class Attempts:
                     failures += 1
                     delay_s = backoff_s(failures, _POLL_S, _QUERY_INTERVAL_S)
                 if delay_s <= 0:
-                    return self._next_job()
+                    return self._next_attempt()
                 may_have_changed = self._sleep(min(delay_s, _QUERY_INTERVAL_S, self._left_s()))
                 if self._left_s() <= 0:
                     may_have_changed = True  # the final result must be based on a quorum's reply
 
-    def _next_job(self) -> Job:
-        """Return the job for the next attempt, which waits through outages and for a role that is held."""
-        job = self._job
+    def _next_attempt(self) -> Slot:
         runs = self.progress.runs
-        slot = attempt_slot(job.slot, runs[0].attempt + 1 if runs else 1)
-        return job._replace(slot=slot, wait=True, wait_for_s=min(job.wait_for_s, self._left_s()))
+        return self._slot._replace(name=attempt_slot(self._slot.name, runs[0].attempt + 1 if runs else 1))
 
     def _next_delay_s(self, session: Session) -> float:
         """Return how long to sleep, or 0 if the next attempt is due. Raises SlotTaken if none will come."""
         job = self._job
         tenure, runs = self.progress
         left_s = self._left_s()
-        if not tenure.has_had(job.slot):
+        if not tenure.has_had(self._slot.name):
             return 0.0  # the winner could not start its command, and has freed the slot
         if not runs:
             raise SlotTaken(f"nothing was started: {self._why_superseded()}", is_news=True, hint=self._hint())
@@ -286,7 +287,7 @@ class Attempts:
 
     def _delay_after_failure_s(self, latest: SlotRun, left_s: float, *, has_agent: bool) -> float:
         """Return the delay before retrying a failed attempt. Raises SlotTaken if there is no retry."""
-        job = self._job
+        delay_s = self._slot.retry_delay_s
         is_new = latest.attempt not in self._ended_s
         if is_new:
             self._ended_s[latest.attempt] = monotonic()
@@ -296,18 +297,18 @@ class Attempts:
                 return _POLL_S  # a voter that has the reason may answer the next time
             why = "it will not be retried, because it may have succeeded"
             raise self._final_error(latest, why, is_reported=False)
-        if latest.attempt > job.retries:
+        if latest.attempt > self._slot.retries:
             raise self._final_error(latest, "", is_reported=True)
         if why := self._why_superseded():
             raise self._final_error(latest, why, is_reported=True)
-        if left_s <= max(0.0, job.retry_delay_s - ended_ago_s):
+        if left_s <= max(0.0, delay_s - ended_ago_s):
             # If the failure is recent, the failed node reaches the same conclusion and reports it. Later,
             # that node may be down.
             raise self._final_error(latest, "it is too late for another attempt", is_reported=is_new)
         if is_new:
-            self._frontend.report(f"{described(job.role, latest)}; retrying in {job.retry_delay_s:g} s")
+            self._frontend.report(f"{described(self._job.role, latest)}; retrying in {delay_s:g} s")
         penalty_s = len(self.own) * (_AGENTS_PENALTY_S if has_agent else _HOOKS_PENALTY_S)
-        return max(0.0, job.retry_delay_s + penalty_s - ended_ago_s)
+        return max(0.0, delay_s + penalty_s - ended_ago_s)
 
     def _final_error(self, latest: SlotRun, why: str, *, is_reported: bool) -> SlotTaken:
         """Return the final error. With `is_reported`, only the best-informed node reports it."""
@@ -325,7 +326,7 @@ class Attempts:
         """Refresh `progress`, and recall the role if the attempt's lease has expired. Raises PolityError."""
         deadline = Deadline(self._job.timeout_s)
         tenure = session.tenure_of(self._role, deadline=deadline)
-        if not tenure.has_had(self._job.slot):
+        if not tenure.has_had(self._slot.name):
             self.progress = SlotProgress(tenure)
         elif not self._is_progress_current(tenure):
             self.progress = self._read_progress(session, tenure, deadline)
@@ -346,7 +347,7 @@ class Attempts:
         return runs[0].fate is SlotOutcome.RUNNING or has_failed(runs[0])
 
     def _read_progress(self, session: Session, tenure: Tenure, deadline: Deadline) -> SlotProgress:
-        slot = self._job.slot
+        slot = self._slot.name
 
         def counts(run: SlotRun) -> bool:
             return not is_after(run.slot, slot)
@@ -421,20 +422,18 @@ class Attempts:
 
     def _left_s(self) -> float:
         """Return the time left to start an attempt, as limited by the next slot and by --start-within."""
-        job = self._job
-        if not job.line:
+        slot = self._slot
+        if not slot.line:
             return inf
-        following = next_slot(job.line, time_of(job.slot).astimezone(cron_zone()))
-        return min(-age_s(following), job.start_within_s - age_s(job.slot))
+        following = next_slot(slot.line, time_of(slot.name).astimezone(cron_zone()))
+        return min(-age_s(following), slot.start_within_s - age_s(slot.name))
 
     def _why_superseded(self) -> str:
         """Return why the register rules out another attempt for the slot, or "" if it does not."""
         current = split_attempt(self.progress.tenure.slot)[0]
-        return (
-            ""
-            if current == self._job.slot
-            else f"{self._job.role} has already moved on to the slot {current}"
-        )
+        if current == self._slot.name:
+            return ""
+        return f"{self._job.role} has already moved on to the slot {current}"
 
     def _hint(self) -> str:
         return f"run `polity slots {shell_word(self._job.role)}` to see past and current runs"

@@ -2,8 +2,6 @@
 
 The reason that is recorded when a role is released contains the command's result. A crashed node records
 nothing, so for the current tenure the lease shows whether the command can still be running.
-
-A `line` is a cron schedule.
 """
 
 from collections.abc import Callable, Sequence
@@ -23,11 +21,11 @@ from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.consensus.tenure import MAX_TERM, PAUSED, Tenure
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
 from polity_cli.hints import Hint
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.job import QUERY_TIMEOUT_S, Job, Slot, slot_name
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.cron import cron_zone, latest_slots, time_of
-from polity_cli.run.slots.slot_user import SlotUser, split_note, user_of
+from polity_cli.run.slots.slot_user import SlotUser, command_digest, split_note
 from polity_cli.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, time, utc
 
@@ -51,10 +49,13 @@ class SlotPaused(SlotTaken):
     """The role is paused, so the slot is skipped and is not retried."""
 
 
-def slot_paused_error(job: Job) -> SlotPaused:
+def slot_paused_error(job: Job, tenure: Tenure) -> SlotPaused | None:
+    """Return the error for a slot that is skipped because `tenure` is a pause."""
+    if not job.slot or not job.is_skipped_in(tenure):
+        return None
     return SlotPaused(
-        f"nothing was started for the slot {job.plain_slot}: {job.role} is paused",
-        is_news=job.is_rerun,
+        f"nothing was started for the slot {job.slot.plain_name}: {job.role} is paused",
+        is_news=job.slot.is_rerun,
         hint="run `polity status` to see when and why it was paused",
     )
 
@@ -277,15 +278,15 @@ def age_s(slot: str) -> float:
     return time() - time_of(slot).timestamp()
 
 
-def is_too_old(job: Job) -> bool:
-    return job.is_cron_slot and job.start_within_s < inf and age_s(job.plain_slot) >= job.start_within_s
+def is_too_old(slot: Slot) -> bool:
+    return bool(slot.line) and slot.start_within_s < inf and age_s(slot.plain_name) >= slot.start_within_s
 
 
-def too_old(job: Job) -> SlotTaken:
+def too_old(role: str, slot: Slot) -> SlotTaken:
     """Return the error for a slot whose --start-within limit has passed."""
     return SlotTaken(
-        f"nothing was started for the slot {job.plain_slot} of {job.role}: it was due "
-        f"{age_s(job.plain_slot):.0f} s ago, and --start-within is {job.start_within_s:.10g} s",
+        f"nothing was started for the slot {slot.plain_name} of {role}: it was due "
+        f"{age_s(slot.plain_name):.0f} s ago, and --start-within is {slot.start_within_s:.10g} s",
         is_news=True,
         hint="to run it anyway, repeat the command manually with --rerun",
     )
@@ -313,22 +314,23 @@ def finished_slot_error(session: Session, job: Job) -> SlotTaken | None:
     Once a vacancy has been committed, its slot stays used in every later tenure, so no quorum is needed. A
     tenure that has a holder may still free its slot.
     """
-    if not job.slot or job.attempt > 1:
+    slot = job.slot
+    if not slot or slot.attempt > 1:
         return None
     vacancy = own_voter.confirmed(session, job.role)
-    if not vacancy.is_vacant or vacancy.slot != job.slot:
+    if not vacancy.is_vacant or vacancy.slot != slot.name:
         return None
-    runs = _known_runs(session, job, vacancy)
+    runs = _known_runs(session, job.role, slot, vacancy)
     if not runs:
         return None
-    return _used_slot_error(runs, job, session.node) or slot_taken(job.role, vacancy)
+    return _used_slot_error(runs, job, slot, session.node) or slot_taken(job.role, vacancy)
 
 
 def refusal(session: Session, job: Job) -> SlotTaken | None:
     """Ask a quorum whether the job's slot is used or paused, and return the error. Raises PolityError."""
     current = session.tenure_of(job.role, deadline=Deadline(job.query_timeout_s))
-    if not current.has_had(job.slot):
-        return slot_paused_error(job) if job.is_skipped_in(current) else None
+    if not current.has_had(slot_name(job.slot)):
+        return slot_paused_error(job, current)
     return slot_not_run_error(session, job, current) or slot_taken(job.role, current)
 
 
@@ -337,84 +339,89 @@ def slot_not_run_error(session: Session, job: Job, current: Tenure | None = None
 
     `current` is the role's tenure, if a quorum has just reported it.
     """
-    if job.attempt > 1:
+    slot = job.slot
+    if not slot or slot.attempt > 1:
         return None  # `retries.py` handles later attempts.
     deadline = Deadline(QUERY_TIMEOUT_S)
 
     def counts(run: SlotRun) -> bool:
-        return not is_after(run.slot, job.slot)
+        return not is_after(run.slot, slot.name)
 
     try:
         if current is None:
             runs = read_runs(session, job.role, 1, deadline=deadline, counts=counts)
         else:
-            runs = _known_runs(session, job, current)
+            runs = _known_runs(session, job.role, slot, current)
             if not runs:
                 log = read_log(session, job.role, current, 1, deadline=deadline, counts=counts)
                 runs = slot_runs(log, current)
             runs = with_lease_expiry(session, job.role, current, runs, deadline=deadline)
     except (NoQuorum, SerfError):
         runs = [] if current is None else slot_runs([], current)
-    return _used_slot_error(runs, job, session.node)
+    return _used_slot_error(runs, job, slot, session.node)
 
 
-def _known_runs(session: Session, job: Job, current: Tenure) -> list[SlotRun]:
+def _known_runs(session: Session, role: str, slot: Slot, current: Tenure) -> list[SlotRun]:
     """Return the run of the job's slot, if this node's ledger has its full history up to `current`."""
     try:
         if not has_voting_ledger(session, Deadline(QUERY_TIMEOUT_S)):
             return []
-        log = merged([own_voter.history(session, job.role, -1)])[:2]
+        log = merged([own_voter.history(session, role, -1)])[:2]
     except (NoQuorum, NotFounded):
         return []
-    if not log or log[0].term != current.term or current.slot != job.slot:
+    if not log or log[0].term != current.term or current.slot != slot.name:
         return []
     fate = SlotOutcome.ENDED if current.is_vacant else SlotOutcome.RUNNING
-    return [run for run in slot_runs(log) if run.user and run.slot == job.slot and run.fate is fate]
+    return [run for run in slot_runs(log) if run.user and run.slot == slot.name and run.fate is fate]
 
 
-def _used_slot_error(runs: Sequence[SlotRun], job: Job, node: str) -> SlotTaken | None:
+def _used_slot_error(runs: Sequence[SlotRun], job: Job, slot: Slot, node: str) -> SlotTaken | None:
     """Return the error to report for a used slot, or None if the job simply ran on another node."""
-    if not runs or is_after(job.slot, runs[0].slot):
+    if not runs or is_after(slot.name, runs[0].slot):
         return None
-    run = _latest_for(runs, job.slot)
+    run = _latest_for(runs, slot.name)
     if run is None:
-        return _incomplete_slot_error(runs, job) or _later_slot_error(runs, job) or _stale_slot_error(job)
+        return (
+            _incomplete_slot_error(runs, job.role, slot)
+            or _later_slot_error(runs, job.role, slot)
+            or _stale_slot_error(job.role, slot)
+        )
     # With retries, an interrupted attempt is not the final result.
-    if not job.retries and (lost := _incomplete_slot_error(runs, job)):
+    if not slot.retries and (lost := _incomplete_slot_error(runs, job.role, slot)):
         return lost
-    if _is_another_job(run, job, node):
-        return _other_job_error(run, job)
-    may_be_retried = job.retries and run.exit_code != 0
+    if _is_another_job(run, job, slot, node):
+        return _other_job_error(run, job.role, slot)
+    may_be_retried = slot.retries and run.exit_code != 0
     # Finding another node's old run is normal for a deliberately late start. Finding this node's own run from
     # hours ago means that cron starts the job at times that --slot does not include.
     if run.node == node and not may_be_retried:
-        return _stale_slot_error(job)
+        return _stale_slot_error(job.role, slot)
     return None
 
 
-def _incomplete_slot_error(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
-    why = why_lost(runs, job.slot)
+def _incomplete_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> SlotTaken | None:
+    why = why_lost(runs, slot.name)
     if not why:
         return None
     hint = Hint(
         "to run it again, repeat the command manually with --rerun",
         for_library="to try again, hold the role without a slot",
     )
-    if runs[0].slot != job.slot:
+    if runs[0].slot != slot.name:
         # `shell_word` already adds "--" before such a name.
-        dashes = "" if job.role.startswith("-") else " --"
+        dashes = "" if role.startswith("-") else " --"
         hint = Hint(
-            f"to run it anyway, omit the slot: `polity run {shell_word(job.role) + dashes} ...`",
+            f"to run it anyway, omit the slot: `polity run {shell_word(role) + dashes} ...`",
             for_library="to run it anyway, hold the role without a slot",
         )
-    return SlotTaken(f"the slot {job.slot} of {job.role} was not completed: {why}", is_news=True, hint=hint)
+    return SlotTaken(f"the slot {slot.name} of {role} was not completed: {why}", is_news=True, hint=hint)
 
 
-def _later_slot_error(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
-    if not job.is_cron_slot:
+def _later_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> SlotTaken | None:
+    if not slot.line:
         return None
     return SlotTaken(
-        f"nothing was started for the slot {job.slot} of {job.role}: the later slot {runs[0].slot} has "
+        f"nothing was started for the slot {slot.name} of {role}: the later slot {runs[0].slot} has "
         "already been used, and no run is recorded for this one",
         is_news=True,
         hint="if the schedule is new, the job will run at its next scheduled time. Otherwise, compare the "
@@ -422,38 +429,36 @@ def _later_slot_error(runs: Sequence[SlotRun], job: Job) -> SlotTaken | None:
     )
 
 
-def _other_job_error(run: SlotRun, job: Job) -> SlotTaken:
-    text = (
-        f"nothing was started: the slot {job.slot} of {job.role} was used on {run.node} for another command"
-    )
+def _other_job_error(run: SlotRun, role: str, slot: Slot) -> SlotTaken:
+    text = f"nothing was started: the slot {slot.name} of {role} was used on {run.node} for another command"
     if run.user and run.user.line:
         text += f", by {run.user}"
     return SlotTaken(text, is_news=True, hint=SHARED_ROLE_HINT)
 
 
-def _stale_slot_error(job: Job) -> SlotTaken | None:
-    slot_at = slot_time(job.slot)
+def _stale_slot_error(role: str, slot: Slot) -> SlotTaken | None:
+    slot_at = slot_time(slot.name)
     hours = (time() - slot_at) / 3600 if slot_at else 0
     if hours < _STALE_SLOT_HOURS:
         return None
     return SlotTaken(
-        f"nothing was started for {job.role}: its most recent scheduled time was {hours:.0f} h ago",
+        f"nothing was started for {role}: its most recent scheduled time was {hours:.0f} h ago",
         is_news=True,
-        hint=f"the slot {job.slot} has already been used. If the job is due now, --slot and cron differ in "
+        hint=f"the slot {slot.name} has already been used. If the job is due now, --slot and cron differ in "
         "schedule or time zone",
     )
 
 
-def _is_another_job(run: SlotRun, job: Job, node: str) -> bool:
+def _is_another_job(run: SlotRun, job: Job, slot: Slot, node: str) -> bool:
     """Return whether another job has used the slot.
 
     One cron line may expand to a different command on each node, for example with `$(hostname)`. If the
     schedules are the same, only the node that ran the command can therefore detect a second job. That node
     has both jobs, provided that all nodes share a crontab.
     """
-    if run.user is None or run.user.command == user_of(job).command:
+    if run.user is None or run.user.command == command_digest(job.work):
         return False
-    return run.node == node or not run.user.has_times_of(job.line)
+    return run.node == node or not run.user.has_times_of(slot.line)
 
 
 def due_slots(line: str, count: int, now_s: float | None = None) -> list[str]:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, usable_reason
 from polity_cli.errors import BadInput
-from polity_cli.run.job import Job
+from polity_cli.run.job import BlockSpec, CommandSpec, Job, ServiceSpec, Slot
 from polity_cli.run.slots.cron import times_of
 
 _NOTE = re.compile(r" ?\[(?:cron ([^;\[]+); )?command ([0-9a-f]{4})\]$")
@@ -34,18 +34,23 @@ class SlotUser(NamedTuple):
         return f"the cron line '{self.line}'" if is_readable else "another job"
 
 
-def user_of(job: Job) -> SlotUser:
+def command_digest(work: CommandSpec | BlockSpec | ServiceSpec) -> str:
+    """Return the digest of a command. Other work has the digest of an empty command."""
+    argv = work.argv if isinstance(work, CommandSpec) else ()
+    return hashlib.sha256(b"\0".join(map(os.fsencode, argv))).hexdigest()[:4]
+
+
+def user_of(job: Job, slot: Slot) -> SlotUser:
     """Return the identity under which this job is recorded in the log."""
-    line = " ".join(job.line.split())
-    command = hashlib.sha256(b"\0".join(map(os.fsencode, job.argv))).hexdigest()[:4]
-    return SlotUser(line if len(line) <= _MAX_SCHEDULE_LENGTH else _digest_of(line), command)
+    line = " ".join(slot.line.split())
+    return SlotUser(line if len(line) <= _MAX_SCHEDULE_LENGTH else _digest_of(line), command_digest(job.work))
 
 
 def noted(job: Job, reason: str) -> str:
     """Return `reason`, followed by a note that identifies the job if it has a slot."""
     if not job.slot:
         return reason
-    user = user_of(job)
+    user = user_of(job, job.slot)
     cron = f"cron {user.line}; " if user.line else ""
     note = f" [{cron}command {user.command}]"
     max_bytes = MAX_REASON_BYTES - len(note.encode())

@@ -19,10 +19,10 @@ class WaitingSlot:
 
     def check(self, job: Job, why: PolityError | None, *, has_role: bool) -> None:
         """Raise SlotTaken if another run on this node is waiting for the same or a later slot."""
-        role = job.role
-        slot = job.plain_slot
-        if has_role or not job.is_cron_slot or not job.wait:
+        if has_role or not job.wait or not job.slot or not job.slot.line:
             return
+        role = job.role
+        slot = job.slot.plain_name
         try:
             if self._slot_lock is None:
                 self._slot_lock = slot_lock_of(self._client.settings, role, slot)

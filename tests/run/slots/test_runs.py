@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, VACANT, usable_reason
-from polity_cli.run.job import Job
+from polity_cli.run.job import CommandSpec, Job, Slot, slot_name
 from polity_cli.run.reasons import KILLED, NOT_STARTED, ended_with
 from polity_cli.run.slots import cron
 from polity_cli.run.slots import runs as slots
@@ -112,12 +112,16 @@ def hours_ago(hours: int) -> str:
     return (datetime.now(UTC) - timedelta(hours=hours)).strftime("%Y-%m-%dT%H:%MZ")
 
 
-BACKUP = Job("repo", ("backup",), slot=hours_ago(0), line="0 0 * * *")
+BACKUP = Job("repo", CommandSpec(("backup",)), slot=Slot(hours_ago(0), "0 0 * * *"))
+
+
+def backup_with(**slot: str) -> Job:
+    return BACKUP._replace(slot=BACKUP.slot._replace(**slot))
 
 
 def ran(cluster, job: Job, end: str = ended_with(0), *, is_noted: bool = True) -> None:
     """Log a run of the job on n1."""
-    cluster.session("n1").elect(job.role, slot=job.slot, reason=noted(job, "") if is_noted else "")
+    cluster.session("n1").elect(job.role, slot=slot_name(job.slot), reason=noted(job, "") if is_noted else "")
     cluster.session("n1").recall(job.role, reason=end)
 
 
@@ -129,7 +133,7 @@ def fates(cluster, count: int = 1) -> list[str]:
 def test_a_slot_is_found_behind_any_number_of_plain_runs(cluster) -> None:
     ran(cluster, BACKUP)
     for _ in range(40):
-        ran(cluster, Job("repo", ("true",)), ended_with(1))
+        ran(cluster, Job("repo", CommandSpec(("true",))), ended_with(1))
         assert fates(cluster) == ["exited with status 0 after 0 s"]
 
 
@@ -164,7 +168,8 @@ def test_a_run_counts_as_interrupted_even_if_no_voter_still_has_its_lease(cluste
 )
 def test_a_slot_used_by_another_job_is_reported(cluster, node, line, command, is_news) -> None:
     ran(cluster, BACKUP)
-    news = slots.slot_not_run_error(cluster.session(node), BACKUP._replace(line=line, argv=(command,)))
+    job = backup_with(line=line)._replace(work=CommandSpec((command,)))
+    news = slots.slot_not_run_error(cluster.session(node), job)
     assert (news is not None and news.is_news) == is_news
     assert not news or str(news).endswith("used on n1 for another command, by the cron line '0 0 * * *'")
 
@@ -173,12 +178,12 @@ def test_a_run_of_an_earlier_version_is_assumed_to_be_the_same_job(cluster) -> N
     ran(cluster, BACKUP, is_noted=False)
     assert slots.slot_not_run_error(cluster.session("n1"), BACKUP) is None
     runs = read_runs(cluster.session("n2"), "repo", 1, deadline=Deadline(5))
-    assert with_missed(runs, [BACKUP.slot], BACKUP.line) == runs
+    assert with_missed(runs, [BACKUP.slot.name], BACKUP.slot.line) == runs
 
 
 def test_a_slot_used_by_another_schedule_counts_as_missed(cluster) -> None:
-    ran(cluster, BACKUP._replace(slot="1"), ended_with(1))
-    ran(cluster, BACKUP._replace(slot="2", line="5 0 * * 0"))
+    ran(cluster, backup_with(name="1"), ended_with(1))
+    ran(cluster, backup_with(name="2", line="5 0 * * 0"))
     runs = read_runs(cluster.session("n2"), "repo", 7, deadline=Deadline(5))
     assert [run.exit_code for run in with_missed(runs, ["1"], "@daily")] == [1]
     missed = with_missed(runs, ["1"], "0 0 * * 0")
@@ -188,18 +193,18 @@ def test_a_slot_used_by_another_schedule_counts_as_missed(cluster) -> None:
 @pytest.mark.parametrize("line", ["", "@daily", f"{','.join(map(str, range(0, 60, 2)))} * * * *"])
 @pytest.mark.parametrize("reason", ["", "nightly", "\N{SNOWMAN}" * 100])
 def test_a_reason_is_shortened_to_leave_room_for_the_job_identifier(line: str, reason: str) -> None:
-    job = BACKUP._replace(line=line)
+    job = backup_with(line=line)
     stored = usable_reason(noted(job, reason))
     text, user = split_note(stored)
     assert len(stored.encode()) <= MAX_REASON_BYTES
     assert reason.startswith(text.removesuffix("..."))
     assert bool(text) == bool(reason)
-    assert user == user_of(job)
+    assert user == user_of(job, job.slot)
     assert (user.has_times_of(line), user.has_times_of("1 1 * * *")) == (True, False)
 
 
 def test_an_interrupted_slot_is_reported_and_a_failed_one_is_not(cluster) -> None:
-    ran(cluster, lost := BACKUP._replace(slot=hours_ago(1)), KILLED)
+    ran(cluster, lost := backup_with(name=hours_ago(1)), KILLED)
     ran(cluster, BACKUP, ended_with(1))
     assert slots.slot_not_run_error(cluster.session("n2"), BACKUP) is None
     news = slots.slot_not_run_error(cluster.session("n2"), lost)
@@ -210,7 +215,7 @@ def test_an_interrupted_slot_is_reported_and_a_failed_one_is_not(cluster) -> Non
 
 def test_a_slot_that_is_hours_old_is_reported_only_on_the_node_that_ran_it(cluster) -> None:
     """Other nodes may start late on purpose. But this node's cron fires at times that the line lacks."""
-    ran(cluster, job := BACKUP._replace(slot=hours_ago(21)))
+    ran(cluster, job := backup_with(name=hours_ago(21)))
     assert slots.slot_not_run_error(cluster.session("n2"), job) is None
     news = slots.slot_not_run_error(cluster.session("n1"), job)
     assert str(news) == "nothing was started for repo: its most recent scheduled time was 21 h ago"

@@ -8,6 +8,7 @@ from polity_cli.client.client import Client
 from polity_cli.errors import PolityError
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.holder import HolderOrder
+from polity_cli.run.job import BlockSpec, Job, slot_name
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.renewals import Renewals
 from polity_cli.run.work import Ended, RunWork
@@ -18,7 +19,6 @@ from tests.simulation.runs.call import Call
 if TYPE_CHECKING:
     from polity_cli.cli.common.options import Options
     from polity_cli.run.held_role import HeldRole
-    from polity_cli.run.job import Job
 
 
 class Block(Call):
@@ -47,9 +47,7 @@ class Block(Call):
 
     def _execute(self, job: Job, options: Options) -> int:
         with Client(self._environment.settings(self.plan.node)) as client:
-            run = self._run = Run(
-                job._replace(argv=(), is_block=True), RunWork(), client, Frontend(self._stop)
-            )
+            run = self._run = Run(job._replace(work=BlockSpec()), RunWork(), client, Frontend(self._stop))
             try:
                 held = run.acquire()
             except PolityError as error:
@@ -89,9 +87,8 @@ class Block(Call):
         """A block on a paused node has done nothing since."""
         if (held := self._held) is not None:
             self._held, at_s = None, min(self._environment.net.now_s, self._last_s())
-            self._note(
-                Event("end", held.job.role, held.tenure.term, held.node, self.name, at_s, held.job.slot)
-            )
+            slot = slot_name(held.job.slot)
+            self._note(Event("end", held.job.role, held.tenure.term, held.node, self.name, at_s, slot))
 
     def _check_end(self) -> None:
         self._end()

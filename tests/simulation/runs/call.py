@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.cli.common.options import Location, Options
 from polity_cli.cli.runs.execution import execute
-from polity_cli.run.job import Job
+from polity_cli.run.job import CommandSpec, Job, Slot, slot_name
 from polity_cli.run.lifecycle import Run
 from tests.checkers.runs import Event
 from tests.simulation.runs.command import FakeRunner, FakeWatchdog
@@ -75,7 +75,8 @@ class Call:
                 config=os.devnull,
             ),
         )
-        job = Job(plan.role, (name,), plan.bounds, plan.slot, connection_options=options.location.args())
+        command = CommandSpec((name,), options.location.args())
+        job = Job(plan.role, command, plan.bounds, Slot(plan.slot) if plan.slot else None)
         job = job._replace(timeout_s=plan.timeout_s, wait=plan.wait, keep=plan.keep)
         job = job._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s, seats=plan.seats)
         job = job._replace(health=plan.health, max_runtime_s=plan.max_runtime_s)
@@ -151,7 +152,11 @@ class Call:
 
     def _record(self, held: HeldRole, kind: str) -> None:
         now_s = self._environment.net.now_s
-        self._note(Event(kind, held.job.role, held.tenure.term, held.node, self.name, now_s, held.job.slot))
+        self._note(
+            Event(
+                kind, held.job.role, held.tenure.term, held.node, self.name, now_s, slot_name(held.job.slot)
+            )
+        )
 
     def _check_end(self) -> None:
         lock = self._run and self._run.lock

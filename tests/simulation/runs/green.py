@@ -124,7 +124,9 @@ class Trusting(Simulation):
         execute, start, wait = call_module.execute, FakeRunner.start, FakeRunner.wait
 
         def with_line(job, *arguments, **options):
-            return execute(job._replace(argv=(job.role,), line=job.slot and _LINE), *arguments, **options)
+            slot = job.slot and job.slot._replace(line=_LINE)
+            job = job._replace(work=job.command._replace(argv=(job.role,)), slot=slot)
+            return execute(job, *arguments, **options)
 
         def start_unless_broken(runner, cancelled_by):
             call = self._call_named(current().name)

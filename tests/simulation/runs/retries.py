@@ -27,7 +27,7 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import NotFit
 from polity_cli.run import lifecycle
-from polity_cli.run.job import Bounds
+from polity_cli.run.job import Bounds, slot_name
 from polity_cli.run.reasons import ended_with
 from polity_cli.run.slots.attempts import split_attempt
 from tests.checkers.operation import Violation
@@ -115,11 +115,12 @@ class Retries(Simulation):
         script, execute = self.script, call_module.execute
 
         def with_options(job, *arguments, **options):
-            if job.slot != SLOT:
+            if slot_name(job.slot) != SLOT:
                 return execute(job, *arguments, **options)
-            job = job._replace(argv=("job",), line=script.line, **dict(script.options))
+            slot = job.slot._replace(line=script.line, **dict(script.options))
             if current().node not in script.plain:
-                job = job._replace(retries=script.retries, retry_delay_s=script.delay_s)
+                slot = slot._replace(retries=script.retries, retry_delay_s=script.delay_s)
+            job = job._replace(work=job.command._replace(argv=("job",)), slot=slot)
             return execute(job, *arguments, **options)
 
         def check_eligible(policy, node: str, stop) -> None:
@@ -132,8 +133,12 @@ class Retries(Simulation):
     def _play_commands(self, patch: pytest.MonkeyPatch) -> None:
         start, wait = FakeRunner.start, FakeRunner.wait
 
+        def is_attempt(runner: FakeRunner) -> bool:
+            slot = runner._held.job.slot
+            return slot is not None and slot.plain_name == SLOT
+
         def start_unless_broken(runner: FakeRunner, cancelled_by) -> None:
-            if runner._held.job.plain_slot != SLOT:
+            if not is_attempt(runner):
                 return start(runner, cancelled_by)
             runner.code = self._codes.pop(0) if self._codes[1:] else self._codes[0]
             if runner.code is not None:
@@ -144,7 +149,7 @@ class Retries(Simulation):
 
         def wait_for_code(runner: FakeRunner) -> Ended:
             ended = wait(runner)
-            if ended.unstarted or ended.lost or runner._held.job.plain_slot != SLOT:
+            if ended.unstarted or ended.lost or not is_attempt(runner):
                 return ended
             if self._call_named(current().name)._signal:
                 return ended._replace(code=128 + SIGTERM, stopped_by=SIGTERM)

@@ -52,7 +52,7 @@ def _no_own_slot(patch: Patch) -> None:
     patch.setattr(
         HeldRole,
         "use_slot",
-        lambda self, *rest: (HeldRole.confirm if self.job.attempt > 1 else shipped)(self, *rest),
+        lambda self, *rest: (HeldRole.confirm if self.job.slot.attempt > 1 else shipped)(self, *rest),
     )
 
 
@@ -65,8 +65,8 @@ def _one_too_many(patch: Patch) -> None:
     patch.setattr(
         Attempts,
         "__init__",
-        lambda self, job, *rest, **options: shipped(
-            self, job._replace(retries=job.retries + 1), *rest, **options
+        lambda self, job, slot, *rest, **options: shipped(
+            self, job, slot._replace(retries=slot.retries + 1), *rest, **options
         ),
     )
 

@@ -155,7 +155,8 @@ class Watched(Simulation):
 
         def with_line(job, *arguments, **options):
             if job.slot:
-                job = job._replace(argv=("job",), line=_LINE, retries=self.script.retries, retry_delay_s=3.0)
+                slot = job.slot._replace(line=_LINE, retries=self.script.retries, retry_delay_s=3.0)
+                job = job._replace(work=job.command._replace(argv=("job",)), slot=slot)
             return execute(job, *arguments, **options)
 
         def start_as_planned(runner: FakeRunner, cancelled_by) -> None:

@@ -50,7 +50,9 @@ class Fleet(Simulation):
         execute, step_back = call_module.execute, OwnPlace.step_back
 
         def with_home(job, *arguments, **options):
-            job = job._replace(argv=(job.role,), prefer=self.homes.get(job.role, ""))
+            job = job._replace(
+                work=job.command._replace(argv=(job.role,)), prefer=self.homes.get(job.role, "")
+            )
             return execute(job, *arguments, **options)
 
         def noting(place, queue):

@@ -8,7 +8,7 @@ from math import inf
 from pathlib import Path
 from signal import SIGKILL
 
-from polity_cli.run.job import Bounds, Job
+from polity_cli.run.job import Bounds, Job, ServiceSpec
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import unit_texts
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
@@ -47,7 +47,8 @@ class Machine:
         self.stored_units = script.units
         """Those of the stored line, which the next program reads."""
         bounds = Bounds.of_lease(script.lease_s)
-        self.job = Job(ROLE, (), bounds, wait=True, takes_over=True, unit="db.service", health=script.health)
+        service = ServiceSpec("db.service")
+        self.job = Job(ROLE, service, bounds, wait=True, takes_over=True, health=script.health)
         self.service = _Service("db.service")
         self.service.runtime_folder = f"{world.environment.folder}/run-{node}/db"
         self.change = None
