@@ -11,7 +11,7 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.rollback import RollbackDetector, Source
-from polity_cli.transport.direct import NOTICE, AgentLink
+from polity_cli.transport.direct import NOTICE, AgentLink, unread_replies
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
 
@@ -83,8 +83,8 @@ class HeartbeatSender:
         heartbeat = SentHeartbeat(
             m.Beat(self._rng.id(), electorate.polity, electorate.epoch, tuple(leases)), electorate
         )
-        while self._link is not None and self._link.next() is not None:
-            pass  # old notices say nothing about this heartbeat
+        if self._link is not None:
+            list(unread_replies(self._link))  # discard old notices, which say nothing about this heartbeat
         if self._link is None or not self._link.is_open:
             self._link = self._connect()
         self._rollbacks = RollbackDetector(self._serials(self._rollbacks.new_serials()))
@@ -102,8 +102,7 @@ class HeartbeatSender:
         assert self._link is not None
         self._link.wait(timeout_s)
         has_received = False
-        while (answer := self._link.next()) is not None:
-            number, node, data = answer
+        for number, node, data in unread_replies(self._link):
             has_received = True
             if number == NOTICE and node:
                 heartbeat.doubted.add(node)

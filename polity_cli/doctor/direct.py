@@ -23,7 +23,7 @@ from polity_cli.serf.process import ALL_ADDRESSES, bound_host
 from polity_cli.serf.types import Member
 from polity_cli.system.clock import Deadline, random_bytes, sleep
 from polity_cli.transport.agent_lock import why_not_serving
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.direct import NOTICE, AgentLink, ask_and_listen
 from polity_cli.transport.endpoint import Endpoint, tag_name
 from polity_cli.transport.exchange.connection import PEER_ERRORS, connect_to_peer
 from polity_cli.transport.exchange.directory import ASK_STATUS
@@ -227,21 +227,13 @@ def _ask_directly(link: AgentLink, message: bytes, voters: Collection[str]) -> d
     Waits until each of `voters` has answered or the agent gives up on it.
     """
     answers: dict[str, bytes] = {}
-    given_up: set[str] = set()
-    if not voters:
-        return answers  # without names, the agent would ask all voters
-    number = link.ask(message, sorted(voters))
-    deadline = Deadline(ANSWER_S)
-    while not answers.keys() | given_up >= set(voters) and deadline.left_s():
-        answer = link.next()
-        if answer is None:
-            sleep(0.01)
-            continue
-        request, node, payload = answer
-        if request != number:
+    awaited = set(voters)
+    for number, node, payload in ask_and_listen(link, message, voters, Deadline(ANSWER_S).left_s):
+        if number == NOTICE:
             continue
         if payload:
             answers[node] = payload
-        else:
-            given_up.add(node)
+        awaited.discard(node)
+        if not awaited:
+            break
     return answers

@@ -19,7 +19,7 @@ from polity_cli.serf.handlers import has_hook
 from polity_cli.serf.types import Done, Response
 from polity_cli.system.clock import Deadline, monotonic, random_bytes
 from polity_cli.system.disks import file_system, is_on_network
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.direct import NOTICE, AgentLink, ask_and_listen
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.serf_queries import RELAY_FACTOR
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -160,13 +160,9 @@ def _ask_agent(settings: Settings, serf: SerfClient, node: str) -> tuple[list[by
     deadline = Deadline(ANSWER_S)
     agent = find_agent(serf, settings.state_dir, settings.namespace, node)
     with suppress(OSError), closing(AgentLink(agent)) as link:
-        asked = link.ask(codec.encode(Fetch(random_bytes(ID_BYTES), b"", 0)), [node])
-        while link.is_open and deadline.left_s():
-            if (reply := link.next()) is None:
-                link.wait(deadline.left_s())
-                continue
-            number, _, answer = reply
-            if number == asked:
+        question = codec.encode(Fetch(random_bytes(ID_BYTES), b"", 0))
+        for number, _, answer in ask_and_listen(link, question, [node], deadline.left_s):
+            if number != NOTICE:
                 return [answer] if answer else [], (monotonic() - started) * 1000
     return [], 0.0
 

@@ -19,7 +19,7 @@ from polity_cli.run.use import use_of
 from polity_cli.system.clock import backoff_s, boottime_s, monotonic, time
 from polity_cli.system.log import logger, set_level
 from polity_cli.system.stop import Stop
-from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink
+from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink, unread_replies
 from polity_cli.transport.questions import Body, decode, question
 from polity_cli.wire.managed_services import Findings
 from polity_cli.wire.report import STEADY_S, TELL, LostQuorum, Origin, Phase, ShutdownNotice, WorkReport
@@ -235,8 +235,8 @@ class Reporter:
             self._is_unfit = False  # there has never been an agent, whose reply could clear it
             return False
         link.close_if_broken()  # so that no send waits for an agent that hangs
-        while reply := link.next():
-            self._handle_reply(decode(reply[2]) or {})
+        for _, _, answer in unread_replies(link):
+            self._handle_reply(decode(answer) or {})
         return link.is_open
 
     def _handle_reply(self, answer: Body) -> None:

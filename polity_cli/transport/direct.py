@@ -14,7 +14,7 @@ therefore goes only to the missing voters, and not even to those whose agent is 
 import select
 import socket
 import threading
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 
 import msgpack
@@ -237,6 +237,29 @@ class AgentLink:
                 self.close()
             self._received += data
         return None
+
+
+def ask_and_listen(
+    link: AgentLink, message: bytes, nodes: Collection[str], left_s: Callable[[], float]
+) -> Iterator[tuple[int, str, bytes | None]]:
+    """Send a request to `nodes`, and yield its replies and the agent's notices (see `AgentLink.next`).
+
+    Ends when the link closes, or when `left_s`, which is called before each read, leaves no time to wait.
+    """
+    if not nodes or not link.is_open:  # without names, the agent would ask all voters
+        return
+    number = link.ask(message, sorted(nodes))
+    while link.is_open and (timeout_s := left_s()) > 0:
+        reply = link.next()
+        if reply is None:
+            link.wait(timeout_s)
+        elif reply[0] in (number, NOTICE):
+            yield reply
+
+
+def unread_replies(link: AgentLink) -> Iterator[tuple[int, str, bytes | None]]:
+    """Yield the replies and notices that have already arrived, for callers that do their own waiting."""
+    return iter(link.next, None)
 
 
 class _SentRequest:
@@ -512,8 +535,7 @@ class DirectNetwork:
         readable.poll(max(0.0, until_s - monotonic()) * 1000 + 1)
 
     def _next_direct(self) -> Received | None:
-        while (incoming := self._link.next()) is not None:
-            number, node, answer = incoming
+        for number, node, answer in unread_replies(self._link):
             self._is_agent_silent = False
             self._has_agent_replied = True
             if number == NOTICE and answer == ABSENT:

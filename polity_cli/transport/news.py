@@ -21,7 +21,7 @@ from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.system.clock import DAY_S, backoff_s, monotonic
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.direct import AgentLink, unread_replies
 
 SUBSCRIBE = b"news of "
 _CANCEL = SUBSCRIBE + b"no more "
@@ -278,8 +278,8 @@ class News:
             readable.register(link, select.POLLIN)
         readable.poll(1000 * timeout_s)
         with self._lock:
-            while link is self._link and (reply := link.next()) is not None:
-                self._handle_reply(reply[0], reply[2])
+            for number, _, answer in unread_replies(link):  # there are none after `_disconnect`
+                self._handle_reply(number, answer)
             if link is self._link and not link.is_open:
                 self._disconnect()
         with suppress(BlockingIOError):

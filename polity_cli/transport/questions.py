@@ -12,7 +12,7 @@ import msgpack
 
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.direct import NOTICE, AgentLink
+from polity_cli.transport.direct import NOTICE, AgentLink, ask_and_listen
 from polity_cli.transport.endpoint import Peer
 
 QUESTION = b"status of \0"
@@ -94,23 +94,20 @@ def _ask_through_agent(
     awaited = set(nodes)
     broken: set[str] = set()
     is_agent_alive = False
+
+    def left_s() -> float:
+        is_working = is_agent_alive and not broken.issuperset(nodes)
+        return deadline.left_s() - (0.0 if is_working else half_s)
+
     with closing(AgentLink(agent, is_optional=True)) as link:
-        asked = link.ask(message, sorted(awaited)) if link.is_open and awaited else None
-        while awaited and link.is_open:
-            is_working = is_agent_alive and not broken.issuperset(nodes)
-            left_s = deadline.left_s() - (0.0 if is_working else half_s)
-            if left_s <= 0:
-                return
-            reply = link.next()
-            if reply is None:
-                link.wait(left_s)
-                continue
+        for number, node, answer in ask_and_listen(link, message, awaited, left_s):
             is_agent_alive = True
-            number, node, answer = reply
             if number == NOTICE:
                 broken.add(node)
-            elif number == asked and node in awaited:
+            elif node in awaited:
                 awaited.remove(node)
                 broken.discard(node)
                 if answer is not None:
                     yield node, answer
+            if not awaited:
+                return

@@ -10,7 +10,7 @@ from polity_cli.serf.types import UserEvent
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.stop import Stop
 from polity_cli.transport.announcements import EVENTS_WANTED_S, epoch_notice
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.direct import AgentLink, ask_and_listen
 from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.news import SUBSCRIBE_TO_ALL, announcement_in
 from polity_cli.watch.poller import WakeUp
@@ -43,12 +43,8 @@ def follow_agent(settings: Settings, node: str, wake_up: WakeUp, poll_every_s: f
 
 
 def _receive_announcements(link: AgentLink, namespace: str, node: str, wake_up: WakeUp, stop: Stop) -> None:
-    link.ask(SUBSCRIBE_TO_ALL, [node])
-    while link.is_open and not stop.is_set():
-        reply = link.next()
-        if reply is None:
-            link.wait(_TICK_S)
-        elif message := announcement_in(reply[2] or b""):
+    for _, _, data in ask_and_listen(link, SUBSCRIBE_TO_ALL, [node], lambda: 0 if stop.is_set() else _TICK_S):
+        if message := announcement_in(data or b""):
             wake_up.wake_for_event(UserEvent(namespace, 0, message, False), namespace)
         else:
             wake_up.wake_for_all()  # the subscription has begun, and earlier changes may have been missed
