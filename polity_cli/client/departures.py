@@ -28,7 +28,7 @@ def has_left(session: Session, name: str) -> bool:
 
     def is_quorum(*, if_silent: bytes) -> bool:
         agree = {node for node in alive if answers.get(node, if_silent) == YES}
-        return electorate.is_quorum({e.voter for e in electorate.voters if e.node in agree})
+        return electorate.has_quorum_on(agree)
 
     if is_quorum(if_silent=NO):
         return True

@@ -69,7 +69,7 @@ class ElectorateRecords:
         """Return whether the voters on these nodes are a quorum, or None if there is no voter list."""
         if self.current is None:
             return None
-        return self.current.is_quorum({entry.voter for entry in self.current.voters if entry.node in nodes})
+        return self.current.has_quorum_on(nodes)
 
     def find(self, deadline: Deadline) -> Electorate | None:
         """Return the current voter list, fetching it if necessary. Returns None before the bootstrap."""

@@ -34,7 +34,7 @@ def has_won_within(session: Session, node: str, seconds: float, deadline: Deadli
         if isinstance(age_s := answer.get("age_s"), float) and age_s <= seconds:
             return True
         answered.add(voter)
-        if _is_quorum(electorate, answered):  # it overlaps the quorum that the winner could reach
+        if electorate.has_quorum_on(answered):  # it overlaps the quorum that the winner could reach
             break
     return False
 
@@ -66,9 +66,9 @@ def is_quorum_heard(session: Session, electorate: Electorate, answers: Mapping[s
     with suppress(SerfError):
         for _, answer in _poll_contacts(session, asked, silent, Deadline(_HEARING_S)):
             alive.update(_nodes_in(answer.get("heard"), silent))
-            if _is_quorum(electorate, alive):
+            if electorate.has_quorum_on(alive):
                 break
-    return _is_quorum(electorate, alive)
+    return electorate.has_quorum_on(alive)
 
 
 def _poll_contacts(
@@ -94,7 +94,3 @@ def _nodes_in(value: object, expected: Collection[str]) -> list[str]:
 def _live_voters(session: Session, electorate: Electorate) -> set[str]:
     alive = {node.name for node in session.last_members if node.status == MemberStatus.ALIVE}
     return alive.intersection(entry.node for entry in electorate.voters)
-
-
-def _is_quorum(electorate: Electorate, nodes: Collection[str]) -> bool:
-    return electorate.is_quorum({entry.voter for entry in electorate.voters if entry.node in nodes})

@@ -127,6 +127,10 @@ class Electorate(NamedTuple):
                 return False
         return True
 
+    def has_quorum_on(self, nodes: Collection[str]) -> bool:
+        """Return whether the voters on `nodes` form a quorum, assuming that none has lost its ledger."""
+        return self.is_quorum({entry.voter for entry in self.voters if entry.node in nodes})
+
     def is_fast_quorum(self, ids: Collection[bytes], *, at_least: int = 0) -> bool:
         """Return whether `ids` include a fast quorum. A joint record never has one."""
         return not self.is_joint and self.current.count(ids) >= max(

@@ -166,9 +166,7 @@ class _AbsenceTimer:
         now_s = boottime_s()
         self._last_seen_s.update(dict.fromkeys(self.present, now_s))
         # A Serf agent that has lost most voters is probably isolated itself.
-        if not electorate.is_quorum(
-            {entry.voter for entry in electorate.voters if entry.node in self.present}
-        ):
+        if not electorate.has_quorum_on(self.present):
             self._reliable_since_s = inf
         elif self._reliable_since_s == inf or now_s - self._observed_s > MAX_BLIND_S:
             self._reliable_since_s = now_s

@@ -279,10 +279,8 @@ class FailoverManager:
         """Return the nodes that Serf shows alive. If they include no quorum, failovers are delayed."""
         alive = frozenset(node.name for node in session.members() if node.status == MemberStatus.ALIVE)
         electorate = own_voter.electorate(session)
-        if electorate is not None:
-            voters = {e.voter for e in electorate.voters if e.node in alive}
-            if not electorate.is_quorum(voters):
-                self._distrust_members(MEMBERS_CACHE_S)  # until the next time the list is read
+        if electorate is not None and not electorate.has_quorum_on(alive):
+            self._distrust_members(MEMBERS_CACHE_S)  # until the next time the list is read
         return alive
 
     def _is_eligible(self, role: str, node: str) -> bool:

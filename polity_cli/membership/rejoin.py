@@ -90,10 +90,7 @@ class SerfView(NamedTuple):
 
     @property
     def has_quorum(self) -> bool:
-        alive, electorate = self.alive, self.electorate
-        return electorate is not None and electorate.is_quorum(
-            {e.voter for e in electorate.voters if e.node in alive}
-        )
+        return self.electorate is not None and self.electorate.has_quorum_on(self.alive)
 
     @property
     def nodes(self) -> list[Node]:

@@ -29,9 +29,7 @@ class VoterCensus(NamedTuple):
     """The staying voters that would delay their own shutdown. A hook, for example, leaves without notice."""
 
     def is_quorum(self, nodes: Collection[str]) -> bool:
-        return self.electorate.is_quorum(
-            [listed.voter for listed in self.electorate.voters if listed.node in nodes]
-        )
+        return self.electorate.has_quorum_on(nodes)
 
 
 class QuorumHold:

@@ -40,7 +40,7 @@ def cluster_label(electorate: Electorate | None) -> str:
 def has_live_quorum(members: Collection[Node], electorate: Electorate) -> bool:
     """Return whether Serf shows a quorum of the voters as alive."""
     alive = {node.name for node in members if node.status == MemberStatus.ALIVE}
-    return electorate.is_quorum({entry.voter for entry in electorate.voters if entry.node in alive})
+    return electorate.has_quorum_on(alive)
 
 
 def spares_in(members: Collection[Node], electorate: Electorate | None) -> set[str]:
