@@ -14,6 +14,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import NamedTuple
 
+from polity_cli.client.lost_majority import replaceable_in
 from polity_cli.config.paths import file_of
 from polity_cli.membership.policy import STEADY_AFTER_S, Absence
 from polity_cli.serf.member_status import MemberStatus
@@ -107,15 +108,14 @@ class VoterMemory:
         `reported` are voters that other nodes remember as replaceable.
         """
         remembered = self._replaceable.read()
-        permanent = {node.name for node in members if node.votes and not node.auto}
-        tagged_replaceable = {node.name for node in members if node.auto}
-        listed = ((remembered.union(reported) - permanent) | tagged_replaceable).intersection(voters)
+        replaceable = replaceable_in(members, remembered.union(reported).intersection(voters))
+        listed = replaceable.intersection(voters)
         if listed != remembered:
             with suppress(OSError):
                 self._replaceable.write(listed)
                 for name in remembered.difference(voters):  # these names are rarely used again
                     self._departures.forget(name)
-        return frozenset(listed | tagged_replaceable)
+        return frozenset(replaceable)
 
     def absences(self, members: Iterable[Node], voters: Collection[str], now_s: float) -> Absences:
         """Return and record the current absences."""
