@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.system import precedence
-from polity_cli.system.clock import monotonic
+from polity_cli.system.clock import SYSTEM
 from polity_cli.system.output import KEPT_BYTES, PIPE_BYTES, last_line
 from polity_cli.system.process_exit import process_exit
 
@@ -19,7 +19,7 @@ class FitnessCheck:
 
     def __init__(self, policy: FailoverPolicy, node: str) -> None:
         self._timeout_s = policy.only_if_timeout
-        self._deadline = monotonic() + self._timeout_s
+        self._deadline = SYSTEM.monotonic() + self._timeout_s
         self._process: subprocess.Popen[bytes] | None = None
         self._error = ""
         self._output = b""
@@ -51,7 +51,7 @@ class FitnessCheck:
         if pipe is not None and not pipe.closed:
             with suppress(BlockingIOError):
                 self._output = (self._output + os.read(pipe.fileno(), PIPE_BYTES))[-KEPT_BYTES:]
-        if code is None and monotonic() < self._deadline:
+        if code is None and SYSTEM.monotonic() < self._deadline:
             return None
         self.kill()
         if code != 0:

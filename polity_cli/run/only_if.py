@@ -8,7 +8,7 @@ from threading import current_thread, main_thread
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.fitness import FitnessCheck
 from polity_cli.errors import NotFit
-from polity_cli.system.clock import sleep
+from polity_cli.system.clock import SYSTEM
 from polity_cli.system.processes import EXIT_POLL_S
 from polity_cli.system.stop import Stop
 
@@ -67,7 +67,7 @@ def _run_check(policy: FailoverPolicy, node: str, stop: Stop) -> str | None:
     check = FitnessCheck(policy, node)
     try:
         while (why := check.poll()) is None and not stop.is_set():
-            sleep(EXIT_POLL_S)
+            SYSTEM.sleep(EXIT_POLL_S)
         return why
     finally:
         check.kill()

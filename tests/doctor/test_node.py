@@ -10,7 +10,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.doctor import node
 from polity_cli.doctor.finding import FAIL, OK, WARN
 from polity_cli.serf.types import Done, Response
-from polity_cli.system.clock import sleep
+from polity_cli.system.clock import SYSTEM, sleep
 from polity_cli.voter.handler import answer
 from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.simulator.source import replace_source
@@ -96,7 +96,8 @@ def test_a_voter_without_its_ledger_is_not_reported_as_missing(settings):
     assert (found.level, found.advice) == (FAIL, "it cannot vote without its ledger: see above")
 
 
-def test_a_hung_agent_is_not_reported_as_missing(settings, tmp_path):
+def test_a_hung_agent_is_not_reported_as_missing(settings, tmp_path, monkeypatch):
+    replace_source(monkeypatch, monotonic=SYSTEM.monotonic)  # it waits on a real socket
     with socket.socket(socket.AF_UNIX) as agent:
         agent.bind(str(tmp_path / "polity@n1.socket"))
         agent.listen()

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
@@ -15,6 +16,7 @@ from polity_cli.http.role_reader import ReadPriority, RoleReader
 from polity_cli.system.clock import boottime_s
 from polity_cli.voter.ledger import Ledger
 from tests.http.readers import quorum_of, record_queries
+from tests.simulator.source import replace_source
 
 HELD = VACANT.filled_by("n1", b"claim--1")
 
@@ -159,6 +161,7 @@ def test_clients_share_a_read_in_progress_but_an_announcement_needs_a_later_one(
 
 
 def test_a_reading_is_valid_from_the_start_of_its_read_and_the_wait_counts_from_the_end(n1, monkeypatch):
+    replace_source(monkeypatch, boottime_s=count().__next__)
     meanwhile_s = []
     during_a_read(n1, monkeypatch, lambda: meanwhile_s.append(boottime_s()))
     reading = n1.reader.readings["a"]

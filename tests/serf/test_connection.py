@@ -200,7 +200,8 @@ def test_a_client_that_was_suspended_still_waits_for_the_handshake(monkeypatch):
         peer.answer(seq)
         peer.until_closed()
 
-    replace_source(monkeypatch, monotonic=iter([0, 2 * LIMIT_S]).__next__)
+    errors_s = iter([-2 * LIMIT_S])  # the client is suspended after its first reading
+    replace_source(monkeypatch, monotonic=lambda: time.monotonic() + next(errors_s, 0))
     with server(script, handshakes=False) as addr:
         SerfClient.connect(addr, connect_timeout_s=LIMIT_S).close()
 
