@@ -28,12 +28,14 @@ from polity_cli.consensus.tenure import ELECTORATE, Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.failover.service import lock_failover
 from polity_cli.fencing import state_file
+from polity_cli.membership.absences import VoterMemory
 from polity_cli.run import run_locks
 from polity_cli.units.supervisor import replacement
+from polity_cli.voter.address_book import AddressBook
 from polity_cli.voter.ledger import SCHEMA_VERSION
 from polity_cli.watch.outbox import Outbox
 from polity_cli.wire import codec, electorate_codec
-from tests.docs import json_reference
+from tests.docs import config_reference, json_reference
 from tests.simulator.source import replace_source
 from tests.support.ledgers import open_ledger
 
@@ -77,6 +79,15 @@ def test_json_answers_have_all_their_former_keys():
         assert table.items() <= keys(json_reference.COMMANDS[name]).items(), name
     for name, table in former["PARTS"].items():
         assert table.items() <= keys(json_reference.PARTS[name]).items(), name
+    for name, table in former["HTTP"].items():
+        assert table.items() <= keys(json_reference.HTTP[name]).items(), name
+
+
+def test_the_configuration_file_has_all_its_former_keys():
+    """`docs/test_config_reference.py` checks that the program accepts the keys of the reference."""
+    for table, former in load("settings.json").items():
+        _, _, meanings = config_reference.TABLES[table]
+        assert set(former) <= meanings.keys(), table
 
 
 # Files
@@ -264,6 +275,19 @@ def test_the_file_of_a_watcher_is_read_and_written_as_before(tmp_path):
     assert json.loads(path.read_text(encoding="utf-8")) == data
     assert set(os.listdir(tmp_path)) == {"state", "state.lock"}
     outbox.close()
+
+
+def test_the_files_about_other_voters_are_read_as_before(tmp_path):
+    """Serf has forgotten n2 and n3, so only these files show that spares may replace them, and when."""
+    written_at = 1_795_546_800
+    for name, text in load("voter-files-1.json").items():
+        (tmp_path / name).write_text(text, encoding="utf-8")
+        os.utime(tmp_path / name, (written_at, written_at))
+    place = str(tmp_path), "polity", "n1"
+    memory, voters, now_s = VoterMemory(*place), ["n2", "n3"], written_at + 60
+    assert memory.replaceable([], voters) == {"n2", "n3"}
+    assert memory.absences([], voters, now_s).at(now_s) == {"n2": ("left", 60), "n3": ("failed", 60)}
+    assert AddressBook(*place).read() == {"n2": "10.0.0.2:7946", "n3": "[fd00::3]:7946"}
 
 
 def test_locks_have_their_former_names(tmp_path):
