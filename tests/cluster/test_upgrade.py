@@ -212,3 +212,28 @@ def test_holders_and_standbys_of_the_latest_release_survive_an_upgrade(cluster, 
     assert starts() == {"n1 n2 n3"}
     assert not list(tmp_path.glob("*/overlap"))
     assert [n1.polity("who", role).returncode for role in HOLDERS] == [4, 4], "the roles were given back"
+
+
+PROGRAM = """
+from polity_cli import Polity
+
+with Polity() as polity:
+    input("started\\n")
+    print(polity.run_election("leader").result().term)
+# A program loads these only in rare cases, for example while its agent restarts.
+import polity_cli.system.systemd, polity_cli.transport.exchange.visit, polity_cli.wire.report
+"""
+
+
+@pytest.mark.slow
+def test_a_program_of_the_latest_release_can_load_its_remaining_modules_after_an_upgrade(cluster, tmp_path):
+    """The first election loads the current code for the bootstrap, next to the release's other modules."""
+    files = exported(LATEST, tmp_path)
+    env = cluster(3, voters="agent")["n1"].env | {"PYTHONPATH": str(files)}
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with subprocess.Popen([sys.executable, "-P", "-c", PROGRAM], env=env, text=True, **pipes) as program:
+        assert program.stdout.readline() == "started\n"
+        shutil.rmtree(files / "polity_cli")
+        shutil.copytree(ROOT / "polity_cli", files / "polity_cli")
+        output, errors = program.communicate("\n", 90)
+    assert (program.returncode, output) == (0, "1\n"), errors
