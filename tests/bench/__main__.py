@@ -33,6 +33,7 @@ from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
 from tests.bench.autoscaling import measure_swaps
 from tests.bench.changes import measure_changes
+from tests.bench.consul import measure_beside_consul
 from tests.bench.etcd import measure_beside_etcd, three_voters
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
@@ -63,6 +64,7 @@ _BENCHMARKS = {
     "succession": "failover time of a role without a lease (needs root)",
     "changes": "clusters with many roles, and adding voters",
     "etcd": "election latency, compared with etcd",
+    "consul": "lock latency, failover time and memory, compared with Consul (needs consul in PATH)",
     "faults": "election latency during faults (needs root)",
     "soak": "memory and open files after 100,000 elections in one process",
     "http": "the cost of HTTP checks and monitoring",
@@ -167,6 +169,8 @@ def main() -> None:
         measure_changes(report, options.quick)
     elif options.what == "etcd":
         measure_beside_etcd(report, 25 if options.quick else 100)
+    elif options.what == "consul":
+        measure_beside_consul(report, *((12, 1) if options.quick else (60, 5)))
     elif options.what == "faults":
         measure_faults(report, 15 if options.quick else 60)
     elif options.what == "http":

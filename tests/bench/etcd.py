@@ -95,7 +95,7 @@ def as_base64(name):
     return b64encode(name.encode()).decode()
 
 
-def _free_ports(count):
+def free_ports(count):
     sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
     ports = [listener.getsockname()[1] for listener in sockets]
     for listener in sockets:
@@ -106,7 +106,7 @@ def _free_ports(count):
 @contextmanager
 def etcd_servers():
     with TemporaryDirectory() as folder:
-        etcd = Etcd(folder, _free_ports(6))
+        etcd = Etcd(folder, free_ports(6))
         try:
             yield etcd
         finally:
@@ -116,7 +116,7 @@ def etcd_servers():
                 server.wait()
 
 
-def _compare(report, what, ours, theirs, rounds, bar):
+def compare(report, what, ours, theirs, rounds, bar):
     """Times both in turns; each gets the number of the round."""
     times = ([], [])
     for number in range(rounds + 2):
@@ -143,8 +143,8 @@ def _measure(report, rounds, etcd, node, polity):
     def who(number):
         assert polity.query_role("role-1") == "n1"
 
-    _compare(report, "an election", elect, lambda i: etcd.elect(f"role-{i}"), rounds, 1.0)
-    _compare(report, "who holds a role", who, lambda i: etcd.leader("role-1"), rounds, 1.0)
+    compare(report, "an election", elect, lambda i: etcd.elect(f"role-{i}"), rounds, 1.0)
+    compare(report, "who holds a role", who, lambda i: etcd.leader("role-1"), rounds, 1.0)
 
     def run(*command, env):
         subprocess.run(command, env={**os.environ, **env}, check=True, stdout=subprocess.DEVNULL)
@@ -160,7 +160,7 @@ def _measure(report, rounds, etcd, node, polity):
             env={"ETCDCTL_API": "3"},
         )
 
-    _compare(
+    compare(
         report,
         "polity elect, to etcdctl lock",
         lambda i: run(POLITY, "elect", f"shell-{i}", env=node.env),
@@ -168,7 +168,7 @@ def _measure(report, rounds, etcd, node, polity):
         rounds,
         4.5,
     )
-    _compare(
+    compare(
         report,
         "polity run ROLE -- true, to etcdctl lock",
         lambda i: run(POLITY, "run", f"run-{i}", "--", "true", env=node.env),

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children, alive
+from polity_cli.system.processes import family
 from polity_cli.voter.ledger import Ledger
 from tests.cluster.commands import ledger_of
 
@@ -83,6 +84,13 @@ class Waiters:
         assert not any(process.wait() for process in self._processes.values()), self._logs()
         ends = self._times("ends")
         return [Turn(name, began_s, ends[name]) for name, began_s in self._times("starts").items()]
+
+    def began_s(self, name):
+        return self._times("starts")[name]
+
+    def pids(self, name):
+        """The program that waits for the turn, and all its descendants."""
+        return list(family(self._processes[name].pid))
 
     def log(self, name):
         return (self._folder / f"{name}.log").read_text()
