@@ -87,6 +87,7 @@ class PolityError(Exception):
     """The base class of all errors. `hint` says what to do next, and commands exit with `exit_code`."""
 
     exit_code = 1
+    is_explained = False  # internal: the hint already says why votes were missing
 
     def __init__(self, message: str, *, hint: str = "") -> None:
         super().__init__(message)
@@ -206,6 +207,7 @@ class NoQuorum(PolityError):
     """
 
     exit_code = 5
+    is_unanswered = False  # internal: no voter answered a request for the voter list
 
     def __init__(self, message: str, *, lack: str = "", hint: str = "") -> None:
         super().__init__(message, hint=hint)

@@ -19,9 +19,8 @@ from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.connections import Connections, HolderTerms
 from polity_cli.client.follow import Follower, Sources
 from polity_cli.client.heartbeats import HeartbeatSender
-from polity_cli.client.lost_majority import explain_lost_majority
 from polity_cli.client.session import Session, save_end
-from polity_cli.client.silent_voter import explain_handler
+from polity_cli.client.silent_voter import explain_missing_votes
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.places import Place
@@ -181,9 +180,7 @@ class Client:
                 yield session
             except PolityError as error:
                 if holding is None:  # a holder cannot afford the delay
-                    explain_lost_majority(session, error)
-                if holding is None and not session.stop.is_set():
-                    explain_handler(session, error)
+                    explain_missing_votes(session, error)
                 raise
             finally:
                 self._cache_session_state(session, is_holder=holding is not None)

@@ -5,15 +5,10 @@ from collections.abc import Collection
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import STILL_HEARD, is_quorum_heard
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.transport.port import Node
 from polity_cli.voter.replaceable import ReplaceableVoters
 
-_RECOVERY = (
-    "retrying will not help unless they return with their ledgers (records of votes). If they are gone for "
-    "good,"
-)
 MANUAL_RESCUE = "see `polity voters rescue --help`"
 
 
@@ -36,15 +31,15 @@ def rescue_advice(session: Session, electorate: Electorate) -> str:
     )
 
 
-def explain_lost_majority(session: Session, error: PolityError) -> None:
-    """Extend the hint if too many voters have left, lost their ledgers or been terminated.
+def lost_majority_advice(session: Session) -> str | None:
+    """Return what to do if too many voters have left, lost their ledgers or been terminated.
 
     A permanent voter that has only failed does not count, because it is probably partitioned or rebooting.
     This can take half a second.
     """
     electorate = session.records.current
-    if not isinstance(error, NoQuorum | OutcomeUnknown) or electorate is None or _RECOVERY in error.hint:
-        return
+    if electorate is None:
+        return None
     members = {node.name: node for node in session.last_members}
     # A new node never hears of the members that were gone before it joined.
     has_new_peers = any(node.auto and node.name != session.node for node in members.values())
@@ -62,10 +57,11 @@ def explain_lost_majority(session: Session, error: PolityError) -> None:
         elif member.status == MemberStatus.FAILED and member.auto:
             lost[entry] = "is down or partitioned"
     if electorate.is_quorum({entry.voter for entry in electorate.voters if entry not in lost}):
-        return
-    causes = ", ".join(f"{entry.node} {cause}" for entry, cause in lost.items())
-    advice = f"too many voters are gone ({causes}), so {_RECOVERY} {rescue_advice(session, electorate)}"
+        return None
     if is_quorum_heard(session, electorate, session.voters.voter_ids):
-        advice = STILL_HEARD
-    # An unknown outcome keeps its warning, because the operation can still take effect if they return.
-    error.hint = advice + (". Also, " + error.hint if isinstance(error, OutcomeUnknown) else "")
+        return STILL_HEARD
+    causes = ", ".join(f"{entry.node} {cause}" for entry, cause in lost.items())
+    return (
+        f"too many voters are gone ({causes}), so retrying will not help unless they return with their "
+        f"ledgers (records of votes). If they are gone for good, {rescue_advice(session, electorate)}"
+    )

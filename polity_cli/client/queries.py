@@ -74,11 +74,13 @@ def learn_electorate(
             f"{NOBODY_ANSWERED}: Serf shows no node that is set up as a voter",
             hint=f"{missing_voters_hint(members)}. If voters are running, check their POLITY_NAMESPACE",
         )
-    raise NoQuorum(
+    error = NoQuorum(
         NOBODY_ANSWERED,
         hint="run `polity doctor` on each voter to check that `polity agent` or Serf's event handler "
         "polity-hook is working",
     )
+    error.is_unanswered = True
+    raise error
 
 
 def learn_record(voters: Broadcaster, digest: bytes, *, deadline: Deadline) -> Electorate | None:

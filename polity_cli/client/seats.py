@@ -143,7 +143,7 @@ def all_held(session: Session, seating: Seating, *, takes_over: bool = False) ->
     others = [seat for seat in held if seat.tenure.holder != session.node]
     if not others:
         return Busy(
-            f"{text} by runs on {session.node}",
+            text + Hint(" by runs", for_library=" by blocks or runs") + f" on {session.node}",
             hint=Hint(
                 "use --wait to wait for a free seat (one of the role's places for a holder)",
                 for_library="pass wait=True to wait for a free seat (one of the role's places for a holder)",

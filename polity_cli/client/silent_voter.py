@@ -1,8 +1,9 @@
-"""Explains why a command gets too few votes: a handler blocks Serf, or this node's agent is down."""
+"""Explains a lack of votes: the voters are gone, a handler blocks Serf, or this node's agent is down."""
 
 import os
 from contextlib import suppress
 
+from polity_cli.client.lost_majority import lost_majority_advice
 from polity_cli.client.session import Session
 from polity_cli.errors import FoundingRefused, NoQuorum, OutcomeUnknown, PolityError, SerfError
 from polity_cli.system.clock import Deadline
@@ -22,16 +23,25 @@ _BLOCKED_HOOK = (
 )
 
 
-def explain_handler(session: Session, error: PolityError) -> None:
-    """Add the cause and the fix to the hint, if a handler may have blocked votes. This can take a second."""
-    if not _lacks_votes_in_handler(error) or _IN_HANDLER in error.hint:
+def explain_missing_votes(session: Session, error: PolityError) -> None:
+    """Add the cause and the fix to the hint, unless another session has. This can take over a second."""
+    if error.is_explained or not isinstance(error, NoQuorum | OutcomeUnknown | FoundingRefused):
         return
-    with suppress(SerfError):
-        if cause := _local_cause(session):
-            # An unknown outcome keeps its warning, because the votes continue once the handler has exited.
-            error.hint = f"{cause}. Also, {error.hint}" if isinstance(error, OutcomeUnknown) else cause
-        elif cause := _remote_cause(session):
-            error.hint = f"{cause}. Also, {error.hint}"
+    # An unknown outcome keeps its warning, because the operation can take effect once the votes arrive.
+    may_take_effect = isinstance(error, OutcomeUnknown)
+    if not isinstance(error, FoundingRefused) and (cause := lost_majority_advice(session)):
+        _add_cause(error, cause, keeps_hint=may_take_effect)
+    if "SERF_EVENT" in os.environ and not session.stop.is_set():
+        with suppress(SerfError):
+            if cause := _local_cause(session):
+                _add_cause(error, cause, keeps_hint=may_take_effect)
+            elif cause := _remote_cause(session):
+                _add_cause(error, cause, keeps_hint=True)
+
+
+def _add_cause(error: PolityError, cause: str, *, keeps_hint: bool) -> None:
+    error.hint = f"{cause}. Also, " + error.hint if keeps_hint else cause
+    error.is_explained = True
 
 
 def _local_cause(session: Session) -> str | None:
@@ -75,11 +85,7 @@ def explain_stopped_agent(session: Session, error: PolityError) -> None:
     with suppress(SerfError):
         if session.node in session.agent_nodes():
             advice = "this node's polity agent is down: start its service, or run `polity agent --vote`"
-            error.hint = f"{advice}. Also, {error.hint}"
-
-
-def _lacks_votes_in_handler(error: PolityError) -> bool:
-    return "SERF_EVENT" in os.environ and isinstance(error, NoQuorum | OutcomeUnknown | FoundingRefused)
+            _add_cause(error, advice, keeps_hint=True)
 
 
 def _is_own_voter_silent(session: Session) -> bool:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from polity_cli.config.paths import expand_home, is_in_use
 from polity_cli.consensus.names import invisible_in
 from polity_cli.errors import BadConfiguration
-from polity_cli.hints import Hint
+from polity_cli.hints import option_or_variable
 from polity_cli.system.text import decoded
 
 _KEYS = (
@@ -107,10 +107,8 @@ def _read_toml(path: str) -> dict[str, object]:
     except OSError as error:
         raise BadConfiguration(
             f"cannot read the configuration file {path}: {error.strerror}",
-            hint=Hint(
-                "check its permissions, or choose another file with --config or POLITY_CONFIG",
-                for_library="check its permissions, or choose another file with POLITY_CONFIG",
-            ),
+            hint="check its permissions, or choose another file "
+            + option_or_variable("with", "config", for_library="with POLITY_CONFIG"),
         ) from error
     except UnicodeDecodeError as error:
         if not re.sub(rb"#[^\r\n]*", b"", error.object).strip():

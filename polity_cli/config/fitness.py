@@ -21,6 +21,8 @@ class FitnessCheck:
         self._timeout_s = policy.only_if_timeout
         self._deadline = SYSTEM.monotonic() + self._timeout_s
         self._process: subprocess.Popen[bytes] | None = None
+        self.cause = ""
+        """Why the check failed, without the command's output, which may differ each time."""
         self._error = ""
         self._output = b""
         self._is_killed = False
@@ -37,7 +39,8 @@ class FitnessCheck:
                 )
             )
         except OSError as error:
-            self._error = f"only_if cannot be started: {error.strerror}"
+            self.cause = "only_if cannot be started"
+            self._error = f"{self.cause}: {error.strerror}"
         else:
             assert self._process.stdout is not None
             os.set_blocking(self._process.stdout.fileno(), False)
@@ -57,7 +60,8 @@ class FitnessCheck:
         if code != 0:
             how = f"exited with status {code}" if code else f"timed out after {self._timeout_s:g} s"
             line = last_line(self._output)
-            self._error = f"only_if {how}{line and f': {line}'}"
+            self.cause = f"only_if {how}"
+            self._error = f"{self.cause}: {line}" if line else self.cause
         return self._error
 
     @property
@@ -75,8 +79,3 @@ class FitnessCheck:
                 self._process.wait(_KILL_WAIT_S)
         if self._process is not None and self._process.stdout is not None:
             self._process.stdout.close()
-
-
-def cause_of(problem: str) -> str:
-    """Return a result of `FitnessCheck.poll` without the command's output, which may differ each time."""
-    return problem.partition(": ")[0]

@@ -126,12 +126,18 @@ class RollbackDetector:
 
 def rollback_advice(nodes: Iterable[str]) -> str:
     """Return the message that the ledgers of these nodes were rolled back, and what to do."""
+    return ". ".join(rollback_problem(nodes))
+
+
+def rollback_problem(nodes: Iterable[str]) -> tuple[str, str]:
+    """Return the message and the hint of `rollback_advice` separately."""
     names = sorted(nodes)
     what = "its ledger was rolled back to an older state, so its vote does not count"
     if len(names) > 1:
         what = "their ledgers were rolled back to an older state, so their votes do not count"
     return (
-        f"{', '.join(names)}: {what}. Stop `polity agent` there (or Serf, if it uses polity-hook), move the "
+        f"{', '.join(names)}: {what}",
+        "Stop `polity agent` there (or Serf, if it uses polity-hook), move the "
         "ledger away (`polity doctor` shows the path of this file), and start the program again. Then run "
-        f"`polity voters add {shell_word(*names)}`, unless `polity agent` has already added the new voter"
+        f"`polity voters add {shell_word(*names)}`, unless `polity agent` has already added the new voter",
     )

@@ -4,7 +4,6 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from polity_cli.client.electorate import ask_for_electorate, cluster_conflict, roll_call
 from polity_cli.client.existing_cluster import find_existing_cluster
-from polity_cli.client.queries import NOBODY_ANSWERED
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
@@ -15,7 +14,7 @@ from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.doctor.zones import check_zones
-from polity_cli.errors import PolityError
+from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.membership.auto_bootstrap import second_cluster_error
 from polity_cli.membership.fault_tolerance import fault_tolerance_hint
 from polity_cli.serf.member_status import MemberStatus
@@ -54,7 +53,7 @@ def check_electorate(
     except PolityError as error:
         alive = [m.name for m in session.members() if m.is_live_voter]
         advice = error.hint
-        if alive and str(error) == NOBODY_ANSWERED:
+        if alive and isinstance(error, NoQuorum) and error.is_unanswered:
             advice = (
                 f"Serf shows these voters alive: {', '.join(sorted(alive))}. They may be overloaded. Run "
                 "`polity doctor` on each of them, and look at the `voter` line"

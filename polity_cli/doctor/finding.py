@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from polity_cli.consensus.rollback import rollback_advice
+from polity_cli.consensus.rollback import rollback_problem
 
 OK = "ok"
 WARN = "warn"
@@ -24,5 +24,5 @@ class Finding(NamedTuple):
 
 def rollback(check: str, nodes: Iterable[str]) -> Finding:
     """Return the finding that the ledgers of these nodes were rolled back."""
-    text, _, advice = rollback_advice(nodes).partition(". ")
+    text, advice = rollback_problem(nodes)
     return Finding(check, FAIL, text, advice)

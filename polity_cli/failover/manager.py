@@ -26,7 +26,7 @@ from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
-from polity_cli.config.fitness import FitnessCheck, cause_of
+from polity_cli.config.fitness import FitnessCheck
 from polity_cli.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.names import composed
@@ -299,9 +299,9 @@ class FailoverManager:
             if self._unfit.pop(role, None):
                 logger.info("%s: this node is eligible to take over again", role)
             return True
-        if cause_of(self._unfit.get(role, "")) != cause_of(problem):
+        if self._unfit.get(role) != check.cause:
             logger.warning("%s: this node is not eligible to take over: %s", role, problem)
-        self._unfit[role] = problem
+        self._unfit[role] = check.cause
         self._views[role] = self._views[role]._replace(retry_s=boottime_s() + RETRY_S)
         return False
 

@@ -10,9 +10,9 @@ from typing import Any, cast
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.library_errors import reworded
 from polity_cli.client.local import node_name
 from polity_cli.errors import PolityError, SerfProtocolError, SerfTimeout, SerfUnreachable
+from polity_cli.hints import library_text
 from polity_cli.run.run_locks import remove_unused
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
@@ -79,7 +79,7 @@ class _Voting:
                         self._log().warning("%s", error)
             except PolityError as error:
                 if not self._closed.is_set():
-                    self._log().error("%s has stopped voting: %s. %s", node, error, reworded(error.hint))
+                    self._log().error("%s has stopped voting: %s. %s", node, error, library_text(error.hint))
 
     def _remove_unused_run_files(self, node: str) -> None:
         """Remove unused run files periodically, since this node has no agent or hook that would do so."""
@@ -111,9 +111,9 @@ class _Voting:
 
 
 class _Rewording(logging.LoggerAdapter[logging.Logger]):
-    """Rewords the error hints that the voter logs, so that they suit library users."""
+    """Selects the library's wording for the hints that the voter logs."""
 
     def log(self, level: int, msg: object, *args: object, **options: Any) -> None:
         self.logger.log(
-            level, msg, *(reworded(arg) if isinstance(arg, str) else arg for arg in args), **options
+            level, msg, *(library_text(arg) if isinstance(arg, str) else arg for arg in args), **options
         )

@@ -15,7 +15,7 @@ from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, Tenur
 from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
-from polity_cli.hints import WAIT_LONGER, Hint
+from polity_cli.hints import ITS_COMMAND, WAIT_LONGER, Hint
 from polity_cli.maintenance.pin_cases import Case, running_service, unpin_command
 from polity_cli.maintenance.refusals import enforce
 from polity_cli.maintenance.retry_loop import (
@@ -244,7 +244,7 @@ def _running_command_obstacle(session: Session, seat: str, pause: Tenure) -> Obs
     if not wait.left_s:
         return None
     where = f" on {wait.node}" if wait.node else ""
-    return Obstacle(f"{seat} is paused, but its command{where} may still run", hint=WAIT_LONGER)
+    return Obstacle(f"{seat} is paused, but " + ITS_COMMAND + f"{where} may still run", hint=WAIT_LONGER)
 
 
 def _active_resource_obstacle(session: Session, seat: str) -> Obstacle | None:

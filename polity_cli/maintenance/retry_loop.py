@@ -111,7 +111,7 @@ class RetryLoop:
         delay_s = max(backoff_s(tries, *self._delays_s), attempt_duration_s) * uniform(0.5, 1.5)
         if self._stop.wait(min(delay_s, self._deadline.left_s())):
             raise ElectionAborted(
-                f"interrupted; {obstacle.text}",
+                "interrupted; " + obstacle.text,
                 may_take_effect=True,
                 hint="completed steps were not undone; `polity status` shows the current state",
             )

@@ -39,6 +39,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import ELECTORATE, check_role
 from polity_cli.consensus.term_floor import floor_of
 from polity_cli.errors import BadInput, LedgerError, PolityError, Unfit
+from polity_cli.hints import option_or_variable
 from polity_cli.system import files
 from polity_cli.voter.backup import copy_ledger
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -278,8 +279,8 @@ def reports_on(path: str, polity: bytes) -> list[tuple[str, dict[str, object]]]:
 def _missing_ledger_error(state_dir: str, namespace: str) -> Unfit:
     return Unfit(
         f"there is no ledger for the namespace {namespace} in {state_dir}",
-        hint="set the directory with --state-dir or POLITY_STATE_DIR, and run this command as the user "
-        "that runs `polity agent` or polity-hook (Serf's user)",
+        hint=option_or_variable("set the directory with", "state_dir")
+        + ", and run this command as the user that runs `polity agent` or polity-hook (Serf's user)",
     )
 
 

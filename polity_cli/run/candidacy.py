@@ -7,7 +7,7 @@ from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, SlotTaken
-from polity_cli.hints import Hint
+from polity_cli.hints import ANOTHER_RUN, ITS_COMMAND, Hint
 
 # `elect_or_found` imports this lazily. Load it now, because an upgrade may replace the files while a run is
 # waiting.
@@ -189,7 +189,7 @@ class Candidacy:
             return None
         text = f"{session.node} is taking over {job.role} from {held.holder}, whose lease has expired"
         if held.slot != held.after_slot:
-            text += f"; its command for the slot {held.slot} was interrupted"
+            text += "; " + ITS_COMMAND + f" for the slot {held.slot} was interrupted"
         self._frontend.report(text, is_urgent=True)
         return won
 
@@ -259,7 +259,7 @@ def lost_election_error(
 
 def already_running_error(role: str, node: str) -> Busy:
     return Busy(
-        f"another `polity run` of {role} is already running on {node}",
+        ANOTHER_RUN + f" of {role} is already running on {node}",
         hint=Hint(
             "only one can run at a time; use --wait to wait for the other one to finish",
             for_library="only one can run at a time; pass wait=True to wait for the other one to finish",
@@ -276,11 +276,9 @@ def leave_term(lock: RunLock, role: str, node: str, current: Tenure | None) -> N
 
 def _invisible_run_error(role: str, node: str) -> Busy:
     return Busy(
-        f"a command may be running for {role} on {node}, started by a `polity run` that is not visible from "
-        "here",
-        hint=Hint(
-            "check other containers; if that process was killed, try again after its lease expires",
-            for_library="check other containers; if that process was killed, try again after its lease "
-            "expires",
-        ),
+        Hint("a command may be running", for_library="work may be in progress")
+        + f" for {role} on {node}, "
+        + Hint("started by a `polity run`", for_library="in a process")
+        + " that is not visible from here",
+        hint="check other containers; if that process was killed, try again after its lease expires",
     )

@@ -5,10 +5,10 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
 from polity_cli.client.client import Client
-from polity_cli.client.library_errors import reworded
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
+from polity_cli.hints import library_text
 from polity_cli.run.held_role import HeldRole
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -44,7 +44,7 @@ class Frontend:
 
     def show_progress(self, text: str) -> None:
         """Show what the run is currently waiting for."""
-        self.log().debug("waiting: %s", reworded(text))
+        self.log().debug("waiting: %s", library_text(text))
 
     def advise(self, text: str) -> None:
         """Show a notice that does not prevent the run from continuing."""
@@ -52,7 +52,7 @@ class Frontend:
 
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
         """Report why the run is waiting or has failed. An urgent report needs an operator's attention."""
-        message = f"{reworded(text)}; {reworded(hint)}" if hint else reworded(text)
+        message = f"{library_text(text)}; {library_text(hint)}" if hint else library_text(text)
         if is_urgent:
             self.log().warning("%s", message)
         else:

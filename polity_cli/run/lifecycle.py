@@ -53,6 +53,7 @@ from polity_cli.errors import (
     SlotTaken,
     Unfit,
 )
+from polity_cli.hints import Hint
 from polity_cli.run import abandoned_roles, reasons
 from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term
 from polity_cli.run.frontend import Frontend, not_started
@@ -549,8 +550,12 @@ class Run:
             return False
         where = f" on {wait.node}" if wait.node else ""
         self._waiter.messages.report_once(
-            f"{self.node} holds {role} (term {term}); the command starts once the previous one{where} has "
-            f"stopped, in {ceil(left_s)} s at most",
+            f"{self.node} holds {role} (term {term}); "
+            + Hint(
+                "the command starts once the previous one",
+                for_library="the block starts once the previous work",
+            )
+            + f"{where} has stopped, in {ceil(left_s)} s at most",
             topic=term,
         )
         return True

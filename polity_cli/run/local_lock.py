@@ -10,6 +10,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.errors import (
     PolityError,
 )
+from polity_cli.hints import ANOTHER_RUN
 from polity_cli.run.candidacy import already_running_error
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.handover import is_lease_expired_or_replaced
@@ -50,7 +51,7 @@ class LocalLock:
             may_wait = bool(job.slot) and not self._waiter.is_out_of_time
             if not deadline.left_s() or (not may_wait and has_other_run()):
                 raise self._lock_busy_error(session, job)
-            self._frontend.show_progress(f"another `polity run` of {role} on {session.node}")
+            self._frontend.show_progress(ANOTHER_RUN + f" of {role} on {session.node}")
             self._frontend.stop.wait(_POLL_S)
         return lock
 

@@ -1,6 +1,5 @@
 """Tells the user why a process is waiting for its role, without repeating the same message."""
 
-from polity_cli.config.fitness import cause_of
 from polity_cli.errors import (
     Busy,
     LostElection,
@@ -10,6 +9,7 @@ from polity_cli.errors import (
     SerfProtocolError,
     SerfUntrusted,
 )
+from polity_cli.hints import text_of
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import BlockSpec, Job
 from polity_cli.run.only_if import CheckFailed
@@ -37,8 +37,10 @@ class WaitMessages:
 
     def report_cause(self, job: Job, why: PolityError) -> None:
         """Report why this run is waiting, unless that repeats the previous message."""
-        topic = cause_of(why.why) if isinstance(why, CheckFailed) else str(why)
-        self.report_once(f"standing by for {job.role}: {why}", topic=topic, hint=_hint_for(job, why))
+        topic = why.cause if isinstance(why, CheckFailed) else str(why)
+        self.report_once(
+            f"standing by for {job.role}: " + text_of(why), topic=topic, hint=_hint_for(job, why)
+        )
 
 
 def _hint_for(job: Job, why: PolityError) -> str:

@@ -48,7 +48,7 @@ from polity_cli.errors import (
     SerfTimeout,
     SerfUnreachable,
 )
-from polity_cli.hints import Hint
+from polity_cli.hints import option_or_variable
 from polity_cli.serf.codec import Decoder, check_text, encode, parse_header
 from polity_cli.serf.listener import check_listener
 from polity_cli.system.clock import monotonic
@@ -63,10 +63,7 @@ _AUTH_ERRORS = ("Authentication required", "Invalid authentication token")
 _BARE_ERRORS = ("Authentication required", "Handshake required", "Unsupported command")
 _AUTH_HINT = (
     "Serf refused the connection. Set SERF_RPC_AUTH to its rpc_auth token, or put the token into a file and "
-    + Hint(
-        "pass its path with --rpc-auth-file or POLITY_RPC_AUTH_FILE",
-        for_library="pass its path as rpc_auth_file=",
-    )
+    + option_or_variable("pass its path with", "rpc_auth_file", for_library="pass its path as rpc_auth_file=")
     + ". If the Serf agent has no token configured, do not send one"
 )
 _ADDRESS_HINT = "an RPC address is HOST:PORT, such as 127.0.0.1:7373, [::1]:7373 or serf.example.org:7373"
@@ -452,7 +449,7 @@ def _unreachable_hint(addr: str) -> str:
     return (
         f"check that the Serf agent is running: serf info -rpc-addr={shlex.quote(addr)}. If it uses a "
         "different RPC address, "
-        + Hint("set --rpc-addr or SERF_RPC_ADDR", for_library="pass rpc_addr= or set SERF_RPC_ADDR")
+        + option_or_variable("set", "rpc_addr", for_library="pass rpc_addr= or set SERF_RPC_ADDR")
     )
 
 

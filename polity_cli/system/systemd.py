@@ -94,6 +94,13 @@ class UnitResult(StrEnum):
     EXEC_CONDITION = "exec-condition"
 
 
+class ExecFailure(NamedTuple):
+    """How one of a unit's commands failed. `status` is its exit status or the number of the signal."""
+
+    text: str
+    status: str
+
+
 class ExecLine(NamedTuple):
     """An unquoted command from ExecStart= or similar. `has_succeeded` refers to the unit's last run."""
 
@@ -217,16 +224,16 @@ def commands_in(value: str) -> list[ExecLine]:
     ]
 
 
-def failure_in(value: str) -> str:
-    """Describe how a command in ExecStartPre= or similar failed, or return "".
+def failure_in(state: State, key: str) -> ExecFailure | None:
+    """Describe how a command in ExecStartPre= or a similar setting failed, or return None.
 
     The command's arguments are omitted because they may contain secrets.
     """
-    for line, ignores_errors, code, status in _COMMAND.findall(value):
+    for line, ignores_errors, code, status in _COMMAND.findall(state[key]):
         if code in ("exited", "killed", "dumped") and status != "0" and ignores_errors != "yes":
             how = "ended with" if code == "exited" else "got the signal"
-            return f"{os.path.basename(line.partition(' ')[0])} {how} {status}"
-    return ""
+            return ExecFailure(f"{key}={os.path.basename(line.partition(' ')[0])} {how} {status}", status)
+    return None
 
 
 def settings(unit: str, section: str) -> list[tuple[str, str]]:

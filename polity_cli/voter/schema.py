@@ -17,7 +17,7 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput, LedgerError, Unfit
-from polity_cli.hints import Hint
+from polity_cli.hints import Hint, option_or_variable
 from polity_cli.system.clock import monotonic, random_bytes, sleep
 from polity_cli.system.locks import restrict_to_writers
 from polity_cli.system.shortage import shortage
@@ -240,10 +240,8 @@ def _enable_wal(db: sqlite3.Connection, path: str, busy_timeout_s: float) -> Non
     if mode != "wal":
         raise LedgerError(
             f"the ledger {path} is on a file system that does not support SQLite's shared memory",
-            hint=Hint(
-                "choose a directory on a local disk with --state-dir or POLITY_STATE_DIR",
-                for_library="choose a directory on a local disk with state_dir= or POLITY_STATE_DIR",
-            ),
+            hint="choose a directory on a local disk "
+            + option_or_variable("with", "state_dir", for_library="with state_dir= or POLITY_STATE_DIR"),
         )
 
 

@@ -14,6 +14,7 @@ from polity_cli.cli.guesses import interpret
 from polity_cli.config.notify import DEFAULT_RUNBOOK, INSTALLED_RUNBOOKS
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput
+from polity_cli.hints import option_or_variable
 from polity_cli.system import manual
 from tests.docs import cli_reference
 from tests.support.commands import answer_of, polity
@@ -123,10 +124,10 @@ def test_json_before_the_command_reaches_the_command():
 
 
 def test_a_hint_offers_an_option_only_if_the_command_has_it():
-    hint = "set --rpc-addr or SERF_RPC_ADDR"
-    for name, expected in (("status", hint), ("upgrade", "set SERF_RPC_ADDR")):
+    hint = "first " + option_or_variable("set", "rpc_addr") + ", then retry"
+    for name, expected in (("status", "set --rpc-addr or SERF_RPC_ADDR"), ("upgrade", "set SERF_RPC_ADDR")):
         with cli.get_command(None, name).make_context(name, []):
-            assert with_same_location(hint) == expected
+            assert with_same_location(hint) == f"first {expected}, then retry"
 
 
 def source_texts():

@@ -5,13 +5,18 @@ import logging
 import pickle
 import re
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from polity_cli import BadInput, Polity, PolityError
-from polity_cli.client.library_errors import PHRASES, reworded
+from polity_cli.client.library_errors import library_errors
+from polity_cli.client.seats import all_held
 from polity_cli.devcluster import wait_for
-from polity_cli.hints import WAIT_LONGER
+from polity_cli.hints import WAIT_LONGER, library_text
+from polity_cli.run.candidacy import _invisible_run_error, already_running_error
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.wait_messages import WaitMessages
 from tests.support.imports import PACKAGE, imports
 
 OPERATORS_COMMAND = re.compile(r"(`|^)polity (?!run\b)[^`]*(`|$)")
@@ -48,8 +53,6 @@ ONLY_COMMANDS = {
     "wire/accounts.py:": "the options of usermod and groupmod",
     "wire/report.py:": "the names of the options that the status compares",
     "…--slot and cron differ": "a block has no cron line",
-    "…the command for … started first": "reworded in the sentence that it ends",
-    "…its command …": "reworded in the sentence that it ends",
 }
 """Files, functions and (after `…`) texts that the library imports, with the reason why they may stay."""
 
@@ -66,7 +69,7 @@ def library_files():
             found.add(path)
             modules = imports(ast.parse(path.read_text()))
             waiting += [PACKAGE.parent / Path(*module.split(".")).with_suffix(".py") for module in modules]
-    return sorted(found - {PACKAGE / "client" / "library_errors.py"})
+    return sorted(found)
 
 
 def texts(node, function=""):
@@ -74,8 +77,10 @@ def texts(node, function=""):
     match node:
         case ast.Expr(value=ast.Constant()):
             return
-        case ast.Call(func=ast.Name(id="Hint"), keywords=[for_library]):
+        case ast.Call(func=ast.Name(id="Hint"), keywords=[for_library, *_]):
             yield from texts(for_library.value, function)
+        case ast.Call(func=ast.Name(id="option_or_variable"), keywords=[]):
+            yield function, "--option"
         case ast.Constant(value=str(text)):
             yield function, text
         case ast.JoinedStr(values=parts):
@@ -101,7 +106,7 @@ def all_texts():
 def test_no_library_message_mentions_cli_commands(all_texts):
     found, excused = [], set()
     for file, function, text in all_texts:
-        if speaks_of_commands(reworded(text)):
+        if speaks_of_commands(text):
             excuses = {
                 it
                 for it in ONLY_COMMANDS
@@ -109,14 +114,34 @@ def test_no_library_message_mentions_cli_commands(all_texts):
             }
             excused |= excuses
             found += [] if excuses else [f"{file}:{function}: {text}"]
-    assert found == [], "use a Hint, or add a phrase to client/library_errors.py"
+    assert found == [], "use a Hint"
     assert excused == ONLY_COMMANDS.keys()
 
 
-@pytest.mark.slow
-def test_each_phrase_to_be_reworded_occurs_in_the_source(all_texts):
-    source = "\n".join(text for _, _, text in all_texts)
-    assert [it for it in PHRASES if it.removeprefix("was not completed: ") not in source] == []
+@pytest.mark.parametrize(
+    ("make_error", "for_command", "for_library"),
+    [
+        (
+            lambda: _invisible_run_error("db", "n1"),
+            "a command may be running for db on n1, started by a `polity run` that is not visible from here",
+            "work may be in progress for db on n1, in a process that is not visible from here",
+        ),
+        (
+            lambda: all_held(Mock(node="n1"), Mock(role="db", held=[], seats=[1, 2], is_paused=False)),
+            "all 2 seats of db are taken by runs on n1",
+            "all 2 seats of db are taken by blocks or runs on n1",
+        ),
+    ],
+)
+def test_a_message_has_the_wording_of_its_interface(make_error, for_command, for_library, caplog):
+    error = pickle.loads(pickle.dumps(make_error()))
+    assert str(error) == for_command
+    with caplog.at_level(logging.INFO, "polity"):
+        WaitMessages(Frontend()).report_cause(Mock(role="db"), error)
+    assert caplog.messages == [f"standing by for db: {for_library}"]
+    with pytest.raises(PolityError), library_errors():
+        raise error
+    assert error.args == (for_library,)
 
 
 @pytest.mark.parametrize(
@@ -162,11 +187,11 @@ def test_a_hint_keeps_both_texts_when_it_is_extended_and_pickled():
     error = PolityError("too slow", hint="first " + WAIT_LONGER + ", then " + WAIT_LONGER)
     hint = pickle.loads(pickle.dumps(error)).hint
     assert hint == "first wait longer with --timeout, then wait longer with --timeout"
-    assert reworded(hint) == "first increase timeout_s, then increase timeout_s"
+    assert library_text(hint) == "first increase timeout_s, then increase timeout_s"
 
 
-def test_a_role_that_looks_like_an_option_keeps_its_name():
-    assert (
-        reworded("another `polity run` of --wait is under way")
-        == "another block or run of --wait is under way"
-    )
+@pytest.mark.parametrize("role", ["--wait", "lock for another command"])
+def test_a_role_that_looks_like_an_option_or_a_message_keeps_its_name(role):
+    with pytest.raises(PolityError) as caught, library_errors():
+        raise already_running_error(role, "n1")
+    assert str(caught.value) == f"another block or run of {role} is already running on n1"

@@ -17,7 +17,7 @@ from collections import defaultdict
 import pytest
 
 from polity_cli.client.client import Client
-from polity_cli.client.lost_majority import explain_lost_majority
+from polity_cli.client.silent_voter import explain_missing_votes
 from polity_cli.errors import NoQuorum
 from polity_cli.membership.advice import advice_on_voters
 from polity_cli.membership.readiness import check_readiness
@@ -144,7 +144,7 @@ def _why_not_ready(session):
 def _recommends_rescue(session):
     with pytest.raises(NoQuorum) as raised:
         session.tenure_of(ROLE)
-    explain_lost_majority(session, raised.value)
+    explain_missing_votes(session, raised.value)
     advice = advice_on_voters(answering_voters(session, deadline=Deadline(10)))
     return ["rescue" in raised.value.hint, "rescue" in advice]
 

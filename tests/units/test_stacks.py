@@ -17,7 +17,7 @@ from polity_cli.units.members import cgroup, engines, login_sessions, stack_watc
 from polity_cli.units.members.compose_command import ComposeCommand
 from polity_cli.units.members.engines import DOCKER
 from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.members.members import UNCHECKED, Members
+from polity_cli.units.members.members import Members, Unchecked
 from polity_cli.units.members.observation import ResourceObservation
 from polity_cli.units.members.stacks import LABEL
 from polity_cli.units.members.stop_commands import pending_commands_of
@@ -286,7 +286,9 @@ def test_a_standby_asks_the_engine_only_after_a_change(docker, members):
 def test_a_stop_never_relies_on_an_earlier_answer(docker, members):
     assert not members.presence(SHOP, STOPPED)
     docker.is_down = True
-    assert members.presence(SHOP, STOPPED).startswith(UNCHECKED)
+    presence = members.presence(SHOP, STOPPED)
+    assert isinstance(presence, Unchecked)
+    assert presence.startswith("cannot check")
 
 
 @pytest.mark.parametrize("line", ["docker compose up", "docker run --name web image"])

@@ -1,4 +1,8 @@
-"""Makes the commands in a hint reach the same cluster as the command that printed the hint."""
+"""Makes the commands in a hint reach the same cluster as the command that printed the hint.
+
+Backticks mark the commands, as they do for the status page. A hint cannot carry its commands separately,
+because it may have come as plain text in another node's report.
+"""
 
 import re
 
@@ -6,37 +10,29 @@ import click
 
 from polity_cli.config.paths import expanded
 from polity_cli.consensus.shell import shell_line
+from polity_cli.hints import LOCATION_VARIABLES, Hint
 
 _QUOTED = r"'[^']*'|\\."
 """A part of a word that `consensus/shell.py` has quoted."""
 _COMMAND_LINE = rf"(?<![^\s(])`(?![\s'])(?:{_QUOTED}|[^`'\\])*`(?!\w)"
 _COMMAND_START = rf"{_QUOTED}|(?:`|&& )(?=(polity|serf) [a-z])"
-_VARIABLES = {
-    "rpc_addr": "SERF_RPC_ADDR",
-    "rpc_auth_file": "POLITY_RPC_AUTH_FILE",
-    "state_dir": "POLITY_STATE_DIR",
-    "namespace": "POLITY_NAMESPACE",
-    "config": "POLITY_CONFIG",
-}
 
 
 def with_same_location(hint: str) -> str:
     """Repeat options such as --rpc-addr in each command of a hint.
 
-    They are written as environment variables, because not every command has the options. For the same
-    reason, "--rpc-addr or SERF_RPC_ADDR" becomes just the variable for a command that lacks the option.
+    They are written as environment variables, because not every command has the options.
 
     A role name may itself look like a command, so quoted words and the user's own arguments are skipped.
     """
     context = click.get_current_context(silent=True)
     if context is None:
         return hint
+    if isinstance(hint, Hint) and hint.option not in context.params:
+        hint = hint.without_option
     prefixes = {"polity": "", "serf": ""}
-    rewordings = {}
-    for name, variable in _VARIABLES.items():
-        if name not in context.params:
-            rewordings[f"--{name.replace('_', '-')} or {variable}"] = variable
-        elif value := context.params[name]:
+    for name, variable in LOCATION_VARIABLES.items():
+        if value := context.params.get(name):
             quoted = shell_line([expanded(value)])
             prefixes["polity"] += f"{variable}={quoted} "
             if name == "rpc_addr":
@@ -47,10 +43,10 @@ def with_same_location(hint: str) -> str:
     def adapt(part: re.Match[str]) -> str:
         if part["line"]:
             return re.sub(_COMMAND_START, lambda start: start[0] + prefixes.get(start[1], ""), part[0])
-        return rewordings.get(part[0], part[0])
+        return part[0]
 
     lookalikes = [
         value for value in context.params.values() if isinstance(value, str) and re.search(r"`\w+ ", value)
     ]
-    parts = [*map(re.escape, [*lookalikes, *rewordings]), f"(?P<line>{_COMMAND_LINE})"]
+    parts = [*map(re.escape, lookalikes), f"(?P<line>{_COMMAND_LINE})"]
     return re.sub("|".join(parts), adapt, hint)

@@ -25,9 +25,8 @@ from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.local import node_name, open_ledger
-from polity_cli.client.lost_majority import explain_lost_majority
 from polity_cli.client.session import Session
-from polity_cli.client.silent_voter import explain_handler, explain_stopped_agent
+from polity_cli.client.silent_voter import explain_missing_votes, explain_stopped_agent
 from polity_cli.config.settings import Settings
 from polity_cli.errors import ElectionAborted, FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.maintenance.retry_loop import RetryLoop
@@ -179,9 +178,8 @@ class Invocation:
         code = None
         error = answer.error
         if error is not None and self._session is not None:
-            explain_lost_majority(self._session, error)
+            explain_missing_votes(self._session, error)
             if not self.interruption.signal:
-                explain_handler(self._session, error)
                 explain_stopped_agent(self._session, error)
         # A decided outcome keeps its own exit code, even after a signal.
         if self.interruption.signal and error is not None and _is_undecided(error):

@@ -24,7 +24,7 @@ from polity_cli.jobs.definition import JobDefinition, shell_command
 from polity_cli.jobs.environment import check_assignment
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.run.job import Bounds, CommandSpec, Job, Slot
-from polity_cli.run.slots.cron import current_datetime, slot_of
+from polity_cli.run.slots.cron import current_datetime, schedule_of, slot_of
 from polity_cli.run.slots.time_zone import zone_name
 
 _RUN_OPTIONS = (
@@ -206,10 +206,9 @@ def run_of(definition: JobDefinition, given: Mapping[str, Any]) -> Job:
     """Return the run for the job's latest slot. Raises BadInput."""
     schedule = definition.schedule
     now = current_datetime(UTC)
-    try:
-        slot = slot_of(schedule.line, now.astimezone(schedule.tzinfo))
-    except BadInput as error:
-        raise BadInput(str(error), hint=error.hint.replace("--slot", "--at")) from None
+    local_now = now.astimezone(schedule.tzinfo)
+    schedule_of(schedule.line, option="--at")  # `slot_of` checks it too, but its hint names --slot
+    slot = slot_of(schedule.line, local_now)
     check_seats(definition.role, 1, slot)
     bounds = Bounds(given["check"], given["grace"], given["kill_grace"])
     if given["lease"]:

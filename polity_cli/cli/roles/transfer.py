@@ -92,16 +92,16 @@ def transfer(
             )
         outcome = decision.outcome
         previous = outcome.previous_holder
-        note = "\n".join(f"polity: {printable(text)}" for text in operation.warnings)
+        notes = [f"polity: {printable(text)}" for text in operation.warnings]
         lines = []
         if decision.error is None and outcome.tenure is not None:
             has_moved = outcome.verdict is Verdict.TRANSFERRED
             lines.append(_describe_result(role, outcome.tenure, previous, has_moved=has_moved))
             if until_up:
                 retry_loop = _retry_loop(invocation)
-                for line in note.splitlines():  # The wait may be long, and may end in an error.
+                for line in notes:  # The wait may be long, and may end in an error.
                     say(line)
-                note = ""
+                notes = []
                 startup = operation.await_service(retry_loop, outcome)
                 lines.append(startup.doubt or f"{startup.seat} is up on {outcome.tenure.holder}")
         data = {
@@ -109,7 +109,7 @@ def transfer(
             "previous_holder": previous,
             "warning": "; ".join(operation.warnings),
         }
-        return invocation.report(decision.answer(data, "\n".join(lines), note))
+        return invocation.report(decision.answer(data, "\n".join(lines), "\n".join(notes)))
 
 
 def _transfer_after_jobs(invocation: Invocation, operation: Transfer, role: str) -> RoleOutcome:

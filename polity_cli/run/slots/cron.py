@@ -36,9 +36,6 @@ _CRONIE_PATH = "/usr/sbin/crond"
 """The path of cronie's daemon. Debian's cron is /usr/sbin/cron instead."""
 _DUE_WINDOW = timedelta(minutes=5)
 _SLOT_FORMAT = "%Y-%m-%dT%H:%MZ"
-_SCHEDULE_HINT = (
-    "copy the five fields from the crontab and quote them: --slot '0 3 * * *'; or use --slot @daily"
-)
 
 
 def slot_of(line: str, now: datetime | None = None) -> str:
@@ -203,11 +200,17 @@ def _system_zone() -> tzinfo:
         return UTC
 
 
-def schedule_of(line: str) -> str:
-    """Return the five fields of `line` in a form that CronSim reads as cron does. Raises BadInput."""
+def schedule_of(line: str, option: str = "--slot") -> str:
+    """Return the five fields of `line`, the value of `option`, in a form that CronSim reads as cron does.
+
+    Raises BadInput.
+    """
+    hint = (
+        f"copy the five fields from the crontab and quote them: {option} '0 3 * * *'; or use {option} @daily"
+    )
     fields = _ALIASES.get(line.strip().lower(), line).split()
     if line.strip().lower() == "@reboot":
-        raise BadInput("@reboot is not supported, because it does not specify a time", hint=_SCHEDULE_HINT)
+        raise BadInput("@reboot is not supported, because it does not specify a time", hint=hint)
     if line.strip().startswith("@") and len(fields) == 1:
         raise BadInput(
             f"{line!r} is not a cron schedule", hint=f"use five fields, or one of {', '.join(_ALIASES)}"
@@ -215,7 +218,7 @@ def schedule_of(line: str) -> str:
     if len(fields) != len(_FIELDS):
         raise BadInput(
             f"{line!r} is not a cron schedule: it has {len(fields)} fields instead of {len(_FIELDS)}",
-            hint=_SCHEDULE_HINT,
+            hint=hint,
         )
     # A range may end with Sunday, though that is 0: sat-sun.
     fields[-1] = _RANGE_TO_SUNDAY.sub(r"\1-7", fields[-1])
@@ -227,7 +230,7 @@ def schedule_of(line: str) -> str:
         except CronSimError:
             raise BadInput(
                 f"{line!r} is not a cron schedule: {line.split()[index]!r} is not a valid {name}",
-                hint=_field_hint(field),
+                hint=_field_hint(field) or hint,
             ) from None
     return " ".join(fields)
 
@@ -239,14 +242,14 @@ def _never_runs_error(line: str) -> BadInput:
     )
 
 
-def _field_hint(field: str) -> str:
+def _field_hint(field: str) -> str | None:
     if "~" in field:
         return "random times are not supported, because the schedule must be the same on all nodes"
     if re.fullmatch(r"\w+-\w+(/\d+)?", field):
         return "a range must be ascending; split one that wraps around, for example 22-23,0-2"
     if re.search(r"[A-Za-z]{4}", field):
         return "names of days and months have three letters: mon, jan"
-    return _SCHEDULE_HINT
+    return None
 
 
 def _load_zone_file(path: str) -> ZoneInfo:

@@ -20,7 +20,7 @@ from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.consensus.tenure import MAX_TERM, PAUSED, Tenure
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
-from polity_cli.hints import Hint
+from polity_cli.hints import ITS_COMMAND, Hint
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job, Slot, slot_name
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
@@ -296,11 +296,11 @@ def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
     """Return why a past slot was not completed, or "" if it was or still may be."""
     run = _latest_for(runs, slot)
     if run is not None:
-        return f"its command {run.how_it_ended}" if run.fate is SlotOutcome.CUT_OFF else ""
+        return ITS_COMMAND + f" {run.how_it_ended}" if run.fate is SlotOutcome.CUT_OFF else ""
     reaches_back = bool(runs) and is_after(slot, runs[-1].slot)
     later = [run.slot for run in runs if is_after(run.slot, slot)]
     if reaches_back and later:
-        return f"the command for {later[-1]} started first"
+        return Hint("the command", for_library="the work") + f" for {later[-1]} started first"
     return ""
 
 
@@ -414,7 +414,7 @@ def _incomplete_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> Sl
             f"to run it anyway, omit the slot: `polity run {shell_word(role) + dashes} ...`",
             for_library="to run it anyway, hold the role without a slot",
         )
-    return SlotTaken(f"the slot {slot.name} of {role} was not completed: {why}", is_news=True, hint=hint)
+    return SlotTaken(f"the slot {slot.name} of {role} was not completed: " + why, is_news=True, hint=hint)
 
 
 def _later_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> SlotTaken | None:
@@ -430,7 +430,8 @@ def _later_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> SlotTak
 
 
 def _other_job_error(run: SlotRun, role: str, slot: Slot) -> SlotTaken:
-    text = f"nothing was started: the slot {slot.name} of {role} was used on {run.node} for another command"
+    text = f"nothing was started: the slot {slot.name} of {role} was used on {run.node} for "
+    text += Hint("another command", for_library="other work")
     if run.user and run.user.line:
         text += f", by {run.user}"
     return SlotTaken(text, is_news=True, hint=SHARED_ROLE_HINT)

@@ -5,6 +5,7 @@ from polity_cli.errors import (
     PolityError,
     SlotTaken,
 )
+from polity_cli.hints import ANOTHER_RUN
 from polity_cli.run.job import Job
 from polity_cli.run.slots.runs import SHARED_ROLE_HINT
 from polity_cli.run.slots.slot_lock import SlotLock, slot_lock_of
@@ -31,7 +32,7 @@ class WaitingSlot:
             return
         if other == slot:
             raise SlotTaken(
-                f"another `polity run` of {role} is already waiting on this node for the slot {slot}",
+                ANOTHER_RUN + f" of {role} is already waiting on this node for the slot {slot}",
                 is_news=True,
                 hint=SHARED_ROLE_HINT,
             )

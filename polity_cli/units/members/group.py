@@ -25,7 +25,7 @@ from polity_cli.system.unit_files import read
 from polity_cli.units.definition import Definition
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.members.goals import MemberFacts, ResourceGoal, ResourceRequest, Start, StopFacts
-from polity_cli.units.members.members import UNCHECKED, Members
+from polity_cli.units.members.members import Members, Unchecked
 from polity_cli.units.members.removal import Removal
 from polity_cli.units.members.restarts import Restarts
 from polity_cli.units.members.snapshot import StandbySnapshot, UnitSnapshot, tried_s
@@ -337,7 +337,7 @@ def _stop_facts(removal: Removal | None) -> StopFacts:
         return StopFacts()
     left = removal.left
     is_gone = removal.gone.done() and removal.gone.result()
-    return StopFacts(is_gone, left, left.startswith(UNCHECKED), removal.is_stopping, removal.is_stuck)
+    return StopFacts(is_gone, left, isinstance(left, Unchecked), removal.is_stopping, removal.is_stuck)
 
 
 def _unlink(path: str) -> None:

@@ -25,8 +25,6 @@ from polity_cli.units.members.kinds.service import sockets_of
 from polity_cli.units.members.mounts import Mount
 from polity_cli.units.members.observation import ResourceObservation
 
-UNCHECKED = "cannot check"
-"""The prefix of the message about a resource that is assumed to be active because its check failed."""
 _PROPERTIES = (
     "WorkingDirectory",
     "EnvironmentFiles",
@@ -39,6 +37,10 @@ _PROPERTIES = (
     *starters.PROPERTIES,
     *login_sessions.PROPERTIES,
 )
+
+
+class Unchecked(str):
+    """The message about a resource that is assumed to be active because its check failed."""
 
 
 class Members:
@@ -149,7 +151,7 @@ class Members:
         try:
             return self.kind(name, state).presence(self, state, is_thorough=is_thorough)
         except (Unfit, OSError) as error:
-            return f"{UNCHECKED} {name}: {error}"
+            return Unchecked(f"cannot check {name}: {error}")
 
     def processes_of(self, name: str) -> set[int]:
         """Return the processes in a unit's control group and in its login sessions. Raises OSError."""

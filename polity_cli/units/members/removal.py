@@ -19,7 +19,7 @@ from polity_cli.system.systemd import ActiveState, State, UnitResult, is_down
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import FAILED_STOP_S, is_mount
 from polity_cli.units.members import disk_jobs
-from polity_cli.units.members.members import UNCHECKED, Members
+from polity_cli.units.members.members import Members, Unchecked
 from polity_cli.units.members.parts import parts_of
 from polity_cli.units.members.states import (
     has_no_stop_timeout,
@@ -63,7 +63,7 @@ class Removal:
         failed_units: frozenset[str] = frozenset(),
         on_first_states: Callable[[dict[str, State]], object] | None = None,
     ) -> None:
-        self.left = f"{UNCHECKED} anything yet"
+        self.left: str = Unchecked("cannot check anything yet")
         self._resources = resources
         self._on_first_states = on_first_states
         self._role = resources.definition.role
@@ -158,7 +158,7 @@ class Removal:
             try:
                 left = self._advance_stop(self._read_states())
             except (Unfit, OSError) as error:
-                left = f"{UNCHECKED} the units: {error}"
+                left = Unchecked(f"cannot check the units: {error}")
                 self._is_busy = False
             if not left:
                 return True

@@ -69,7 +69,8 @@ def was_stopped_on_request(state: State) -> bool:
 
 def _was_start_terminated(state: State) -> bool:
     """Return whether SIGTERM interrupted the start of a failed service, without a start timeout."""
-    status = (failed_step(state) or state["ExecMainStatus"]).rpartition(" ")[2]
+    step = failed_step(state)
+    status = step.status if step else state["ExecMainStatus"]
     if state["Result"] == UnitResult.SIGNAL:
         return status == str(signal.SIGTERM)
     return state["Result"] == UnitResult.EXIT_CODE and status == str(128 + signal.SIGTERM)
@@ -89,22 +90,22 @@ def stop_began_s(state: State) -> float:
 
 def how_it_ended(unit: str, state: State) -> str:
     if step := failed_step(state):
-        return f"{unit} did not start: {step}"
+        return f"{unit} did not start: {step.text}"
     text = f"{unit} has ended: {state['Result']}"
     if state["ExecMainStatus"] != "0" or state["Result"] == UnitResult.SUCCESS:
         return f"{text}, status {state['ExecMainStatus']}"
     return text
 
 
-def failed_step(state: State) -> str:
-    """Return the start command that failed, or "". ExecMainStatus may belong to an earlier start."""
+def failed_step(state: State) -> systemd.ExecFailure | None:
+    """Return the start command that failed, if any. ExecMainStatus may belong to an earlier start."""
     if state["Result"] == UnitResult.SUCCESS:
-        return ""
+        return None
     for key in ("ExecStartPre", "ExecStart", "ExecStartPost"):
         is_main_process = key == "ExecStart" and state["Type"] != ServiceType.FORKING
-        if not is_main_process and (failure := systemd.failure_in(state[key])):
-            return f"{key}={failure}"
-    return ""
+        if not is_main_process and (failure := systemd.failure_in(state, key)):
+            return failure
+    return None
 
 
 def was_killed_in_earlier_stop(state: State) -> bool:
