@@ -220,14 +220,14 @@ from polity_cli import Polity
 with Polity() as polity:
     input("started\\n")
     print(polity.run_election("leader").result().term)
-# A program loads these only in rare cases, for example while its agent restarts.
-import polity_cli.system.systemd, polity_cli.transport.exchange.visit, polity_cli.wire.report
+# A program loads this only when it has to ask other nodes without its own agent.
+import polity_cli.transport.exchange.visit
 """
 
 
 @pytest.mark.slow
 def test_a_program_of_the_latest_release_can_load_its_remaining_modules_after_an_upgrade(cluster, tmp_path):
-    """The first election loads the current code for the bootstrap, next to the release's other modules."""
+    """Those modules are of the current version, and must work next to the ones of the release."""
     files = exported(LATEST, tmp_path)
     env = cluster(3, voters="agent")["n1"].env | {"PYTHONPATH": str(files)}
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
