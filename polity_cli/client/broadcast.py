@@ -187,6 +187,8 @@ class Broadcaster:
         A failure of the Serf agent raises OutcomeUnknown, whose hint ends with `advice`, if the operation may
         still take effect. Otherwise the failure raises SerfError.
         """
+        # `step.state` assumes that `step.send` was sent. Giving up from it before that could report an
+        # unknown outcome for a proposal that no voter has received.
         sent = unsent or step.state  # the latest state that has no messages left to send
         while True:
             state = step.state
@@ -219,7 +221,8 @@ class Broadcaster:
         if now_s >= wake_at_s:
             self.watch(Waiting(*state.progress))
             alive = self.alive(state.voters)
-            # Without enough live voters the machine should find out quickly that there is no quorum.
+            # Busy hooks answer late, and a retry adds to their load (`backlog.py`), so wait for the missing
+            # answers. But without enough live voters the machine should quickly find that there is no quorum.
             if self.backlog is not None and self.backlog.answers < state.progress.need <= len(alive):
                 wake_at_s = self.backlog.repeat_at_s(frozenset(e.node for e in state.voters))
             if now_s >= wake_at_s:
@@ -250,7 +253,9 @@ class Broadcaster:
             now_s = monotonic()
             end_s = self._extended_deadline_s(deadline)
             if sends and now_s >= resend_at_s and self.network.may_be_unsent:
+                # The query may not have left this node, so the silence must not count towards `is_over`.
                 resend_at_s = now_s + self.ask_again_s()
+            # Busy hooks postpone only `due_s`, so that the first answer restores the normal schedule.
             due_s = resend_at_s
             if self.backlog is not None and sends and not answered and now_s >= resend_at_s:
                 due_s = self.backlog.repeat_at_s(frozenset())
@@ -334,7 +339,7 @@ class Broadcaster:
         return multiple_clusters_error(mine, cluster_id_by_node, warning, stale_node)
 
     def _raise_on_conflict(self, mine: bytes, warning: str) -> None:
-        """Unless this raises, it leaves the waiting replies to the operation."""
+        """Raise TwoPolities on a conflict. Only then read more replies, which the operation would miss."""
         if self.ignores_other_polities or not (conflicts := self.conflicts(mine, self.cluster_id_by_node)):
             return
         until_s = monotonic() + _COLLECT_REPLIES_S

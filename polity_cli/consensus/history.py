@@ -36,6 +36,8 @@ class HistoryEntry(NamedTuple):
     Attributes:
         term: The number of the term.
         holder: The node that held the role, or None if it was vacant.
+        claim: The ID that distinguishes competing proposals for this term (`Tenure.claim`).
+        after: The claims of its predecessors (`Tenure.after`), which are chosen if this entry is.
         at: The Unix time at which the term began, by the voters' clocks.
         slot: The slot that was used in this term, or an empty string.
         reason: The comment that was given with the change, or an empty string.
@@ -74,6 +76,7 @@ def entry_of(tenure: Tenure, at: int, *, is_chosen: bool, reason: str = "") -> H
     The time is limited to the range that can be saved.
     """
     at = max(0, min(at, MAX_AT))
+    # A tenure inherits the newest slot (`Tenure.after_slot`), so it has used one only if the two differ.
     slot = "" if tenure.is_vacant or tenure.slot == tenure.after_slot else tenure.slot
     return HistoryEntry(tenure.term, tenure.holder, tenure.claim, tenure.after, slot, at, is_chosen, reason)
 
@@ -138,6 +141,7 @@ def unhealthy_streak(entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
     later = None
     for entry in entries:
         # A transfer skips one term, so only a step of more than two terms is a gap in the log.
+        # The deleted entries may have been failures, so the time across a gap must not count as recovery.
         if later is None or (streak and entry.term < later.term - 2):
             unhealthy_at = entry.at
         if unhealthy_at - entry.at > _RECOVERED_S:

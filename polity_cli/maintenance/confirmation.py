@@ -100,8 +100,10 @@ class StandbyConfirmation:
         asked_s = monotonic()
         is_renewed = False
         for lease in session.place_leases(role, place, deadline=operation_deadline()):
-            left_s = lease.left_s if lease.term == place.ticket else 0
+            left_s = lease.left_s if lease.term == place.ticket else 0  # other terms are not this entry
             before = self._readings.get((role, place, lease.voter), _PlaceReading())
+            # The voter answered at some time between `asked_s` and now. So that a slow reply cannot pass for
+            # a renewal, compare the earliest possible expiry with the latest possible one of `before`.
             self._readings[role, place, lease.voter] = _PlaceReading(asked_s, monotonic() + left_s)
             lasts_until_s = asked_s + left_s - 1  # voters round up
             if asked_s < before.asked_s + _REQUEST_VALID_S and lasts_until_s > max(before.lapses_s, asked_s):
@@ -115,8 +117,9 @@ def ask_to_renew(session: Session, role: str) -> None:
     The request is itself a queue entry, with a new ticket each time. Its ticket is low, so it sorts ahead of
     all waiters.
     """
-    place = Place(ASKER, 0, 0, 0)
+    place = Place(ASKER, 0, 0, 0)  # priority 0 sorts first; the lookup needs no ticket
     last = max(lease.term for lease in session.place_leases(role, place, deadline=operation_deadline()))
+    # Add 2, because an odd term would mean that the entry has left the queue (`consensus/places.py`).
     session.renew_place(
         role, place._replace(ticket=last + 2), _REQUEST_VALID_S, deadline=operation_deadline()
     )

@@ -55,7 +55,7 @@ def may_be_unqueued_standby(session: Session, view: View, seat: str, node: str, 
         for name in view.names_of(seat):
             if is_queued(session, name, node, deadline.within(_QUERY_TIMEOUT_S)) is not False:
                 return True
-        # A voter change that could not carry over all leases has also dropped the queue entries.
+        # `older_s` shows that a voter change had no room for all leases, and it drops queue entries first.
         if any(lease.older_s for lease in session.leases(seat, deadline=deadline)):
             return True
         log = session.tenures(seat, current=view.tenure(seat), deadline=deadline)
@@ -70,8 +70,9 @@ def _may_have_old_version_run(log: Sequence[HistoryEntry], node: str) -> bool:
         assert entry is not None
         if entry.claim.startswith(LEASED):
             if entry.holder == node and not is_requested_move(entry, before):
-                return False
+                return False  # the run on `node` marked this claim itself, so it is a current version
         elif entry.holder not in (None, PAUSED) and not entry.is_rescued:
+            # Earlier versions do not mark claims as LEASED. A move is no evidence, as no run made its claim.
             is_moved = entry.is_transfer and (before is None or before.holder != entry.holder)
             if not is_moved:
                 return True

@@ -66,6 +66,7 @@ class Candidacy:
             return None
         tenure = outcome.tenure
         error = error_of((Purpose.ELECT, job.role), outcome, session.electorate(), session.last_members)
+        # An election checks the slot only if the role is vacant, but waiting for a used slot is pointless.
         if outcome.verdict in (Verdict.LOST, Verdict.HELD) and tenure and tenure.has_had(slot_name(job.slot)):
             error = slot_taken(job.role, tenure)
         if isinstance(error, LostElection | NoQuorum | SlotTaken):
@@ -73,12 +74,13 @@ class Candidacy:
         if isinstance(error, LostElection):
             return self._take_over_or_lose(session, job, lock, outcome)
         if isinstance(error, SlotTaken):
-            error = slot_not_run_error(session, job, tenure) or error
+            error = slot_not_run_error(session, job, tenure) or error  # a used slot may still have had no run
         if error is not None:
             raise error
         assert tenure is not None
         if outcome.verdict is Verdict.WON:
             return tenure
+        # HELD: the term predates this run, which needs a fencing token of its own.
         return self._start_term(session, job, lock, tenure, deadline)
 
     def _elect(self, session: Session, job: Job, deadline: Deadline) -> Outcome:
@@ -97,7 +99,8 @@ class Candidacy:
                     default_rule=SimpleMajority if isinstance(job.work, BlockSpec) else None,
                 )
             except (NoQuorum, FoundingRefused) as error:
-                # Leave the retry to the standby loop, which does not block other local commands.
+                # Quick retries would block the local commands that wait for their turn (`client/gate.py`).
+                # Leave the retry to the standby loop, which does not.
                 if session.is_crowded:
                     raise
                 if not job.wait or deadline.left_s() <= RETRY_S or self._frontend.stop.is_set():
@@ -128,6 +131,7 @@ class Candidacy:
             reason=noted(job, job.reason or RUN_STARTS),
         )
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
+            # `held` has ended since the election, perhaps because another local run started a term first.
             leave_term(lock, job.role, session.node, outcome.tenure)
             return None
         return _tenure_after_transfer(session, job, outcome)
@@ -149,10 +153,12 @@ class Candidacy:
 
     def _evaluate_holder(self, session: Session, job: Job, held: Tenure) -> LeaseVerdict:
         """Determine whether the holder is alive. Query the voters only if that affects this job."""
+        # A renewal shows only between two readings, so keep the same watch for the whole term.
         if job.role not in self._watches or self._watches[job.role].term != held.term:
             self._watches[job.role] = HolderWatch(held.term, job.bounds)
             if _may_leave_slot_free(job, held):
                 return LeaseVerdict.UNKNOWN  # most holders use their slot in a moment
+        # Without --wait, giving up on a holder that has used no slot could leave this slot without a run.
         if _may_take_over(job, held) or (_may_leave_slot_free(job, held) and not job.wait):
             return self._watches[job.role].evaluate(session, job.role, held, Deadline(job.query_timeout_s))
         return LeaseVerdict.STAYS
@@ -160,8 +166,9 @@ class Candidacy:
     def _is_worth_a_retry(self, session: Session, job: Job, held: Tenure) -> bool:
         """Return whether to keep checking a holder that may be dead.
 
-        A non-waiting block normally gives up, because a later block takes over once the lease expires. It has
-        to keep checking only if the holder died before it recorded a lease.
+        A non-waiting Python block (`BlockSpec`) normally gives up, because a later block takes over once the
+        lease expires. If the holder died before it recorded a lease, nothing expires, and only one
+        `HolderWatch` that observes it for long enough can tell.
         """
         if not isinstance(job.work, BlockSpec) or job.wait or _may_leave_slot_free(job, held):
             return True
@@ -188,7 +195,7 @@ class Candidacy:
         if won is None:
             return None
         text = f"{session.node} is taking over {job.role} from {held.holder}, whose lease has expired"
-        if held.slot != held.after_slot:
+        if held.slot != held.after_slot:  # the holder used a slot, which it does just before its command
             text += "; " + ITS_COMMAND + f" for the slot {held.slot} was interrupted"
         self._frontend.report(text, is_urgent=True)
         return won

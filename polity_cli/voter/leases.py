@@ -10,7 +10,10 @@ idle periods the agent and the hook call `age`. This also ends the lease of a ro
 which would otherwise delay a failover from a later holder.
 
 Queue entries (`consensus/places.py`) are leases too. No command depends on them, so they simply expire at a
-reboot. See `bound.py` for the leases that an agent renews in memory.
+reboot.
+
+`bound.py` defines the *notes* and the *bound*, which stand for leases that an agent renews in memory. The
+bound shares a row with the lease of ELECTORATE (`consensus/lease_list.py`), which is `role = ''` in SQL.
 """
 
 import math
@@ -34,7 +37,7 @@ _SELECT_RELEASED = """
 SELECT register.role, confirmed_term FROM lease JOIN register ON register.role = ltrim(lease.role, ?1)
 WHERE confirmed_released AND confirmed_term > lease.term AND
 """
-"""This query works for both ordinary leases and notes."""
+"""Callers append the last condition. `?1` is the prefix of notes, which is trimmed to find their roles."""
 _IS_NOTE = "lease.role BETWEEN ?1 AND ?2"
 _SAVE = "INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?, ?, ?)"
 _DELETE_OLD_PLACES = "DELETE FROM lease WHERE role BETWEEN ?1 AND ?2 AND abs(at_ms - ?3) > 86400000"
@@ -182,7 +185,7 @@ def replaces(lease: RunningLease, term: int, left_ms: int) -> bool:
 
 
 def latest(db: LedgerDb, memory: LeaseMemory, role: str) -> Leased:
-    """Return the latest lease of a role, and the time that is left of the lease of ELECTORATE."""
+    """Return the latest lease of a role. `older_s` is the lease of ELECTORATE, which covers every role."""
     leases = _load_resolved(db, memory, "role IN (?, ?)", role, bound.note_name(role))
     node, term, left_ms = leases.get(role, (None, 0, 0))
     _, _, older_ms = leases.get(ELECTORATE, (None, 0, 0))

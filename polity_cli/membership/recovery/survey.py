@@ -1,4 +1,4 @@
-"""Asks the surviving nodes about their clusters, their notes and their ledgers."""
+"""Asks the surviving nodes for their ledgers, notes (`notes.py`) and clusters (`wire/affiliation.py`)."""
 
 from collections.abc import Collection, Iterator
 from contextlib import suppress
@@ -116,7 +116,7 @@ class Surveyor:
             return {self.node: Survivor(ledger.me().voter, entered_record(ledger))} | others
 
     def hears_quorum(self, census: Census, electorate: Electorate) -> bool:
-        """Return whether there is a quorum with the voters that Serf ignores after an address change."""
+        """Return whether a quorum is alive. Asks the agents, as Serf ignores a voter with a new address."""
         answers = {node: survivor.voter for node, survivor in census.survivors.items()}
         return self._session is not None and is_quorum_heard(self._session, electorate, answers)
 
@@ -140,8 +140,10 @@ class Surveyor:
     ) -> Iterator[tuple[str, Body]]:
         """Ask without Serf. The agent keeps its direct connections, so it may still hear from a quorum."""
         agent = Client.dialer.agent(self.store.settings, self.node)
+        # `dict` serves as a `find_peers` that finds none, because their addresses would come from Serf.
         return questions.ask(agent, dict, nodes, questions.question(topic, body), deadline)
 
 
 def _as_received(body: Body) -> Body:
+    """Convert tuples to lists as the network does, because `wire.fields.array` rejects tuples."""
     return decode(encode(body)) or {}

@@ -55,7 +55,7 @@ def undo(
         announce(f"undoing the adoption of {adopted}. Do not add {role} on another node")
         danger = "Do not add it on another node, or it will run on both"
         try:
-            if change.previous_command:
+            if change.previous_command:  # the units joined an existing service, which must stay managed
                 rollback.restore(service, change, failure)
                 pending_change.delete(service)
             else:
@@ -86,7 +86,8 @@ def _prepare(service: ManagedService, change: PendingChange) -> None:
 def check_no_standby_has(session: Session, role: str, units: Sequence[str]) -> None:
     """Raise Unfit if another node's definition includes one of these units.
 
-    A node without a report is no obstacle here, because a refusal stops the healthy rest of the group.
+    Unlike `uninstall.check_last_node`, this ignores nodes that do not report. Refusing the undo would keep
+    the failing unit in the service group, whose healthy units would then be stopped with it.
     """
     role = session.name_of(role, deadline=Deadline(QUERY_TIMEOUT_S))
     for node, report in read_reports(session, roles=[role], fresh_s=None).items():
@@ -130,7 +131,7 @@ def _unmanage(service: ManagedService, change: PendingChange) -> None:
     ):  # `polity status` reports a role that was not retired
         seats = int(target.supervisor_command.value("max") or 1)
         retire_if_last(session, definition.role, seats, Deadline(QUERY_TIMEOUT_S))
-    uninstall.delete_tombstone(service)
+    uninstall.delete_tombstone(service)  # last, so an interrupted removal can be completed (`uninstall.py`)
 
 
 def wait_for_other_nodes(session: Session, role: str, timeout_s: float, say: Callable[[str], None]) -> None:
