@@ -11,7 +11,7 @@ from polity_cli.hints import ANOTHER_RUN, ITS_COMMAND, Hint
 
 # `elect_or_found` imports this lazily. Load it now, because an upgrade may replace the files while a run is
 # waiting.
-from polity_cli.membership import founding  # noqa: F401
+from polity_cli.membership import auto_bootstrap  # noqa: F401
 from polity_cli.membership.first_election import RETRY_S, elect_or_found
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import has_other_local_run
