@@ -22,7 +22,7 @@ class PendingChange(NamedTuple):
     command: list[str]
     """The supervisor's new command."""
     previous_command: list[str]
-    """Empty for an adoption, where polity did not manage the service before."""
+    """Empty if polity did not manage the service before."""
     running: list[str]
     """The units and addresses that were already running before the change."""
     restarts: bool
