@@ -19,10 +19,9 @@ from tests.hosts.services import active
 from tests.netns.namespace import ENV
 from tests.support.needs import demand
 
-pytestmark = pytest.mark.release
-
 _ANSIBLE = Path(sys.executable).parent / "ansible-playbook"
 _LIMIT_S = 200
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3 * _LIMIT_S)]  # up to three plays, with `first`
 WORK = {
     "polity_services": [["web"]],
     "polity_jobs": [["backup", "--at", "0 3 * * *", "true"]],
