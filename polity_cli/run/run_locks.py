@@ -37,6 +37,9 @@ _LOCK_TIMEOUT_S = 0.3
 _REMOVE_UNUSED_AFTER_S = 5.0
 """An empty file is removed after this time. Earlier versions may lock a file that they have opened before its
 removal, but only within `_LOCK_TIMEOUT_S`."""
+MAX_PROCESS_SOCKETS = 16
+"""They only help to detect deadlocks, and a program with hundreds of locks needs its descriptors."""
+_process_sockets: set[int | None] = set()
 _SPARE_LOCK_SUFFIX = "\n"
 """The suffix of a spare lock's name. No role name can contain this character."""
 _CONTENT_BYTES = 400
@@ -147,6 +150,7 @@ class RunLock:
         if not self._is_closed:
             self._is_closed = True
             os.close(self.fd)
+            _process_sockets.discard(self.process_socket)
             for fd in (self.process_socket, self.node_socket, self.runner_socket):
                 if fd is not None:
                     socket.close(fd)  # gevent's `os.close` would keep the name bound for a while
@@ -207,7 +211,9 @@ def lock_run(
     with suppress(BlockingIOError):
         lock.node_socket = _bind(lock.name)
         lock.runner_socket = _bind(_runner_socket(namespace, node, name, agent))
-        lock.process_socket = _bind(_process_socket(lock.name, os.getpid(), is_block))
+        if len(_process_sockets) < MAX_PROCESS_SOCKETS:
+            lock.process_socket = _bind(_process_socket(lock.name, os.getpid(), is_block))
+            _process_sockets.add(lock.process_socket)
         if passes_frozen or not _is_bound(_runner_socket(namespace, node, role + _SPARE_LOCK_SUFFIX, agent)):
             return lock
     lock.close()
@@ -272,7 +278,7 @@ def has_runner(namespace: str, node: str, role: str, *, agent: str) -> bool:
 
 
 def is_locked_by(pid: int, namespace: str, node: str, role: str, *, agent: str, is_block: bool) -> bool:
-    """Return whether this process has the role's lock, for a Python block or else for a command."""
+    """Return whether this process is known to have the role's lock, for a block or else for a command."""
     return any(
         _is_bound(_process_socket(_node_socket(namespace, node, name, agent), pid, is_block))
         for name in (role, role + _SPARE_LOCK_SUFFIX)
