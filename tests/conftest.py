@@ -14,6 +14,7 @@ from random import Random
 import pytest
 from hypothesis import HealthCheck, settings
 
+from polity_cli.run import run_locks
 from tests.simulator.sessions import simulated as simulated
 from tests.simulator.source import real_source as real_source
 
@@ -95,6 +96,12 @@ def _signals_as_in_a_terminal() -> None:
 def _without_earlier_garbage() -> None:
     """Closes the files that earlier modules have left to the garbage collector, which rarely runs here."""
     gc.collect(generation=1)
+
+
+@pytest.fixture(autouse=True)
+def _without_earlier_locks() -> None:
+    """Keeps the locks that earlier tests have left open from counting against MAX_PROCESS_SOCKETS."""
+    run_locks._process_sockets.clear()
 
 
 _WITH_AGENTS = {Path(__file__).with_name(name) for name in ("cluster", "netns", "hosts", "samples")}

@@ -6,8 +6,7 @@ from contextlib import ExitStack, closing
 from polity_cli.run import run_locks
 
 
-def test_only_a_few_locks_at_a_time_use_a_socket_to_show_their_process(tmp_path, monkeypatch):
-    monkeypatch.setattr(run_locks, "_process_sockets", set())
+def test_only_a_few_locks_at_a_time_use_a_socket_to_show_their_process(tmp_path):
     roles = [f"shard-{number}" for number in range(40)]
     options = {"agent": str(tmp_path), "is_block": True}
     for order in (roles, roles[::-1]):

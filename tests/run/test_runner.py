@@ -52,9 +52,8 @@ def test_a_signal_before_the_start_cancels_it(caplog, tmp_path: Path, when: str)
     assert not (tmp_path / "started").exists()
 
 
-def test_runs_with_different_state_directories_exclude_each_other(tmp_path: Path, monkeypatch) -> None:
+def test_runs_with_different_state_directories_exclude_each_other(tmp_path: Path) -> None:
     """Root and other users have different ones. The lock lasts as long as the watchdog, not the runner."""
-    monkeypatch.setattr(run_locks, "_process_sockets", set())  # other tests leave their locks open
     runner = make_runner(tmp_path, "true")
     lock = runner._held.lock
 
