@@ -19,7 +19,7 @@ from tests.cluster.autoscaling import (
 )
 from tests.cluster.commands import OK, UNFIT, ask, ask_all, describe, ok
 from tests.cluster.runs import pid_in, running
-from tests.support.releases import LATEST, exported, replace_agent
+from tests.support.releases import BEFORE_ZONES, exported, replace_agent
 
 pytestmark = pytest.mark.slow
 RESCUE = "voters", "rescue", "--i-know-that-decisions-may-be-lost"
@@ -212,7 +212,7 @@ def test_the_ledger_of_an_older_agent_is_used_and_that_node_is_dissolved_by_hand
     made = group(2)
     n1, _, _, n4, n5 = made.nodes
     n1.kill_voter()
-    replace_agent(n1, exported(LATEST, tmp_path))
+    replace_agent(n1, exported(BEFORE_ZONES, tmp_path))
     wait_for(lambda: n1.voter_log.read_text().count("voting as n1") == 2, TIMEOUT_S, "the older agent")
     lose(made, "n2", "n3")
     done = ask(n4, *RESCUE)

@@ -12,7 +12,7 @@ from tests.cluster.autoscaling import OPTIONS, TIMEOUT_S, wait_for_agents, wait_
 from tests.cluster.commands import NO, ask, ok
 from tests.cluster.maintenance import Workload, line_of
 from tests.cluster.runs import end, running
-from tests.support.releases import LATEST, exported, replace_agent
+from tests.support.releases import BEFORE_ZONES, exported, replace_agent
 from tests.support.sessions import session_on
 
 pytestmark = pytest.mark.slow
@@ -80,9 +80,9 @@ def test_a_service_that_fails_elsewhere_cancels_the_leave(nodes):
 
 
 @pytest.mark.release
-def test_a_node_leaves_beside_the_latest_release_and_returns_when_its_agent_restarts(nodes, tmp_path):
+def test_a_node_leaves_beside_an_older_release_and_returns_when_its_agent_restarts(nodes, tmp_path):
     n1, n2, *_ = nodes
-    source = exported(LATEST, tmp_path)
+    source = exported(BEFORE_ZONES, tmp_path)
     for node in nodes[1:]:
         replace_agent(node, source)
     ok(ask(n1, "leave", "--drain"))

@@ -18,6 +18,7 @@ from tests.support.releases import (
     BEFORE_ROLLBACKS,
     BEFORE_SPARES,
     BEFORE_WORK_LOCKS,
+    BEFORE_ZONES,
     LATEST,
     RELEASES,
     exported,
@@ -31,6 +32,7 @@ WITH_USES = [
     pytest.param(BEFORE_RECORDS, marks=pytest.mark.release),
     pytest.param(BEFORE_ROLLBACKS, marks=pytest.mark.release),
     pytest.param(BEFORE_SPARES, marks=pytest.mark.release),
+    pytest.param(BEFORE_ZONES, marks=pytest.mark.release),
     LATEST,
 ]
 

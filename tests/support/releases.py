@@ -25,11 +25,13 @@ RELEASES = (
     "6dbe0d46",
     "ae33b1be",
     "10fad8ea",
+    "0e60ab10",
 )
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
 BEFORE_ZONES = "10fad8ea"
-"""A release that chooses voters by name, and adds a second voter next to a single one."""
+"""A release that chooses voters by name, adds a second voter next to a single one, and has no group rescue
+or log copies."""
 BEFORE_SPARES = "ae33b1be"
 """A release whose voters are all permanent, and whose agents send Serf events and take no lock."""
 BEFORE_ROLLBACKS = "6dbe0d46"
