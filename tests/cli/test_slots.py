@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import re
 
+import pytest
+
 from polity_cli.devcluster import DevCluster
 from tests.cli.on_nodes import ask, run
 
@@ -33,3 +35,17 @@ def test_run_and_slots_warn_of_days_on_which_debians_cron_never_fires(nodes: Dev
     for words in (("run", *line, "--", "true"), ("slots", *line)):
         said = run(nodes["n1"], *words, code=0)[1]
         assert said.endswith("write mon-7 instead of mon-sun\n") != os.path.exists("/usr/sbin/crond")
+
+
+@pytest.mark.slow
+def test_a_commit_id_that_sorts_too_early_is_reported(nodes: DevCluster) -> None:
+    def deploy(commit, *options, code=0):
+        line = ("run", "commits", "--slot-id", commit, "--conflict-exit-code", "0", *options)
+        return run(nodes["n1"], *line, "--", "echo", commit, code=code)
+
+    assert deploy("3f9a1c2")[0] == "3f9a1c2\n"
+    assert deploy("3f9a1c2", "--wait") == ("", "")
+    out, err = deploy("e41b7d0", "--wait")
+    assert out == ""
+    assert "nothing was started for the slot e41b7d0 of commits: the later slot 3f9a1c2" in err
+    assert "nothing was started" in deploy("e41b7d0", "--retries", "1", code=3)[1]

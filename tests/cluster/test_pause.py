@@ -66,7 +66,7 @@ def test_a_pause_waits_for_a_command_without_a_slot_but_not_for_an_elected_role(
     assert told(n2, "pause", "release", "--timeout", "60")[0] == 0
 
 
-def test_a_running_job_finishes_and_later_slots_are_skipped_silently(cluster, tmp_path):
+def test_a_running_job_finishes_and_later_slots_are_skipped(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
     ran, line = tmp_path / "ran", line_of(0)
     with Workload(tmp_path, n3) as work:
@@ -79,10 +79,14 @@ def test_a_running_job_finishes_and_later_slots_are_skipped_silently(cluster, tm
         ("--slot", line),
         ("--slot", line, "--wait"),
         ("--slot", line, "--retries", "2"),
-        ("--slot-id", "9999"),
     ):
         with running(n2, "backup", *options, "--conflict-exit-code", "0", "--", "touch", str(ran)) as skipped:
             assert end(skipped) == (0, "", ""), options
+    for options in (("--slot-id", "9999"), ("--slot-id", "9999", "--retries", "2")):
+        with running(n2, "backup", *options, "--conflict-exit-code", "0", "--", "touch", str(ran)) as skipped:
+            code, out, err = end(skipped)
+        assert (code, out) == (0, "")
+        assert "nothing was started for the slot 9999: backup is paused" in err
     by_hand = run_on(
         n2, "run", "backup", "--slot", line, "--rerun", "--conflict-exit-code", "0", "--", "true"
     )

@@ -156,7 +156,7 @@ def test_one_node_handles_an_event(agents: Site) -> None:
             return not units()
         if not units():
             # Serf drops the event until it has reloaded its handlers, which sometimes takes seconds.
-            agents["db2"].do(f"serf event -coalesce=false deploy {release}")
+            agents["db2"].do(f"serf event -coalesce=false deploy '{release}'")
         return False
 
     def seen() -> str:
@@ -170,6 +170,12 @@ def test_one_node_handles_an_event(agents: Site) -> None:
     wait_for(partial(is_deployed, "2027.1"), 30, "the last one to be deployed", seen=seen)
     deployed = [job.split()[1:] for job in jobs(agents)]
     assert deployed == [[name, name] for name in ("2026.9", "2026.48", "2027.1")]
+
+    agents["db3"].do("serf event -coalesce=false deploy '3000 3f9a1c2; reboot'")
+    commits = ["3001 3f9a1c2", "3002 " + "e41b7d0a" * 5]
+    for release in commits:
+        wait_for(partial(is_deployed, release), 30, f"{release} to be deployed", seen=seen)
+    assert [job.split(maxsplit=1)[1] for job in jobs(agents)[3:]] == commits
 
 
 def test_a_managed_unit_runs_on_one_node_and_moves_when_stopped(agents: Site) -> None:

@@ -21,6 +21,7 @@ from polity_cli.run.reasons import ending_of
 from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.slots.cron import warnings_about
 from polity_cli.run.slots.retries import Attempts, described
+from polity_cli.run.slots.runs import SlotPaused
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import monotonic
 
@@ -134,8 +135,9 @@ def _report_failure(
     is_undone = leaves_work_undone(error)
     code = 128 + number if number else error.exit_code
     # With --retries, a job that was not completed keeps a nonzero exit code, because some wrappers hide the
-    # output of a successful command.
-    if code == LostElection.exit_code and not (is_undone and job.has_retries):
+    # output of a successful command. A pause is deliberate, so it is no failure.
+    has_failed = is_undone and job.has_retries and not isinstance(error, SlotPaused)
+    if code == LostElection.exit_code and not has_failed:
         code = conflict_code
     # With --conflict-exit-code 0, a conflict is reported only if no node runs the command.
     if code or is_undone:

@@ -55,7 +55,8 @@ def slot_paused_error(job: Job, tenure: Tenure) -> SlotPaused | None:
         return None
     return SlotPaused(
         f"nothing was started for the slot {job.slot.plain_name}: {job.role} is paused",
-        is_news=job.slot.is_rerun,
+        # A schedule has a next time after the pause, but nothing brings an ID back.
+        is_news=job.slot.is_rerun or not job.slot.line,
         hint="run `polity status` to see when and why it was paused",
     )
 
@@ -377,15 +378,11 @@ def _known_runs(session: Session, role: str, slot: Slot, current: Tenure) -> lis
 
 def _used_slot_error(runs: Sequence[SlotRun], job: Job, slot: Slot, node: str) -> SlotTaken | None:
     """Return the error to report for a used slot, or None if the job simply ran on another node."""
-    if not runs or is_after(slot.name, runs[0].slot):
+    if not runs or is_after(slot.name, runs[0].recorded):
         return None
     run = _latest_for(runs, slot.name)
     if run is None:
-        return (
-            _incomplete_slot_error(runs, job.role, slot)
-            or _later_slot_error(runs, job.role, slot)
-            or _stale_slot_error(job.role, slot)
-        )
+        return _incomplete_slot_error(runs, job.role, slot) or _later_slot_error(runs, job.role, slot)
     # With retries, an interrupted attempt is not the final result.
     if not slot.retries and (lost := _incomplete_slot_error(runs, job.role, slot)):
         return lost
@@ -418,14 +415,21 @@ def _incomplete_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> Sl
 
 
 def _later_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> SlotTaken | None:
-    if not slot.line:
-        return None
+    """Return the error for a slot that has no recorded run, and sorts before the latest one."""
+    if slot.line:
+        hint = (
+            "if the schedule is new, the job will run at its next scheduled time. Otherwise, compare the "
+            "clocks and time zones of the nodes"
+        )
+    elif slot.retries:
+        return None  # `retries.py` reports it, after reading the log again if that has failed here.
+    else:
+        hint = "each ID must sort after the previous one; use a rising number or a date, and not a commit ID"
     return SlotTaken(
-        f"nothing was started for the slot {slot.name} of {role}: the later slot {runs[0].slot} has "
+        f"nothing was started for the slot {slot.name} of {role}: the later slot {runs[0].recorded} has "
         "already been used, and no run is recorded for this one",
         is_news=True,
-        hint="if the schedule is new, the job will run at its next scheduled time. Otherwise, compare the "
-        "clocks and time zones of the nodes",
+        hint=hint,
     )
 
 

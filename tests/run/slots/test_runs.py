@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
+from unittest.mock import Mock
 
 import pytest
 
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, VACANT, usable_reason
+from polity_cli.errors import SerfError
 from polity_cli.run.job import CommandSpec, Job, Slot, slot_name
 from polity_cli.run.reasons import KILLED, NOT_STARTED, ended_with
 from polity_cli.run.slots import cron
@@ -219,3 +221,21 @@ def test_a_slot_that_is_hours_old_is_reported_only_on_the_node_that_ran_it(clust
     assert slots.slot_not_run_error(cluster.session("n2"), job) is None
     news = slots.slot_not_run_error(cluster.session("n1"), job)
     assert str(news) == "nothing was started for repo: its most recent scheduled time was 21 h ago"
+
+
+@pytest.mark.parametrize(
+    ("slot_id", "is_news"),
+    [("e41b7d0", True), ("2", True), ("3", False), ("5", True), ("7", False), ("7+build1", True)],
+)
+def test_a_refused_id_is_silent_only_if_it_has_run(cluster, slot_id, is_news) -> None:
+    for used in ("3", "7", "7+try2"):
+        ran(cluster, backup_with(name=used, line=""))
+    assert slots.refusal(cluster.session("n2"), backup_with(name=slot_id, line="")).is_news == is_news
+
+
+def test_an_earlier_id_is_reported_if_the_log_cannot_be_read(cluster, monkeypatch) -> None:
+    for used in ("3", "7"):
+        ran(cluster, backup_with(name=used, line=""))
+    monkeypatch.setattr(slots, "read_log", Mock(side_effect=SerfError("gone")))
+    assert slots.refusal(cluster.session("n2"), backup_with(name="3", line="")).is_news
+    assert not slots.refusal(cluster.session("n2"), backup_with(name="7", line="")).is_news
