@@ -1,25 +1,36 @@
-"""Runs the parts of the agent that a reload replaces: [roles.NAME], [watch], [http] and [notify]."""
+"""Assembles the parts of the agent that elections do not need: locks, jobs, services and monitoring."""
 
+import os
 import threading
-from collections.abc import Callable
+from collections import ChainMap
+from collections.abc import Callable, MutableMapping
+from contextlib import AbstractContextManager
+from functools import partial
 from typing import TYPE_CHECKING
 
+from polity_cli.agent.features import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, FeatureContext
+from polity_cli.agent.jobs import job_reports, output_topics
+from polity_cli.client.connect import destination
 from polity_cli.config.settings import Settings
 from polity_cli.failover.service import FailoverService
+from polity_cli.membership.voter_tags import VoterTags
+from polity_cli.reports.affiliation import AffiliationReporter
+from polity_cli.reports.inspector import Inspector
 from polity_cli.reports.store import ReportStore
+from polity_cli.run.abandoned_roles import keep_releasing
+from polity_cli.run.lender import RunFileService
 from polity_cli.serf.types import Event
+from polity_cli.shutdown.coordinator import ShutdownCoordinator
+from polity_cli.system import systemd, systemd_signals
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
+from polity_cli.transport.exchange.server import ReportHandler
 from polity_cli.transport.questions import Topic
+from polity_cli.wire.affiliation import Affiliation
 
 if TYPE_CHECKING:
     from polity_cli.http.service import HttpService
     from polity_cli.watch.watcher import AgentWatcher
-
-JOIN_TIMEOUT_S = 1.0
-"""How long to wait for a thread. It exits within milliseconds, unless it is blocked on a hung Serf agent."""
-COMPONENT_STOP_TIMEOUT_S = 10.0
-"""How long a component may take to stop its command, and free its files and port for its replacement."""
 
 
 class _ComponentThread:
@@ -44,28 +55,99 @@ class _ComponentThread:
 
 
 class Components:
-    """Starts, replaces and stops the configurable components. Restarts must not run concurrently.
+    """Implements `AgentFeatures`. A reload replaces [roles.NAME], [watch], [http] and [notify].
 
     Failover stops at `leaving`, so that a node that is shutting down acquires no roles. The other components
     run until `stopping`.
     """
 
-    def __init__(self, report_store: ReportStore, *, leaving: Stop, stopping: Stop) -> None:
-        self.notify_topics: dict[str, Topic] = {}
+    def __init__(self, context: FeatureContext) -> None:
+        self._context = context
+        self._notify_topics: dict[str, Topic] = {}
         """The questions that the notifier answers. It is updated in place, because the exchange keeps it."""
-        self._report_store = report_store
+        self._affiliation_topics: dict[str, Topic] = {}
+        self._report_store = ReportStore()
+        self._node: str | None = None
+        """Known from `start_as` on."""
+        self._ledger_path: str | None = None
+        """Known from the first `on_connected` on."""
         self._watcher: AgentWatcher | None = None
         self._http: HttpService | None = None
-        self._failover_thread = _ComponentThread("failover", leaving)
-        self._watch_thread = _ComponentThread("watcher", stopping)
-        self._http_thread = _ComponentThread("http", stopping)
-        self._notify_thread = _ComponentThread("notify", stopping)
+        self._failover_thread = _ComponentThread("failover", context.leaving)
+        self._watch_thread = _ComponentThread("watcher", context.stopping)
+        self._http_thread = _ComponentThread("http", context.stopping)
+        self._notify_thread = _ComponentThread("notify", context.stopping)
 
-    def restart_failover(self, settings: Settings) -> None:
+    @property
+    def _settings(self) -> Settings:
+        return self._context.client.settings
+
+    def affiliation(self, node: str, voter_tags: VoterTags) -> Callable[[], Affiliation]:
+        self._report_store.is_leaving = lambda: voter_tags.is_leaving
+        reporter = AffiliationReporter(
+            self._context.client, node, self._report_store, lambda: voter_tags.is_replaceable
+        )
+        self._affiliation_topics.update(reporter.topics)
+        return reporter.current
+
+    def delay_shutdown(self) -> None:
+        coordinator = ShutdownCoordinator(self._context.client, self._report_store, systemd.notify_if_service)
+        if systemd.is_running() and os.geteuid() == 0:  # systemd's socket accepts only root
+            systemd_signals.listener.subscribe(coordinator.on_systemd_signal)
+            self._report_store.delays_shutdown = True
+        coordinator.run(self._context.leaving, self._context.stopping)
+
+    def start(self) -> None:
+        self._restart_failover(self._settings)
+        self._restart_watcher(self._settings)
+        self._restart_http(self._settings)
+
+    def start_inspector(self, node: str) -> threading.Thread:
+        added = partial(job_reports, self._settings)
+        inspector = Inspector(self._report_store, self._settings, node, self._context.load_settings, added)
+        return start_thread("inspector", inspector.run, self._context.stopping)
+
+    def start_as(self, node: str) -> None:
+        self._node = node
+        self._restart_notifier(self._settings, node)
+        start_thread("orphans", keep_releasing, self._context.client, node, self._context.stopping)
+
+    def reload(self, old: Settings) -> None:
+        new = self._settings
+        has_other_serf = destination(old) != destination(new)
+        if has_other_serf or old.roles != new.roles:
+            self._restart_failover(new)
+        if has_other_serf or old.http != new.http:
+            self._restart_http(new)
+        # These two also read other files, which may have changed.
+        self._restart_watcher(new)
+        if self._node is not None:
+            self._restart_notifier(new, self._node)
+
+    def topics(self) -> MutableMapping[str, Topic]:
+        job_output = output_topics(self._settings)
+        return ChainMap(self._notify_topics, self._report_store.topics, self._affiliation_topics, job_output)
+
+    def run_files(self, node: str) -> RunFileService:
+        return RunFileService(self._settings.state_dir, self._settings.namespace, node)
+
+    def open_report_channel(self) -> AbstractContextManager[ReportHandler]:
+        return self._report_store.connection()
+
+    def on_log_level(self) -> None:
+        self._report_store.announce_log_level(self._settings.log_level)
+
+    def on_reloaded(self, began_at: float) -> None:
+        self._report_store.reloaded_at = began_at
+
+    def set_serf_reachable(self, is_reachable: bool) -> None:
+        self._report_store.set_serf_reachable(is_reachable)
+
+    def _restart_failover(self, settings: Settings) -> None:
         self._failover_thread.end(COMPONENT_STOP_TIMEOUT_S)
         self._failover_thread.start(FailoverService(settings, self._failover_thread.stop).run)
 
-    def restart_watcher(self, settings: Settings) -> None:
+    def _restart_watcher(self, settings: Settings) -> None:
         self._watch_thread.end(0)
         if self._watcher is not None:
             self._watcher.join()
@@ -77,8 +159,7 @@ class Components:
             watcher.start()
             self._watcher = watcher
 
-    def restart_http(self, settings: Settings) -> "HttpService | None":
-        """Replace the HTTP server, and return the new one if the settings enable it."""
+    def _restart_http(self, settings: Settings) -> None:
         if self._http is not None:
             self._http.stop()
         self._http = None
@@ -88,31 +169,34 @@ class Components:
 
             self._http = HttpService(settings, self._report_store)
             self._http_thread.start(self._http.run)
-        return self._http
+            if self._node is not None and self._ledger_path is not None:  # otherwise `on_connected` does this
+                self._http.start_answering(self._node, self._ledger_path)
+                self._http.is_answering.wait(COMPONENT_STOP_TIMEOUT_S)
 
-    def restart_notifier(self, settings: Settings, node: str, is_voter: Callable[[], bool]) -> None:
+    def _restart_notifier(self, settings: Settings, node: str) -> None:
         self._notify_thread.end(COMPONENT_STOP_TIMEOUT_S)
-        self.notify_topics.clear()
+        self._notify_topics.clear()
         self._report_store.notify_error = lambda: ""
         if settings.notify is not None:
             from polity_cli.notify.service import NotifyService  # noqa: PLC0415 - an HTTP client takes memory
 
-            service = NotifyService(settings, node, is_voter, self._notify_thread.stop)
-            self.notify_topics.update(service.topics)
+            service = NotifyService(settings, node, self._context.is_voter, self._notify_thread.stop)
+            self._notify_topics.update(service.topics)
             self._report_store.notify_error = service.error
             self._notify_thread.start(service.run)
 
     def on_connected(self, node: str, ledger_path: str) -> None:
         """Resume the components after the agent has connected or reconnected to Serf."""
+        self._ledger_path = ledger_path
         if watcher := self._watcher:
             watcher.wake_up.wake_for_all()  # events may have been missed
         if http := self._http:
             http.start_answering(node, ledger_path)
 
-    def on_event(self, event: Event, namespace: str) -> None:
+    def on_event(self, event: Event) -> None:
         """Wake the components that follow changes of roles. This does not block."""
         if watcher := self._watcher:
-            watcher.wake_up.wake_for_event(event, namespace)
+            watcher.wake_up.wake_for_event(event, self._settings.namespace)
         if http := self._http:
             http.on_event(event)
 

@@ -1,21 +1,30 @@
-"""Runs the agent's voter and the threads around it, and handles signals and reloads."""
+"""Runs the agent's voter and the threads that maintain the cluster, and handles signals and reloads.
+
+The agent starts in two steps, because the ledger is named after the node, and only Serf knows that name:
+
+1. `run` starts what needs no name: signal handling, reloads, the voter list's maintainer and the features.
+2. The first connection to Serf opens the ledger (`_OwnVoter`), and then sets the tags and starts the threads
+   that talk to other nodes (`_NodeTasks`). Later connections reuse both.
+
+One process votes under one name. If Serf returns with another, the agent stops, and `serve` re-executes it.
+Everything that elections do not need is behind `AgentFeatures`.
+"""
 
 import os
 import signal
-import socket
 import sys
 import threading
 from collections import ChainMap
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
+from typing import NamedTuple
 
-from polity_cli.agent.components import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, Components
 from polity_cli.agent.dialer import AgentDialer
-from polity_cli.agent.jobs import job_reports, output_topics
+from polity_cli.agent.features import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, AgentFeatures, FeatureContext
 from polity_cli.agent.startup_checks import check_address, check_ledger
 from polity_cli.client.client import Client
-from polity_cli.client.connect import check_reload, connect_to_serf, destination, open_client
+from polity_cli.client.connect import check_reload, connect_to_serf, open_client
 from polity_cli.client.local import entered_record, node_name
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
@@ -31,20 +40,14 @@ from polity_cli.membership.record_follower import RecordFollower
 from polity_cli.membership.recovery.follower import RescueFollower
 from polity_cli.membership.tag_keeper import TagKeeper
 from polity_cli.membership.voter_tags import VoterTags
-from polity_cli.reports.affiliation import AffiliationReporter
-from polity_cli.reports.inspector import Inspector
-from polity_cli.reports.store import ReportStore
-from polity_cli.run.abandoned_roles import keep_releasing
-from polity_cli.run.lender import RunFileService
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.handlers import FILTER_ADVICE, describe_unfiltered
 from polity_cli.serf.member_snapshot import SnapshotClient
 from polity_cli.serf.process import bound_host
 from polity_cli.serf.tags import tags_of
-from polity_cli.serf.types import Event, Member, QueryEvent, UserEvent
-from polity_cli.shutdown.coordinator import ShutdownCoordinator
-from polity_cli.system import reload_socket, systemd, systemd_signals
+from polity_cli.serf.types import Event, QueryEvent, UserEvent
+from polity_cli.system import reload_socket, systemd
 from polity_cli.system.clock import monotonic, sleep, time
 from polity_cli.system.log import log_to_stderr, logger, set_level
 from polity_cli.system.shortage import end_on_shortage
@@ -84,6 +87,22 @@ _SIGNAL_DELAY_S = 0.01
 """The time allowed for the signal thread to handle a signal that has just arrived."""
 
 
+class _OwnVoter(NamedTuple):
+    """The open ledger and its voter, which only the main thread uses."""
+
+    node: str
+    ledger: Ledger
+    voter: Voter
+
+
+class _NodeTasks(NamedTuple):
+    """The background tasks that need the node's name and a usable ledger."""
+
+    tag_keeper: TagKeeper
+    rescue_follower: RescueFollower
+    log_copier: LogCopier
+
+
 class Agent:
     """Runs the daemon. The thread that calls `run` only votes, so that voting never waits for other work.
 
@@ -95,54 +114,58 @@ class Agent:
         self,
         settings: Settings,
         load_settings: Callable[[], Settings],
+        assemble: Callable[[FeatureContext], AgentFeatures],
         *,
         sets_voter_tag: bool = False,
         expect: int = 0,
     ) -> None:
         self._settings = settings
         self._load_settings = load_settings
-        self._node: str | None = None
-        self._is_renamed = False
-        self.is_terminated = False
-        """Whether SIGTERM or SIGINT has arrived."""
+        self._sets_voter_tag = sets_voter_tag
+        self._expect = expect
         self._started_s = monotonic()
+        self._reloading = threading.RLock()
+
+        self.is_terminated = False
+        """Whether SIGTERM or SIGINT has arrived. Any other stop is followed by a restart."""
+        self._is_renamed = False
+        """Whether Serf has another node name than the ledger. No vote may be cast from then on."""
         self._stopping = Stop()
         self._leaving = Stop(self._stopping)
         """Set by SIGTERM. During a shutdown, the agent may go on voting until `_stopping` is set too."""
-        self._lock = AgentLock(self._leaving)
-        self._client = Client(settings, is_service=True)
-        self._maintainer = MembershipMaintainer(settings, self._client, self._leaving, self._set_is_voter)
-        self._voter_list_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
-        self._log_copier: LogCopier | None = None
-        self._tag: OwnTag | None = None
-        self._sets_voter_tag = sets_voter_tag
-        self._expect = expect
-        self._bootstrapper = Bootstrapper(self._client, self._leaving, may_bootstrap=expect > 0)
-        self._affiliation: AffiliationReporter | None = None
-        self._rescue_follower: RescueFollower | None = None
-        self._tag_keeper: TagKeeper | None = None
+
         self._voter_list = NO_POLITY, 0
         """The cluster ID and the epoch in the ledger, when the agent last looked."""
         self._electorate: Electorate | None = None
         """The voter list of that epoch."""
-        self._member_watch = MemberWatch(
-            lambda: None if self._is_voter else self._electorate, self._members_changed
-        )
         self._announced_list = NO_POLITY, 0
         """The cluster ID and epoch of the latest announcement, until they are compared with the ledger."""
         self._is_voter = True
         """Whether this node was a voter when the agent last looked."""
-        self._reloading = threading.RLock()
-        self._ledger: Ledger | None = None
-        self._voter: Voter | None = None
+
+        # Step 1.
+        self._lock = AgentLock(self._leaving)
+        self._client = Client(settings, is_service=True)
+        self._maintainer = MembershipMaintainer(settings, self._client, self._leaving, self._set_is_voter)
+        self._voter_list_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
+        self._bootstrapper = Bootstrapper(self._client, self._leaving, may_bootstrap=expect > 0)
+        self._member_watch = MemberWatch(
+            lambda: None if self._is_voter else self._electorate, self._members_changed
+        )
         self._heartbeat_voter = HeartbeatVoter(self._wake_waiters)
-        self._heartbeat_thread: threading.Thread | None = None
-        self._report_store = ReportStore()
-        self._components = Components(self._report_store, leaving=self._leaving, stopping=self._stopping)
-        self._inspector_thread: threading.Thread | None = None
-        self._voting_connection: SerfClient | None = None
+        self._features = assemble(
+            FeatureContext(self._client, load_settings, lambda: self._is_voter, self._leaving, self._stopping)
+        )
+
+        # Step 2. These never return to None, so other threads may check them and then use them.
+        self._own: _OwnVoter | None = None
+        self._tasks: _NodeTasks | None = None
         self._exchange: Exchange | None = None
         self._exchange_thread: threading.Thread | None = None
+        self._voting_connection: SerfClient | None = None
+        self._tag: OwnTag | None = None
+        self._ledger_threads: list[threading.Thread] = []
+        """The threads that should close their connections to the ledger before the main thread does."""
 
     def run(self) -> None:
         """Run until SIGTERM or SIGINT, or until a restart is due.
@@ -159,12 +182,10 @@ class Agent:
             with suppress(SerfError), connect_to_serf(self._settings, _TICK_S) as serf:
                 self._lock.acquire(serf, self._settings, node_name(serf))
             start_thread("reconcile", self._maintainer.reconcile_electorate)
-            self._components.restart_failover(self._settings)
-            self._components.restart_watcher(self._settings)
-            self._restart_http()
+            self._features.start()
         self._vote()
         self._lock.release()
-        self._components.stop()
+        self._features.stop()
         self._client.close()
 
     def _handle_signal(self, number: int) -> None:
@@ -178,12 +199,9 @@ class Agent:
             self._stopping.set()
 
     def _follow_shutdown(self) -> None:
-        coordinator = ShutdownCoordinator(self._client, self._report_store, _notify_systemd)
-        if systemd.is_running() and os.geteuid() == 0:  # systemd's socket accepts only root
-            systemd_signals.listener.subscribe(coordinator.on_systemd_signal)
-            self._report_store.delays_shutdown = True
+        """Keep the voter running after SIGTERM for as long as stopping services need the quorum."""
         try:
-            coordinator.run(self._leaving, self._stopping)
+            self._features.delay_shutdown()
         finally:
             self._leaving.wait()
             self._stopping.set()
@@ -203,7 +221,7 @@ class Agent:
                 why = f"{error}. {error.hint}" if error.hint else str(error)
                 logger.error("keeping the old configuration: %s", why)
                 return why
-            self._report_store.reloaded_at = began_at
+            self._features.on_reloaded(began_at)
         logger.info("the configuration was reloaded")
         return ""
 
@@ -211,32 +229,16 @@ class Agent:
         self._settings = new
         self._client.settings = new
         self._maintainer.on_reload(new)
-        if self._tag_keeper is not None:
-            self._tag_keeper.set_zone(new.zone)
+        if self._tasks is not None:
+            self._tasks.tag_keeper.set_zone(new.zone)
         self._apply_log_level()
-        has_other_serf = destination(old) != destination(new)
-        if has_other_serf or old.roles != new.roles:
-            self._components.restart_failover(self._settings)
-        if has_other_serf or old.http != new.http:
-            self._restart_http()
-        # These two also read other files, which may have changed.
-        self._components.restart_watcher(self._settings)
-        if self._node is not None and self._exchange_thread is not None:
-            self._components.restart_notifier(self._settings, self._node, lambda: self._is_voter)
-            self._apply_direct_settings(self._node, self._exchange_thread)
+        self._features.reload(old)
+        if self._own is not None and self._exchange_thread is not None:
+            self._apply_direct_settings(self._own.node, self._exchange_thread)
 
     def _apply_log_level(self) -> None:
         set_level(self._settings.log_level)
-        self._report_store.announce_log_level(self._settings.log_level)
-
-    def _restart_http(self) -> None:
-        http = self._components.restart_http(self._settings)
-        if http is None or self._voting_connection is None:
-            return  # `_start_voting` lets the server answer
-        assert self._node is not None
-        assert self._ledger is not None
-        http.start_answering(self._node, self._ledger.path)
-        http.is_answering.wait(COMPONENT_STOP_TIMEOUT_S)
+        self._features.on_log_level()
 
     def _apply_direct_settings(self, node: str, thread: threading.Thread) -> None:
         """Move the direct port, or turn direct connections on or off."""
@@ -252,11 +254,11 @@ class Agent:
     def _check_name(self, serf: SerfClient) -> str:
         """Return the node's name. If it has changed, stop voting with the old ledger, and restart."""
         node = node_name(serf)
-        if self._node not in (None, node) and not self._is_renamed:
+        if self._own is not None and node != self._own.node and not self._is_renamed:
             self._is_renamed = True
             logger.warning(
                 "restarting with a new voter identity, because the Serf node name changed from %s to %s",
-                self._node,
+                self._own.node,
                 node,
             )
             self._stopping.set()
@@ -279,49 +281,48 @@ class Agent:
         finally:
             own_agent_unavailable.set()
             is_restarting = self._stopping.is_set() and not self.is_terminated
-            _notify_systemd("RELOADING=1" if is_restarting else "STOPPING=1")
+            systemd.notify_if_service("RELOADING=1" if is_restarting else "STOPPING=1")
             if self._exchange is not None and self._exchange_thread is not None:
                 self._exchange.stop()
                 self._exchange_thread.join(JOIN_TIMEOUT_S)
-            for thread in (self._heartbeat_thread, self._inspector_thread):
-                if thread is not None and self._stopping.is_set():
+            if self._stopping.is_set():
+                for thread in self._ledger_threads:
                     thread.join(JOIN_TIMEOUT_S)
-            if self._ledger is not None:
-                self._ledger.close()
+            if self._own is not None:
+                self._own.ledger.close()
 
     def _handle_event(self, client: SerfClient, event: Event | None) -> None:
         if client is not self._voting_connection and not self._is_renamed:
             self._start_voting(client)
         if self._is_renamed:
             return
-        if event is not None and self._voter is not None:
-            self._voter.take(event, client.respond, partial(self._may_vote, client))
-            self._components.on_event(event, self._settings.namespace)
+        assert self._own is not None
+        if event is not None:
+            self._own.voter.take(event, client.respond, partial(self._may_vote, client))
+            self._features.on_event(event)
         if isinstance(event, QueryEvent) and self._exchange is not None and asks_for_events(event.payload):
             self._exchange.want_events()
-        if self._voter is not None:
-            self._voter.age_leases()
-        self._check_voter_list()
+        self._own.voter.age_leases()
+        self._check_voter_list(self._own.ledger)
 
     def _may_vote(self, serf: SerfClient) -> bool:
         """Return whether this node has the voter tag, and is not a spare."""
         is_spare = self._sets_voter_tag and not self._is_voter
         return not is_spare and self._tag is not None and self._tag.is_set(serf)
 
-    def _check_voter_list(self) -> None:
+    def _check_voter_list(self, ledger: Ledger) -> None:
         """Notice a voter list that has been announced, or that any local process has stored in the ledger."""
-        assert self._ledger is not None
         with suppress(LedgerError):  # the voter reports it
             (polity, epoch), self._announced_list = self._announced_list, (NO_POLITY, 0)
-            me = self._ledger.me()
+            me = ledger.me()
             if me.polity in (NO_POLITY, polity) and epoch > me.epoch:
                 self._voter_list_follower.fetch_soon()
             if self._voter_list != (me.polity, me.epoch):
-                self._electorate = entered_record(self._ledger)
+                self._electorate = entered_record(ledger)
                 self._voter_list = me.polity, me.epoch
                 self._bootstrapper.on_new_voter_list()
-                if self._log_copier is not None:
-                    self._log_copier.check_soon()
+                if self._tasks is not None:
+                    self._tasks.log_copier.check_soon()
                 self._note_new_members()
 
     def _listed_voters(self) -> set[str] | None:
@@ -331,38 +332,34 @@ class Agent:
     def _members_changed(self, changes: MemberChanges) -> None:
         voters = self._listed_voters() or set()
         self._update_links()
-        if self._node in changes.nodes:
+        has_voter_tag = any(node.tags.get(self._settings.namespace) == VOTER_TAG for node in changes.records)
+        if self._own is not None and self._own.node in changes.nodes:
             self._note_new_members()
-        elif voters & changes.nodes or any(map(self._has_voter_tag, changes.records)):
+        elif voters & changes.nodes or has_voter_tag:
             self._check_for_rescue()
             self._maintainer.on_new_members()
             self._bootstrapper.on_new_members()
         if not self._is_voter and voters & changes.joined:
             self._voter_list_follower.fetch_soon()
 
-    def _has_voter_tag(self, member: Member) -> bool:
-        return member.tags.get(self._settings.namespace) == VOTER_TAG
-
     def _handle_announcement(self, message: bytes) -> None:
         """React to an announcement that has arrived directly. This must not block."""
-        self._components.on_event(
-            UserEvent(self._settings.namespace, 0, message, False), self._settings.namespace
-        )
+        self._features.on_event(UserEvent(self._settings.namespace, 0, message, False))
         if (not self._is_voter or is_epoch_notice(message)) and (
             announcement := decode_announcement(message)
         ):
             self._announced_list = announcement.polity, announcement.epoch
 
     def _check_for_rescue(self) -> None:
-        if self._rescue_follower is not None:
-            self._rescue_follower.check_soon()
+        if self._tasks is not None:
+            self._tasks.rescue_follower.check_soon()
 
     def _note_new_members(self) -> None:
         self._check_for_rescue()
         self._maintainer.on_new_members()
         self._bootstrapper.on_new_members()
-        if self._tag_keeper is not None:
-            self._tag_keeper.check_soon()
+        if self._tasks is not None:
+            self._tasks.tag_keeper.check_soon()
         self._update_links()
 
     def _update_links(self) -> None:
@@ -374,27 +371,23 @@ class Agent:
         node = self._check_name(client)
         if self._is_renamed:
             return
-        if self._ledger is None:
-            self._open_voter(node)
-        assert self._ledger is not None
-        assert self._voter is not None
-        if self._tag_keeper is None:
-            self._start_tag_keeper(client, node)
+        # A call to Serf can fail between any two of these steps. The next connection does the remaining ones.
+        own = self._own or self._open_voter(node)
+        tasks = self._tasks or self._start_tag_keeper(client, node)
         self._tag = OwnTag(self._settings.namespace, node)
-        self._set_is_voter(self._sets_voter_tag or self._voter.votes(partial(self._tag.is_set, client)))
+        self._set_is_voter(self._sets_voter_tag or own.voter.votes(partial(self._tag.is_set, client)))
         if self._exchange_thread is None:
-            self._start_threads(node)
+            self._start_threads(node, tasks)
         if warning := describe_unfiltered(client.stats().get("event_handlers", {})):
             logger.warning("%s. To prevent that, %s", warning, FILTER_ADVICE)
-        start_thread("ready", self._report_ready, node, self._ledger.path)
+        start_thread("ready", self._report_ready, node, own.ledger.path, tasks.tag_keeper)
         self._voting_connection = client
         self._note_new_members()  # a Serf agent that has restarted may be alone, and lacks the tag
-        self._components.on_connected(node, self._ledger.path)
+        self._features.on_connected(node, own.ledger.path)
 
-    def _report_ready(self, node: str, path: str) -> None:
+    def _report_ready(self, node: str, path: str, tag_keeper: TagKeeper) -> None:
         """Report that the agent is ready once it has its tags, without which messages go through Serf."""
-        assert self._tag_keeper is not None
-        self._tag_keeper.is_ready.wait(_READY_TIMEOUT_S)
+        tag_keeper.is_ready.wait(_READY_TIMEOUT_S)
         if self._stopping.is_set():
             return
         own_agent_unavailable.clear()
@@ -406,56 +399,53 @@ class Agent:
         if not self._is_voter:
             self._voter_list_follower.fetch_soon()
         logger.info("%s with %s", status, path)
-        _notify_systemd(f"READY=1\nSTATUS={status}")
+        systemd.notify_if_service(f"READY=1\nSTATUS={status}")
 
-    def _start_tag_keeper(self, serf: SerfClient, node: str) -> None:
+    def _start_tag_keeper(self, serf: SerfClient, node: str) -> _NodeTasks:
         """Set the tags. Check the ledger first: a tagged node that cannot vote blocks bootstrapping."""
         voter_tags = VoterTags(self._settings, node, may_vote=self._sets_voter_tag, expect=self._expect)
         voter_tags.changes(tags_of(serf, node))  # fails the start if the voter tag cannot be set
-        self._report_store.is_leaving = lambda: voter_tags.is_leaving
-        self._affiliation = AffiliationReporter(
-            self._client, node, self._report_store, lambda: voter_tags.is_replaceable
-        )
-        self._rescue_follower = RescueFollower(self._client, node, self._affiliation.current)
-        start_thread("rescue", self._rescue_follower.run, self._stopping)
-        self._tag_keeper = TagKeeper(
-            partial(self._connect_as, node), voter_tags, self._settings.namespace, node
-        )
-        self._tag_keeper.set_zone(self._settings.zone)
-        start_thread("tags", self._tag_keeper.run, self._stopping)
+        rescue_follower = RescueFollower(self._client, node, self._features.affiliation(node, voter_tags))
+        tag_keeper = TagKeeper(partial(self._connect_as, node), voter_tags, self._settings.namespace, node)
+        self._tasks = _NodeTasks(tag_keeper, rescue_follower, LogCopier(self._client, node, self._stopping))
+        tag_keeper.set_zone(self._settings.zone)
+        start_thread("rescue", rescue_follower.run, self._stopping)
+        start_thread("tags", tag_keeper.run, self._stopping)
+        return self._tasks
 
-    def _open_voter(self, node: str) -> None:
+    def _open_voter(self, node: str) -> _OwnVoter:
         """Open and check the ledger, and start the heartbeat and inspector threads."""
         state_dir = self._settings.state_dir
         namespace = self._settings.namespace
-        self._node = node
         path = ledger_path(state_dir, namespace, node)
-        self._ledger = Ledger.open(path, node)
-        self._ledger.memory = self._heartbeat_voter.memory
-        check_ledger(self._ledger)
-        self._check_voter_list()
-        Identity(state_dir, namespace, node).follow()
-        self._voter = Voter(
-            self._ledger,
+        with ExitStack() as on_error:
+            ledger = on_error.enter_context(closing(Ledger.open(path, node)))
+            ledger.memory = self._heartbeat_voter.memory
+            check_ledger(ledger)
+            self._check_voter_list(ledger)
+            Identity(state_dir, namespace, node).follow()
+            on_error.pop_all()
+        voter = Voter(
+            ledger,
             namespace,
             Departures(state_dir, namespace, node),
             on_change=self._wake_waiters,
             on_behind=self._voter_list_follower.fetch_soon,
         )
-        self._heartbeat_thread = start_thread("beats", self._heartbeat_voter.run, path, node, self._stopping)
-        added = partial(job_reports, self._settings)
-        inspector = Inspector(self._report_store, self._settings, node, self._load_settings, added)
-        self._inspector_thread = start_thread("inspector", inspector.run, self._stopping)
+        self._own = _OwnVoter(node, ledger, voter)
+        self._ledger_threads = [
+            start_thread("beats", self._heartbeat_voter.run, path, node, self._stopping),
+            self._features.start_inspector(node),
+        ]
+        return self._own
 
-    def _start_threads(self, node: str) -> None:
+    def _start_threads(self, node: str, tasks: _NodeTasks) -> None:
         """Start the threads that talk to other nodes, and so need this node's name."""
-        self._log_copier = LogCopier(self._client, node, self._stopping)
-        start_thread("logs", self._log_copier.run)
+        start_thread("logs", tasks.log_copier.run)
         with self._reloading:
-            self._components.restart_notifier(self._settings, node, lambda: self._is_voter)
+            self._features.start_as(node)
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
         start_thread("members", self._member_watch.run, self._connect, node, self._stopping)
-        start_thread("orphans", keep_releasing, self._client, node, self._stopping)
         start_thread("rejoin", self._maintainer.reconnect_absent_voters)
         start_thread("bootstrap", self._bootstrapper.run)
         start_thread("record", self._voter_list_follower.run)
@@ -476,12 +466,10 @@ class Agent:
         direct = self._settings.direct or DirectSettings()
         namespace = self._settings.namespace
         state_dir = self._settings.state_dir
-        assert self._tag_keeper is not None
-        assert self._affiliation is not None
-        assert self._rescue_follower is not None
-        assert self._log_copier is not None
+        tasks = self._tasks
+        assert tasks is not None
         if not direct.enabled:
-            self._tag_keeper.publish(None)
+            tasks.tag_keeper.publish(None)
             return
 
         def open_voter() -> Voter:
@@ -498,24 +486,18 @@ class Agent:
             path=file_of(state_dir, namespace, node, "socket"),
             open_voter=open_voter,
             connect=partial(self._connect_exchange, node),
-            publish=self._tag_keeper.publish,
+            publish=tasks.tag_keeper.publish,
             listen_on=(direct.host, direct.port),
             listed_voters=self._listed_voters,
             on_link_lost=self._member_watch.expect_change,
             find_bound=lambda port: bound_host(self._settings.rpc_addr, port),
             on_announcement=self._handle_announcement,
-            lender=RunFileService(state_dir, namespace, node),
+            lender=self._features.run_files(node),
             answer_heartbeat=self._heartbeat_voter.answer,
             topics=ChainMap(
-                self._components.notify_topics,
-                self._report_store.topics,
-                self._affiliation.topics,
-                self._rescue_follower.topics,
-                self._log_copier.topics,
-                output_topics(self._settings),
-                departures,
+                self._features.topics(), tasks.rescue_follower.topics, tasks.log_copier.topics, departures
             ),
-            open_report_channel=self._report_store.connection,
+            open_report_channel=self._features.open_report_channel,
         )
         key_watch = KeyWatch(self._connect, self._exchange.replace_token, lambda: self._is_voter)
         exchange_ended = Stop(self._stopping)
@@ -528,19 +510,19 @@ class Agent:
             self._exchange.notify(key)
 
     def _connection_changed(self, change: Change) -> None:
-        self._report_store.set_serf_reachable(change.connected)
+        self._features.set_serf_reachable(change.connected)
         if not change.connected:
             logger.warning("%s; trying again in %.1f s", change.error, change.retry_s)
             status = f"STATUS=the Serf agent is unreachable: {change.error}"
             is_late = self._voting_connection is None and monotonic() >= self._started_s + _READY_TIMEOUT_S
-            _notify_systemd(f"READY=1\n{status}" if is_late else status)
+            systemd.notify_if_service(f"READY=1\n{status}" if is_late else status)
         elif change.error is not None:
             logger.warning("%s", change.error)
 
     def _connect_as_voter(self) -> SerfClient:
         with ExitStack() as on_error:
             serf = on_error.enter_context(self._connect())
-            if self._voter is None:
+            if self._own is None:
                 check_address(serf, self._settings.rpc_addr)
                 self._lock.acquire(serf, self._settings, node_name(serf))
             on_error.pop_all()
@@ -551,9 +533,9 @@ class Agent:
         try:
             serf = self._connect_as(node)
         except SerfError:
-            self._report_store.set_serf_reachable(False)
+            self._features.set_serf_reachable(False)
             raise
-        self._report_store.set_serf_reachable(True)
+        self._features.set_serf_reachable(True)
         return serf
 
     def _connect_as(self, node: str) -> SerfClient:
@@ -569,7 +551,13 @@ class Agent:
         return open_client(SnapshotClient, self._settings)
 
 
-def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False, expect: int = 0) -> None:
+def serve(
+    load_settings: Callable[[], Settings],
+    assemble: Callable[[FeatureContext], AgentFeatures],
+    *,
+    sets_voter_tag: bool = False,
+    expect: int = 0,
+) -> None:
     """Set this process up as a service, and run an agent in it."""
     settings = load_settings()
     log_to_stderr("polity agent")
@@ -577,7 +565,7 @@ def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False
     leave_no_lock_file()
     Client.dialer = AgentDialer()
     own_agent_unavailable.set()
-    agent = Agent(settings, load_settings, sets_voter_tag=sets_voter_tag, expect=expect)
+    agent = Agent(settings, load_settings, assemble, sets_voter_tag=sets_voter_tag, expect=expect)
     agent.run()
     if not agent.is_terminated:
         # From here on, a stop signal kills the process, and SIGHUP stays pending for the restarted agent.
@@ -587,17 +575,3 @@ def serve(load_settings: Callable[[], Settings], *, sets_voter_tag: bool = False
     if not agent.is_terminated:
         os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])
     logger.info("stopped")
-
-
-def _notify_systemd(state: str) -> None:
-    """Send a state to systemd (sd_notify(3)), if systemd has started the agent."""
-    path = os.environ.get("NOTIFY_SOCKET")
-    if not path:
-        return
-
-    address = "\0" + path[1:] if path.startswith("@") else path
-    try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
-            channel.sendto(state.encode(), address)
-    except OSError as error:
-        logger.warning("cannot notify systemd: %s", error)

@@ -12,6 +12,7 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
+from polity_cli.system.log import logger
 
 _PROPERTIES = ("LoadState", "SubState", "MainPID", "UnitFileState", "ExecStart", "User")
 _TIMEOUT_S = 120
@@ -260,10 +261,19 @@ def names_in(value: str) -> list[str]:
     return [re.sub(r"\\(.)", r"\1", arg[1:-1]) if arg[0] == '"' else arg for arg in value.split()]
 
 
-def notify(address: str, state: str) -> None:
-    """Send a state to the socket that NOTIFY_SOCKET names, see sd_notify(3). Never waits. Raises OSError."""
+def notify(address: str, state: str, *, may_wait: bool = False) -> None:
+    """Send a state to the socket that NOTIFY_SOCKET names, see sd_notify(3). Raises OSError."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
-        channel.sendto(state.encode(), socket.MSG_DONTWAIT, re.sub("^@", "\0", address))
+        channel.sendto(state.encode(), 0 if may_wait else socket.MSG_DONTWAIT, re.sub("^@", "\0", address))
+
+
+def notify_if_service(state: str) -> None:
+    """Send a state if systemd has started this process. Waits for a busy systemd, and only logs a failure."""
+    if address := os.environ.get("NOTIFY_SOCKET"):
+        try:
+            notify(address, state, may_wait=True)
+        except OSError as error:
+            logger.warning("cannot notify systemd: %s", error)
 
 
 def systemctl(*args: str) -> str:

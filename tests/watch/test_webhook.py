@@ -371,7 +371,7 @@ def test_a_missing_or_short_secret_is_an_error(tmp_path: Path, text: str | None,
 def test_the_optional_library_requests_is_needed_only_for_a_webhook(tmp_path: Path) -> None:
     program = (
         "import sys\n"
-        "from polity_cli.agent import daemon\n"
+        "from polity_cli.agent import components, daemon\n"
         "from polity_cli.cli.roles import watch as command\n"
         "from polity_cli.watch.webhook import WebhookSink\n"
         "print('requests' in sys.modules)\n"

@@ -5,6 +5,7 @@ from functools import partial
 
 import click
 
+from polity_cli.agent.components import Components
 from polity_cli.agent.daemon import serve
 from polity_cli.cli.common.options import Command, Location, with_location
 from polity_cli.client.starting_agents import MIN_VOTERS
@@ -73,7 +74,7 @@ def agent(
         reload_socket.request(_main_pid())
     else:
         kill_children_on_fatal_signals()
-        serve(load_settings, sets_voter_tag=vote, expect=expect or 0)
+        serve(load_settings, Components, sets_voter_tag=vote, expect=expect or 0)
     return 0
 
 

@@ -61,7 +61,7 @@ from polity_cli.wire.fields import pack
 from polity_cli.wire.report import TELL
 
 T = TypeVar("T")
-_ReportHandler = Callable[[Body, Callable[[Body], object]], None]
+ReportHandler = Callable[[Body, Callable[[Body], object]], None]
 """Takes a status report from a local process, and a function that sends the reply."""
 
 _POLL_EVERY_S = 5.0
@@ -132,7 +132,7 @@ class Exchange:
         lender: RunFileProvider | None = None,
         answer_heartbeat: Callable[[bytes], bytes] = lambda message: b"",
         topics: MutableMapping[str, Topic] | None = None,
-        open_report_channel: Callable[[], AbstractContextManager[_ReportHandler]] = lambda: nullcontext(
+        open_report_channel: Callable[[], AbstractContextManager[ReportHandler]] = lambda: nullcontext(
             lambda *_: None
         ),
     ) -> None:
