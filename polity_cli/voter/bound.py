@@ -17,13 +17,13 @@ ELECTORATE is the name of the voter list's register. A lease with that name appl
 """
 
 from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from polity_cli.consensus import places
 from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.tenure import ELECTORATE
 
-TERM = -1
-"""The term that marks the row of ELECTORATE as a bound."""
+_BOUND_TERM = -1
 NOTES = places.AFTER_ALL, "\x03"
 """The names of all notes lie between these two."""
 
@@ -55,6 +55,37 @@ class LeaseMemory:
     kept: Mapping[str, KeptLease] = {}
 
 
+class _ElectorateLease(NamedTuple):
+    """The row of ELECTORATE, decoded. Only this type knows how a bound is stored.
+
+    A bound has _BOUND_TERM as its term. In place of a node, it has the milliseconds that it adds to the real
+    lease. That number stays true when any version ages the row, or resumes it after a reboot.
+    """
+
+    total_ms: int
+    """How long any command may still run."""
+    is_bound: bool = False
+    added_ms: int = 0
+
+    @classmethod
+    def of(cls, rows: Leases) -> "_ElectorateLease":
+        node, term, total_ms = rows.get(ELECTORATE, (None, 0, 0))
+        if term != _BOUND_TERM:
+            return cls(total_ms)
+        return cls(total_ms, is_bound=True, added_ms=int(node or 0))
+
+    @property
+    def real_ms(self) -> int:
+        """The remaining time of the real lease. Raising and lowering the bound never changes it."""
+        return max(0, self.total_ms - self.added_ms)
+
+    def row_with_bound(self, total_ms: int) -> RunningLease:
+        return RunningLease(ELECTORATE, str(total_ms - self.real_ms), _BOUND_TERM, total_ms)
+
+    def row_without_bound(self) -> RunningLease:
+        return RunningLease(ELECTORATE, str(self.added_ms), 0, self.real_ms)
+
+
 def note_name(role: str) -> str:
     return NOTES[0] + role
 
@@ -77,29 +108,19 @@ def left_ms(rows: Leases) -> int:
 
     A real lease of ELECTORATE also serves as a bound.
     """
-    return rows.get(ELECTORATE, (None, 0, 0))[2]
-
-
-def real_ms(rows: Leases) -> int:
-    """Return the remaining time of the real lease of ELECTORATE."""
-    added_ms, term, total_ms = rows.get(ELECTORATE, (None, 0, 0))
-    return max(0, total_ms - int(added_ms or 0)) if term == TERM else total_ms
+    return _ElectorateLease.of(rows).total_ms
 
 
 def raised(rows: Leases, least_ms: int) -> RunningLease:
-    """Return a bound that lasts at least this long.
-
-    In place of a node the row has the milliseconds that the bound adds to the real lease. That number stays
-    true when any version ages the row, or resumes it after a reboot.
-    """
-    total_ms = max(left_ms(rows), least_ms)
-    return RunningLease(ELECTORATE, str(total_ms - real_ms(rows)), TERM, total_ms)
+    """Return a bound that lasts at least this long, and is not shorter than the stored one."""
+    stored = _ElectorateLease.of(rows)
+    return stored.row_with_bound(max(stored.total_ms, least_ms))
 
 
 def lowered(rows: Leases) -> RunningLease | None:
     """Return the real lease of ELECTORATE if its row is a bound, and otherwise None."""
-    node, term, _ = rows.get(ELECTORATE, (None, 0, 0))
-    return RunningLease(ELECTORATE, node, 0, real_ms(rows)) if node and term == TERM else None
+    stored = _ElectorateLease.of(rows)
+    return stored.row_without_bound() if stored.is_bound else None
 
 
 def resolve_notes(rows: Leases, kept: Mapping[str, KeptLease], now_ms: int) -> Leases:
@@ -108,12 +129,15 @@ def resolve_notes(rows: Leases, kept: Mapping[str, KeptLease], now_ms: int) -> L
     `rows` must have been read in one statement, and include the row of ELECTORATE.
     """
     leases = {name: row for name, row in rows.items() if not name.startswith(NOTES[0])}
+    overall = _ElectorateLease.of(rows)
     for noted in notes(rows):
+        # Only the agent knows the latest heartbeat. Others assume the full duration, up to the bound.
         known = kept.get(noted.role)
         lease = known.rest(now_ms) if known is not None and known.lease == noted else noted
-        remaining_ms = min(lease.left_ms, left_ms(rows))
-        if (lease.term, remaining_ms) >= leases.get(lease.role, (None, 0, 0))[1:]:
+        remaining_ms = min(lease.left_ms, overall.total_ms)
+        _, stored_term, stored_ms = leases.get(lease.role, (None, 0, 0))
+        if (lease.term, remaining_ms) >= (stored_term, stored_ms):
             leases[lease.role] = lease.node, lease.term, remaining_ms
     if ELECTORATE in leases:
-        leases[ELECTORATE] = leases[ELECTORATE][0], 0, real_ms(rows)
+        leases[ELECTORATE] = leases[ELECTORATE][0], 0, overall.real_ms
     return leases
