@@ -28,7 +28,7 @@ from polity_cli.consensus.messages import NO_POLITY, Lease, Register, RunningLea
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.places import Place, UnfitNote
-from polity_cli.consensus.rollback import NO_CHECK
+from polity_cli.consensus.rollback import NO_CHECK, RollbackDetector
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.consensus.tenure import (
     LEASED,
@@ -52,7 +52,7 @@ from polity_cli.transport import outcomes
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.lending import RunFiles, report_end
-from polity_cli.transport.port import Node
+from polity_cli.transport.port import Addressing, Node
 from polity_cli.transport.questions import WITHIN_S, Body, question
 from polity_cli.transport.spares import spares_in
 from polity_cli.voter.ledger import Ledger
@@ -64,8 +64,32 @@ _ROLES_PER_QUERY = 10
 """Listing this many roles takes about as long as querying a single role."""
 
 
+class _SessionAddressing(Addressing):
+    """Gives the transport a session's voter list, and the serial numbers that reveal a restored ledger."""
+
+    def __init__(self, records: ElectorateRecords, rollbacks: RollbackDetector) -> None:
+        self.suppresses_hook_checks = False
+        self._records = records
+        self._rollbacks = rollbacks
+
+    def choose_nodes(self, members: Collection[Node]) -> set[str]:
+        return self._records.choose_nodes(members)
+
+    def known_voters(self) -> set[str]:
+        return self._records.known_voters()
+
+    def is_quorum(self, nodes: Collection[str]) -> bool | None:
+        return self._records.is_quorum(nodes)
+
+    def serial_entries(self) -> list[bytes]:
+        entries = self._rollbacks.serial_entries()
+        return [NO_CHECK, *entries] if self.suppresses_hook_checks else entries
+
+
 class Session:
     """Runs operations on roles, for one thread and one task. Get one from `Client.session`.
+
+    `connections` can serve only one session at a time, because a new session takes over their transport.
 
     Every operation raises BadInput for invalid names, SerfError if the Serf agent fails, NotFounded if the
     cluster is not bootstrapped, Unfit for other problems with this node or the voter list, and NoQuorum if
@@ -96,10 +120,7 @@ class Session:
         self._changes_work_locks = False
         self._ignores_leave = False
         self._network = connections.network
-        self._network.serial_entries = voters.rollbacks.serial_entries
-        self._network.choose_nodes = self.records.choose_nodes
-        self._network.known_voters = self.records.known_voters
-        self._network.is_quorum = self.records.is_quorum
+        self._addressing = self._network.addressing = _SessionAddressing(self.records, voters.rollbacks)
         voters.stale_nodes = StaleNodes(self.node, partial(_ask_agents, connections))
         if os.path.exists(counts := self.file_of("counts")):
             voters.on_outcome = partial(outcomes.report, counts)
@@ -211,8 +232,8 @@ class Session:
         self._network.avoids_serf = True
 
     def suppress_hook_checks(self) -> None:
-        """Stop hooks from checking the voter list, because the caller is about to change it."""
-        self._network.serial_entries = lambda: [NO_CHECK, *self.voters.rollbacks.serial_entries()]
+        """Stop hooks from checking the voter list during this session, which is about to change it."""
+        self._addressing.suppresses_hook_checks = True
 
     def keep_to_own_polity(self) -> None:
         """Ignore voters of other polity clusters, provided that this node belongs to one."""
@@ -561,7 +582,10 @@ class Session:
 
     @contextmanager
     def _tracking_electorate(self, deadline: Deadline) -> Iterator[Electorate]:
-        """Yield the voter list for a query, and afterwards adopt any newer list that the query saw."""
+        """Yield the voter list for a query, and afterwards adopt any newer list that the query saw.
+
+        Nothing is adopted after an error, because the replies may have come from two clusters.
+        """
         electorate = self.records.require(deadline)
         yield electorate
         self.records.follow(electorate)
@@ -617,8 +641,9 @@ class Session:
     def _run_exactly(
         self, order: Order, deadline: Deadline, quorum_func: Callable[[int], int] | None = None
     ) -> Outcome:
+        """Run an operation whose names are spelt as the voters know them."""
         with self._tracking_electorate(deadline) as electorate:
-            wanted = None if quorum_func is None else _required_votes_function(quorum_func)
+            wanted = None if quorum_func is None else partial(_required_votes, quorum_func)
             at_least = 0 if wanted is None else wanted(electorate)
             population = max(voter_set.n for voter_set in electorate.voter_sets)
             if at_least > population:
@@ -627,13 +652,12 @@ class Session:
                     hint="change the quorum_func that your program passes to Polity, so that it returns at "
                     f"most {population}, the number of voters",
                 )
+            local = None if order.purpose is Purpose.QUERY else self._local_register(order.role, electorate)
             return run_operation(
                 self.voters,
                 order._replace(at_least=at_least),
                 electorate,
-                local=None
-                if order.purpose is Purpose.QUERY
-                else self._local_register(order.role, electorate),
+                local=local,
                 deadline=deadline,
                 at_least_of=wanted,
             )
@@ -661,8 +685,8 @@ def _ask_agents(
     return connections.ask_agents(nodes, question(topic, body | {WITHIN_S: deadline.left_s()}), deadline)
 
 
-def _required_votes_function(quorum_func: Callable[[int], int]) -> Callable[[Electorate], int]:
-    return lambda electorate: max(quorum_func(voter_set.n) for voter_set in electorate.voter_sets)
+def _required_votes(quorum_func: Callable[[int], int], electorate: Electorate) -> int:
+    return max(quorum_func(voter_set.n) for voter_set in electorate.voter_sets)
 
 
 def save_end(agent: AgentAddress, ledger: Ledger | None, role: str, term: int, polity: bytes) -> None:

@@ -39,7 +39,7 @@ from polity_cli.system.greenlets import native_poll
 from polity_cli.system.log import logger
 from polity_cli.transport.access import AgentAddress, Handshake
 from polity_cli.transport.announcements import Announcement
-from polity_cli.transport.port import GOSSIP_TICK_S, Node, Received
+from polity_cli.transport.port import GOSSIP_TICK_S, Addressing, Node, Received
 from polity_cli.transport.serf_fallback import SerfFallback
 from polity_cli.transport.sightings import WON
 from polity_cli.wire import codec
@@ -310,9 +310,7 @@ class DirectNetwork:
     `wait_limit_s` is how long the agent may be silent, unless this process asks as a holder.
     `own_voter` is this node's name if its voter is known to be on the voter list, and so knows the queues.
     `listed_voters` are the nodes on the voter list, if known. A request about a queue then needs no list of
-    Serf's members. `choose_nodes` selects the recipients of a message among Serf's members. If it returns
-    none, the agent chooses them. `known_voters` returns the nodes that the operation needs even if they lack
-    the voter tag. `is_quorum` returns whether some nodes are a quorum, or None if the voter list is unknown.
+    Serf's members.
     """
 
     def __init__(
@@ -324,9 +322,6 @@ class DirectNetwork:
     ) -> None:
         self.own_voter = ""
         self.listed_voters: set[str] = set()
-        self.choose_nodes: Callable[[Collection[Node]], set[str]] = lambda members: set()
-        self.known_voters: Callable[[], set[str]] = set
-        self.is_quorum: Callable[[Collection[str]], bool | None] = lambda nodes: None
         self.avoids_serf = False
         """Whether the Serf fallback is disabled for messages that the agent has accepted."""
         self._wait_limit_s = wait_limit_s
@@ -369,12 +364,13 @@ class DirectNetwork:
         return self._link.is_open
 
     @property
-    def serial_entries(self) -> Callable[[], list[bytes]]:
-        return self._by_serf.serial_entries
+    def addressing(self) -> Addressing:
+        """The current session's knowledge of the voters, which both paths use."""
+        return self._by_serf.addressing
 
-    @serial_entries.setter
-    def serial_entries(self, serial_entries: Callable[[], list[bytes]]) -> None:
-        self._by_serf.serial_entries = serial_entries
+    @addressing.setter
+    def addressing(self, addressing: Addressing) -> None:
+        self._by_serf.addressing = addressing
 
     @property
     def expects_answers(self) -> bool:
@@ -397,7 +393,7 @@ class DirectNetwork:
             return
         if again and not nodes and (untagged := self._untagged_voters()):
             nodes = sorted(self._voters() | untagged)
-        number = self._ask_agent(message, nodes or sorted(self.choose_nodes(self.last_members)))
+        number = self._ask_agent(message, nodes or sorted(self.addressing.choose_nodes(self.last_members)))
         if number is None:
             self._ask_by_serf(message, again)
             return
@@ -424,10 +420,10 @@ class DirectNetwork:
 
     def _untagged_voters(self) -> set[str]:
         alive = (node for node in self.last_members if node.status == MemberStatus.ALIVE)
-        return self.known_voters().intersection(node.name for node in alive if not node.votes)
+        return self.addressing.known_voters().intersection(node.name for node in alive if not node.votes)
 
     def _has_quorum(self, nodes: set[str]) -> bool:
-        is_quorum = self.is_quorum(nodes)
+        is_quorum = self.addressing.is_quorum(nodes)
         return 2 * len(nodes & self._voters()) > len(self._voters()) if is_quorum is None else is_quorum
 
     def _recipients(self, message: Query, nodes: list[str]) -> set[str]:
@@ -449,7 +445,7 @@ class DirectNetwork:
         for _ in range(2):  # only a failed attempt shows that the agent has restarted
             if not self.connect_agent():
                 break
-            data = codec.encode_with_serials(message, self.serial_entries(), REPLY_BYTES)
+            data = codec.encode_with_serials(message, self.addressing.serial_entries(), REPLY_BYTES)
             number = self._link.ask(data, nodes)
             if self._link.is_open:
                 return number
@@ -591,7 +587,7 @@ class DirectNetwork:
     def _voters(self) -> set[str]:
         """Return the recipients that have the voter tag and are alive."""
         tagged = {node.name for node in self.last_members if node.is_live_voter}
-        chosen = self.choose_nodes(self.last_members)
+        chosen = self.addressing.choose_nodes(self.last_members)
         return tagged & chosen if chosen else tagged
 
     def announce(self, news: Announcement) -> None:

@@ -5,6 +5,7 @@ enough answers, and handling it twice does no harm. A transport may therefore se
 paths and return the answers of both.
 """
 
+from collections.abc import Collection
 from typing import NamedTuple, Protocol
 
 from polity_cli.consensus.messages import Announce, Query, Read, Reply
@@ -60,6 +61,26 @@ class Node(NamedTuple):
     def is_live_voter(self) -> bool:
         """Whether the node is alive and has the voter tag. It may not be on the voter list yet."""
         return self.votes and self.status == MemberStatus.ALIVE
+
+
+class Addressing:
+    """Tells a transport whom to ask, and what to attach. This base class knows nothing about the voters."""
+
+    def choose_nodes(self, members: Collection[Node]) -> set[str]:
+        """Select the recipients of a message among Serf's members. With none, the agent chooses them."""
+        return set()
+
+    def known_voters(self) -> set[str]:
+        """Return the nodes that the operation needs even if they lack the voter tag."""
+        return set()
+
+    def is_quorum(self, nodes: Collection[str]) -> bool | None:
+        """Return whether the voters on these nodes are a quorum, or None if the voter list is unknown."""
+        return None
+
+    def serial_entries(self) -> list[bytes]:
+        """Return the serial numbers to add to each query; see `consensus/rollback.py`."""
+        return []
 
 
 class Network(Protocol):

@@ -17,7 +17,7 @@ from polity_cli.serf.types import Done, Member, QueryRecord, Response, StreamClo
 from polity_cli.system import locks
 from polity_cli.system.clock import monotonic
 from polity_cli.transport.announcements import HAS_AGENT, Announcement
-from polity_cli.transport.port import GOSSIP_TICK_S, LEAVING, Node, Received
+from polity_cli.transport.port import GOSSIP_TICK_S, LEAVING, Addressing, Node, Received
 from polity_cli.transport.spares import auto_tag, leave_time_tag, zone_tag
 from polity_cli.wire import codec
 
@@ -47,15 +47,12 @@ _own_threads = threading.Lock()
 
 
 class SerfNetwork:
-    """Implements `Network` with queries through the local Serf agent. Not thread-safe.
-
-    `serial_entries` returns the serial numbers to add to each query; see `consensus/rollback.py`.
-    """
+    """Implements `Network` with queries through the local Serf agent. Not thread-safe."""
 
     def __init__(self, serf: SerfClient, namespace: str) -> None:
         self._serf = serf
         self._namespace = namespace
-        self.serial_entries: Callable[[], list[bytes]] = list
+        self.addressing = Addressing()
         self.needs_events: Callable[[], bool] = lambda: True
         """Whether the queries should make agents announce through Serf (`announcements.py`)."""
         self._sent_s: dict[Stream[QueryRecord], float] = {}
@@ -101,7 +98,7 @@ class SerfNetwork:
         another node has answered. The candidate with the earliest tick then gets its own vote and the votes
         of all nodes that its first gossip message reaches.
         """
-        serial_entries = self.serial_entries()
+        serial_entries = self.addressing.serial_entries()
         if not self.needs_events():
             serial_entries = [HAS_AGENT, *serial_entries]
         self._deferred_own_vote = None

@@ -110,7 +110,7 @@ def _all_vote_for_themselves(site):
     for seed, node in enumerate(VOTERS):
         candidate = operation(site.net, site.electorate, node, node, seed=seed)
         if site.seed % 2:  # a process that knows the voters lists them
-            candidate.network.choose_nodes = lambda members: set(VOTERS)
+            candidate.network.addressing.choose_nodes = lambda members: set(VOTERS)
         candidate.begin(local=m.Register())
     site.net.run(site.net.now_s + 0.1)
     stands = [parcel for parcel in site.handled if codec.is_kind(parcel.data, m.Stand)]

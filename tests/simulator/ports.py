@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.consensus.messages import Announce, Query
 from polity_cli.transport.direct import DirectNetwork
-from polity_cli.transport.port import Node, Received
+from polity_cli.transport.port import Addressing, Node, Received
 from polity_cli.transport.sightings import WON
 from polity_cli.wire import codec
 from tests.simulator.faults import Caller, Parcel, Route, Way
@@ -28,7 +28,6 @@ class SimPort:
     is_active = True
     is_asked = True
     answer_s = 0.0
-    serial_entries = list
     has_serf = works = True
     has_agent = is_for_holder = expects_answers = may_be_unsent = False
 
@@ -36,6 +35,7 @@ class SimPort:
         self.name = f"port of {home}"
         self.home = home
         self.undecodable = 0
+        self.addressing = Addressing()
         self.last_members: tuple[Node, ...] = ()
         self.link: SimLink | None = None
         self.inbox: list[Parcel] = []

@@ -5,7 +5,7 @@ import os
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.transport.port import Node
+from polity_cli.transport.port import Addressing, Node
 from polity_cli.wire import codec
 
 READ = m.Read(b"attempt1", b"polity-1", 1, "leader")
@@ -47,12 +47,12 @@ class Serf(Silent):
     is_asked = True
     is_for_holder = False
     answer_s = 0.1
-    serial_entries = list
     undecodable = 0
     message_bytes = codec.QUERY_BYTES
 
     def __init__(self, *nodes):
         super().__init__()
+        self.addressing = Addressing()
         self.last_members = tuple(Node(node, "alive", True) for node in nodes)
         self.asked = []
         self.answers = []

@@ -160,13 +160,13 @@ def test_a_serf_query_goes_to_the_expected_recipients(network, link, serf, answe
 
 def test_a_repeat_includes_listed_voters_without_the_tag(network, link, serf):
     serf.last_members += (Node("n4", "alive", False), Node("n5", "alive", False))
-    network.known_voters = lambda: {"n1", "n4"}
+    network.addressing.known_voters = lambda: {"n1", "n4"}
     network.ask(READ, again=True)
     assert link.asked == [(READ, ["n1", "n2", "n3", "n4"])]
 
 
 def test_a_repeat_uses_both_transports_at_once_if_serf_shows_no_quorum(network, link, serf):
-    network.is_quorum = lambda nodes: False
+    network.addressing.is_quorum = lambda nodes: False
     network.ask(READ, again=True)
     network.listen(0)
     assert (link.asked, serf.asked) == ([(READ, [])], [(READ, True)])

@@ -140,7 +140,7 @@ def test_a_candidate_that_is_the_only_voter_alive_does_not_wait_for_others() -> 
 def test_every_query_has_serial_numbers() -> None:
     agent, network = network_of("n1", "n2", "n3")
     kept = [bytes([at]) * SERIAL_ENTRY_BYTES for at in range(60)]
-    network.serial_entries = lambda: kept
+    network.addressing.serial_entries = lambda: kept
     network.ask(STAND, again=False)
     agent.asked[0].answer("n2")
     network.listen(0)
