@@ -22,17 +22,24 @@ from polity_cli.hints import Hint
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.transport.port import Node
 
+ADD_TAKE_OVER = "To replace such a holder automatically, add --take-over"
 TRY_AGAIN = (
     "the request is not pending, so it is safe to try again; run `polity voters` to see which voters are down"
 )
 
 
 def error_of(
-    order: tuple[Purpose, str], outcome: Outcome, electorate: Electorate, members: Collection[Node] = ()
+    order: tuple[Purpose, str],
+    outcome: Outcome,
+    electorate: Electorate,
+    members: Collection[Node] = (),
+    *,
+    suggests_take_over: bool = False,
 ) -> PolityError | None:
     """Return the error for the outcome of an operation on a role, or None if it succeeded.
 
     With `members`, the nodes that Serf shows, the error also says if the holder is not alive.
+    `suggests_take_over` adds that option to the hint for such a holder.
     """
     purpose, role = order
     tenure = outcome.tenure
@@ -48,12 +55,14 @@ def error_of(
             if gone:
                 recall = recall_command(role, tenure)
                 hint = f"if {tenure.holder} is permanently down, release the role with `{recall}`"
+                if suggests_take_over:
+                    hint += f". {ADD_TAKE_OVER}"
             return LostElection(
                 f"{tenure.holder} holds {role} (term {tenure.term}){gone}",
                 holder=tenure.holder,
                 term=tenure.term,
                 is_gone=bool(gone),
-                hint=hint,
+                hint=outcome.refusal or hint,
             )
         case Verdict.TAKEN:
             assert tenure is not None

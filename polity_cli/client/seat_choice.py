@@ -28,11 +28,13 @@ class SeatChoice:
         """Win one seat, unless this node holds one. `take_over` also tries seats whose holders are gone."""
         names = seat_names(self._session, role, self._count, deadline)
         self.seating = seats_to_request(self._session, role, names, deadline)
+        refusal = None
         for seat in self._seats_to_elect(take_over):
             outcome = self._run(seat, (Verdict.WON, Verdict.HELD), deadline, retry)
             if outcome.verdict is not Verdict.LOST:  # continuing after an unknown outcome could win two seats
-                break
-        return outcome
+                return outcome
+            refusal = outcome.refusal or refusal
+        return outcome._replace(refusal=refusal)
 
     def resign(self, role: str, *, deadline: Deadline, retry: bool) -> Outcome:
         """Release all seats that this node holds."""

@@ -6,7 +6,7 @@ or on a role that something else protects. They cannot tell a dead holder from a
 """
 
 from collections.abc import Callable
-from math import inf
+from typing import NamedTuple
 
 from polity_cli.client import uses
 from polity_cli.client.drains import drained, is_drained
@@ -43,8 +43,8 @@ One run of a cron job starts on all nodes within this time. A win in the previou
 class TakeOverElection:
     """Runs an election, and takes the role over if it is lost to a node that is gone.
 
-    `elect(role, deadline=..., retry=...)` is the plain election. After `run`, `previous_holder` is the node
-    that was replaced, and `refusal` explains why a holder that is gone from Serf was not replaced.
+    `elect(role, deadline=..., retry=...)` is the plain election. `run` may be called for several seats,
+    which share only the observation of who is absent.
     """
 
     def __init__(
@@ -55,8 +55,6 @@ class TakeOverElection:
         reason: str = "",
         quorum_func: Callable[[int], int] | None = None,
     ) -> None:
-        self.previous_holder: str | None = None
-        self.refusal = ""
         self._session = session
         self._elect = elect
         self._reason = f"{HOLDER_GONE} for {SETTLE_S:g} s" + (f": {reason}" if reason else "")
@@ -65,52 +63,56 @@ class TakeOverElection:
         self._started_s = boottime_s()
 
     def run(self, role: str, *, deadline: Deadline, retry: bool = False) -> Outcome:
-        """Return the outcome of the election, in which a failover counts as WON.
+        """Return the outcome of the election.
 
-        Raises the errors of an election, and NoQuorum if the holder's absence cannot be confirmed in time.
+        A failover is WON with a `previous_holder`. If a holder keeps the role although Serf shows it gone,
+        the outcome is LOST with a `refusal`. Raises the errors of an election, and NoQuorum if the holder's
+        absence cannot be confirmed in time.
         """
+        session = self._session
         outcome = self._elect(role, deadline=deadline, retry=retry)
         old = outcome.tenure
-        if outcome.verdict is not Verdict.LOST or old is None or not gone_word(old, self._session.members()):
+        if outcome.verdict is not Verdict.LOST or old is None or not gone_word(old, session.members()):
             return outcome
-        name = self._session.name_of(role, holder=old.holder, deadline=deadline)
-        if not self._is_confirmed_gone(name, old, deadline):
+        assert old.holder is not None
+        name = session.name_of(role, holder=old.holder, deadline=deadline)
+
+        # The holder must stay gone and silent until it is this node's turn. Turns only avoid contention.
+        if not self._absences.stays_away(old.holder, SETTLE_S, deadline):
+            return outcome
+        if sign := _sign_of_life(session, name, old.holder, deadline):
+            return _refused(outcome, f"{sign}; run `polity doctor` there")
+        turn_s = stagger_s(session.node, self._absences.present, name, priority=0)
+        session.stop.wait(min(turn_s, deadline.left_s() / 2))
+        if not self._absences.stays_away(old.holder, 0.0, deadline):
             return outcome
 
         # Usually another candidate has had its turn first, and a read is cheaper than a failed transfer.
-        if self._session.tenure_of(name, deadline=deadline, retry=retry).term == old.term:
-            if protection := _why_protected(self._session, name, old, deadline):
-                self.refusal = f"the role was not taken over, because {protection}; see `polity status`"
-                return outcome
-            if is_drained(self._session, self._session.node, deadline, role=name, retry=retry):
-                raise drained(self._session.node)
-            if self._has_just_won(old, deadline):  # last, because a later win goes unnoticed
-                self.refusal = (
-                    f"the role was not taken over, because {old.holder} has just won an election. If it has "
-                    "returned with a new address, Serf shows it as alive again within about a minute"
-                )
-                return outcome
+        if session.tenure_of(name, deadline=deadline, retry=retry).term == old.term:
+            if objection := self._objection(name, old, deadline, retry):
+                return _refused(outcome, objection)
             outcome = self._replace(name, old, deadline, retry)
             if outcome.verdict not in (Verdict.GUARD, Verdict.VACANT):
                 return outcome
+        # The term has ended meanwhile. A plain election finds the new holder, or fills the vacancy.
         return self._elect(role, deadline=deadline, retry=retry)
 
-    def _is_confirmed_gone(self, role: str, old: Tenure, deadline: Deadline) -> bool:
-        """Watch the holder until it is this node's turn. Returns False at any sign of life."""
+    def _objection(self, role: str, old: Tenure, deadline: Deadline, retry: bool) -> str | None:
+        """Return why the absent holder must keep the role, if it must. Raises Drained for this node."""
         assert old.holder is not None
-        if not self._absences.stays_away(old.holder, SETTLE_S, deadline):
-            return False
-        if sign := _sign_of_life(self._session, role, old.holder, deadline):
-            self.refusal = f"the role was not taken over, because {sign}; run `polity doctor` there"
-            return False
-        turn_s = stagger_s(self._session.node, self._absences.present, role, priority=0)
-        self._session.stop.wait(min(turn_s, deadline.left_s() / 2))
-        return self._absences.stays_away(old.holder, 0.0, deadline)
-
-    def _has_just_won(self, old: Tenure, deadline: Deadline) -> bool:
-        assert old.holder is not None
+        session = self._session
+        if protection := _why_protected(session, role, old, deadline):
+            return f"{protection}; see `polity status`"
+        if is_drained(session, session.node, deadline, role=role, retry=retry):
+            raise drained(session.node)
+        # This check must be the last one, because a later win goes unnoticed.
         seconds = SAME_RUN_S + boottime_s() - self._started_s
-        return has_won_within(self._session, old.holder, seconds, deadline.within(deadline.left_s() / 2))
+        if has_won_within(session, old.holder, seconds, deadline.within(deadline.left_s() / 2)):
+            return (
+                f"{old.holder} has just won an election. If it has returned with a new address, Serf shows "
+                "it as alive again within about a minute"
+            )
+        return None
 
     def _replace(self, role: str, old: Tenure, deadline: Deadline, retry: bool) -> Outcome:
         session = self._session
@@ -128,19 +130,32 @@ class TakeOverElection:
             return outcome
         assert outcome.tenure is not None
         _release_if_drained(session, role, outcome.tenure, deadline)
-        self.previous_holder = old.holder
-        return outcome._replace(verdict=Verdict.WON)
+        return outcome._replace(verdict=Verdict.WON, previous_holder=old.holder)
+
+
+def _refused(lost: Outcome, cause: str) -> Outcome:
+    return lost._replace(refusal=f"the role was not taken over, because {cause}")
+
+
+class _UnbrokenWatch(NamedTuple):
+    """The times of the first and the latest observation in a reliable series."""
+
+    first_s: float
+    latest_s: float
 
 
 class _AbsenceTimer:
-    """Measures how long nodes have been gone from Serf. All seats of a role share one observation."""
+    """Measures how long nodes have been gone from Serf.
+
+    An absence counts only during an unbroken watch: Serf must show a quorum of the voters at each
+    observation, and no two observations may be more than MAX_BLIND_S apart.
+    """
 
     def __init__(self, session: Session) -> None:
         self.present: set[str] = set()
         self._session = session
         self._last_seen_s: dict[str, float] = {}
-        self._observed_s = -inf
-        self._reliable_since_s = inf
+        self._watch: _UnbrokenWatch | None = None
 
     def stays_away(self, node: str, seconds: float, deadline: Deadline) -> bool:
         """Wait until `node` has been gone for `seconds`. Returns False if it returns. Raises NoQuorum."""
@@ -149,9 +164,10 @@ class _AbsenceTimer:
             self._observe(deadline)
             if node in self.present:
                 return False
-            gone_since_s = max(self._reliable_since_s, self._last_seen_s.get(node, -inf))
-            if self._observed_s >= gone_since_s + seconds:
-                return True
+            if watch := self._watch:
+                gone_since_s = max(watch.first_s, self._last_seen_s.get(node, watch.first_s))
+                if watch.latest_s >= gone_since_s + seconds:
+                    return True
             stop.wait(min(GOSSIP_TICK_S, deadline.left_s()))
         raise NoQuorum(
             f"could not confirm in time that {node} is gone, so it keeps its role",
@@ -167,14 +183,15 @@ class _AbsenceTimer:
         self._last_seen_s.update(dict.fromkeys(self.present, now_s))
         # A Serf agent that has lost most voters is probably isolated itself.
         if not electorate.has_quorum_on(self.present):
-            self._reliable_since_s = inf
-        elif self._reliable_since_s == inf or now_s - self._observed_s > MAX_BLIND_S:
-            self._reliable_since_s = now_s
-        self._observed_s = now_s
+            self._watch = None
+        elif self._watch is None or now_s - self._watch.latest_s > MAX_BLIND_S:
+            self._watch = _UnbrokenWatch(now_s, now_s)
+        else:
+            self._watch = self._watch._replace(latest_s=now_s)
 
 
-def _sign_of_life(session: Session, role: str, node: str, deadline: Deadline) -> str:
-    """Return why a node that is gone from Serf may still use its role, or "".
+def _sign_of_life(session: Session, role: str, node: str, deadline: Deadline) -> str | None:
+    """Return why a node that is gone from Serf may still use its role, if there is a reason.
 
     A direct connection reaches an agent whose Serf has stopped. A query reaches a hook, or a running node
     that `serf force-leave -prune` has removed from the member list.
@@ -182,18 +199,18 @@ def _sign_of_life(session: Session, role: str, node: str, deadline: Deadline) ->
     question: Body = {"fresh_s": None, "roles": []}
     answers = dict(session.ask_agents([node], REPORT, question, deadline.within(ANSWER_S)))
     if not answers and session.ended(role, node, deadline=deadline.within(ANSWER_S)) is None:
-        return ""
+        return None
     down_s = NodeReport.of(answers.get(node, {})).serf_down_s
     if down_s >= SERF_DOWN_S:
-        return ""
+        return None
     sign = f"polity still answers on {node}"
     if down_s:
         sign += f", whose Serf has been down for only {int(down_s)} of the required {SERF_DOWN_S:g} seconds"
     return sign
 
 
-def _why_protected(session: Session, seat: str, old: Tenure, deadline: Deadline) -> str:
-    """Return what forbids replacing the holder of a seat, or "". Each answer comes from a quorum."""
+def _why_protected(session: Session, seat: str, old: Tenure, deadline: Deadline) -> str | None:
+    """Return what forbids replacing the holder of a seat, if anything. Each answer comes from a quorum."""
     assert old.holder is not None
     role, _ = split_seat(seat)
     # A pin is a tenure of the work lock, which only managed services have.
@@ -208,7 +225,7 @@ def _why_protected(session: Session, seat: str, old: Tenure, deadline: Deadline)
         return f"{old.holder} is drained for maintenance"
     if any(lease.left_s or lease.older_s for lease in session.leases(seat, deadline=deadline)):
         return "a lease on it has not expired"
-    return ""
+    return None
 
 
 def _release_if_drained(session: Session, role: str, won: Tenure, deadline: Deadline) -> None:

@@ -6,9 +6,8 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
-from polity_cli.client.explain import error_of
 from polity_cli.client.session import Session
-from polity_cli.consensus.operation import Outcome, Purpose
+from polity_cli.consensus.operation import Outcome
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.failover.election import TakeOverElection
@@ -80,10 +79,4 @@ def elect_node(
     if not take_over:
         return elect(role, deadline=deadline, retry=retry)
     failover = TakeOverElection(session, elect, reason=reason, quorum_func=quorum_func)
-    outcome = failover.run(role, deadline=deadline, retry=retry)
-    if failover.refusal:
-        error = error_of((Purpose.ELECT, role), outcome, session.electorate(), session.last_members)
-        assert error is not None
-        error.hint = failover.refusal
-        raise error
-    return outcome
+    return failover.run(role, deadline=deadline, retry=retry)

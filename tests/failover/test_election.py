@@ -39,7 +39,8 @@ def candidate(session, **options):
 
 def take_over(cluster, timeout_s=15, role="report", **options):
     failover = candidate(cluster.session("n2"), **options)
-    return failover.run(role, deadline=Deadline(timeout_s)).verdict, failover.refusal
+    outcome = failover.run(role, deadline=Deadline(timeout_s))
+    return outcome.verdict, outcome.refusal or ""
 
 
 @pytest.mark.parametrize("status", ["failed", "left", None])

@@ -50,11 +50,12 @@ def decide(
     operation: Callable[..., Outcome],
     *,
     is_exact_name: bool = False,
+    suggests_take_over: bool = False,
 ) -> RoleOutcome:
     """Call `operation(role, deadline=..., retry=...)`, an operation of the session, with retries for --wait.
 
     If `role` was never used but another role's name looks the same, the user probably meant that role, so the
-    operation is repeated on it. `is_exact_name` turns this off.
+    operation is repeated on it. `is_exact_name` turns this off. For `suggests_take_over` see `error_of`.
     """
     session = invocation.session
     retry = invocation.options.wait
@@ -79,5 +80,11 @@ def decide(
         verdict = Verdict.UNKNOWN if is_unknown else Verdict.NO_QUORUM
         outcome = Outcome(verdict, None, None, frozenset(), frozenset(), 0, 0, 0, may_take_effect=is_unknown)
         return RoleOutcome(role, outcome, error, invocation.seconds())
-    refusal = error_of((purpose, role), outcome, session.electorate(), session.last_members)
+    refusal = error_of(
+        (purpose, role),
+        outcome,
+        session.electorate(),
+        session.last_members,
+        suggests_take_over=suggests_take_over,
+    )
     return RoleOutcome(role, outcome, refusal, invocation.seconds())

@@ -17,7 +17,7 @@ from polity_cli.client.session import Session
 from polity_cli.config.duration import TAKE_OVER_TIMEOUT_S
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.shell import shell_line, shell_word
-from polity_cli.errors import BadInput, Drained, LostElection, RoleTaken
+from polity_cli.errors import BadInput, Drained, RoleTaken
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.membership.first_election import elect_or_found
 
@@ -69,6 +69,7 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
         answer = _elect(invocation, role, seats, reason, take_over=take_over)
         if not quiet:
             return invocation.report(answer)
+        # Losing to another holder is routine under cron, which sends a mail for any output.
         is_loss = isinstance(answer.error, RoleTaken)
         return invocation.report(answer._replace(text="", note=""), is_error_shown=is_loss)
 
@@ -76,42 +77,43 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
 def _elect(invocation: Invocation, role: str, seats: int, reason: str, *, take_over: bool) -> Answer:
     session = invocation.connect()
     operation: Operation = partial(elect_or_found, session, reason=reason)
-    failover = None
     if take_over:
         from polity_cli.failover.election import TakeOverElection  # noqa: PLC0415 - slows a plain election
 
-        failover = TakeOverElection(session, operation, reason=reason)
-        operation = failover.run
-    on_seats = OnSeats(invocation, role, seats, operation) if seats > 1 else None
+        operation = TakeOverElection(session, operation, reason=reason).run
     try:
-        if on_seats is None:
-            decision = decide(invocation, Purpose.ELECT, role, operation)
-        else:
-            decision = on_seats.elect(take_over=take_over)
+        if seats > 1:
+            return _elect_to_seat(session, OnSeats(invocation, role, seats, operation), take_over=take_over)
+        # A loss to a holder that is gone suggests --take-over, unless the user has already given it.
+        decision = decide(invocation, Purpose.ELECT, role, operation, suggests_take_over=not take_over)
     except Drained as error:
         return failure("elect", error)
-
-    if isinstance(decision.error, LostElection) and decision.error.is_gone:
-        if failover is None:
-            decision.error.hint += ". To replace such a holder automatically, add --take-over"
-        elif failover.refusal:
-            decision.error.hint = failover.refusal
-    return _answer(session, decision, on_seats, failover.previous_holder if failover else None)
+    return _answer(session, decision)
 
 
-def _answer(
-    session: Session, decision: RoleOutcome, on_seats: OnSeats | None, previous_holder: str | None
-) -> Answer:
+def _elect_to_seat(session: Session, on_seats: OnSeats, *, take_over: bool) -> Answer:
+    answer = _answer(session, on_seats.elect(take_over=take_over))
+    seating = on_seats.seating
+    notes = [answer.note, seating.note_on_others()]
+    if answer.error is None:
+        notes.append(note_on_quorum(session, seating.role, len(seating.seats)))
+    data = {**answer.data, "seats": as_json(on_seats.changed)}
+    return answer._replace(data=data, note="\n".join(filter(None, notes)))
+
+
+def _answer(session: Session, decision: RoleOutcome) -> Answer:
     tenure = decision.outcome.tenure
-    name = decision.role
+    has_won = decision.outcome.verdict is Verdict.WON
+    # Only a successful --take-over replaces a holder. A plain win fills a vacancy.
+    previous_holder = decision.outcome.previous_holder if has_won else None
     text = note = ""
     if decision.error is None and tenure is not None:
-        has_won = decision.outcome.verdict is Verdict.WON
-        text = f"{session.node} {'holds' if has_won else 'already holds'} {name} (term {tenure.term})"
+        verb = "holds" if has_won else "already holds"
+        text = f"{session.node} {verb} {decision.role} (term {tenure.term})"
         if previous_holder:
             text += f"; it took over from {previous_holder}"
         elif has_won:
-            note = session.note_on_case(name, tenure)
+            note = session.note_on_case(decision.role, tenure)
     if session.founded is not None:
         note = f"{founded(session.founded)}. {advice(session.founded)}".strip()
     data = {
@@ -120,9 +122,4 @@ def _answer(
         "previous_holder": previous_holder,
         "seats": None,
     }
-    if on_seats is not None:
-        seating = on_seats.seating
-        data["seats"] = as_json(on_seats.changed)
-        on_quorum = note_on_quorum(session, seating.role, len(seating.seats)) if text else ""
-        note = "\n".join(filter(None, (note, seating.note_on_others(), on_quorum)))
     return decision.answer(data, text, note)

@@ -33,7 +33,9 @@ class OnSeats:
         decision = self._decide(Purpose.ELECT, partial(self._choice.elect, take_over=take_over))
         if decision.outcome.verdict is not Verdict.LOST:
             return decision
-        return decision._replace(error=all_held(self._session, self.seating))
+        refusal = decision.outcome.refusal
+        error = all_held(self._session, self.seating, refusal=refusal, suggests_take_over=not take_over)
+        return decision._replace(error=error)
 
     def resign(self) -> RoleOutcome:
         """Release all seats that this node holds."""
