@@ -56,6 +56,8 @@ from polity_cli.system.greenlets import refuse_eventlet
 
 R = TypeVar("R")
 
+_KEEPALIVE_S = 30
+"""A firewall in front of Serf may forget a connection that has been idle for 90 s."""
 _KEY_COMMANDS = ("install-key", "use-key", "remove-key", "list-keys")
 _BODY_WITH_ERROR = ("join", *_KEY_COMMANDS)
 _COMMANDS_WITH_BODY = ("members", "members-filtered", "stats", "get-coordinate", *_BODY_WITH_ERROR)
@@ -431,6 +433,8 @@ def _open_socket(addr: str, deadline: float) -> socket.socket:
             if sock.getsockname() != sock.getpeername():
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+                if hasattr(socket, "TCP_KEEPIDLE"):
+                    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE_S)
                 sock.setblocking(False)
                 return sock
             reason = "connection refused"

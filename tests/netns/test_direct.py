@@ -1,12 +1,15 @@
 """Agents that reach each other directly: whatever is lost, one of five candidates wins."""
 
 import json
+import time
 
 import pytest
 
 from polity_cli.config.direct import DEFAULT_PORT
 from polity_cli.devcluster import wait_for
-from tests.cluster.commands import NO, OK, SERF, UNKNOWN, describe
+from tests.cluster.commands import NO, OK, SERF, UNKNOWN, describe, founded
+from tests.netns.cluster import NetCluster
+from tests.support.clusters import wait_until_voting
 
 ALL = ("n1", "n2", "n3", "n4", "n5")
 FAULTS = {
@@ -88,3 +91,22 @@ def test_a_watcher_behind_a_blocked_port_is_notified_through_serf(field):
         it.cluster.block_port(DEFAULT_PORT, ALL, ("n5",))
         assert it.ask("n1", "transfer", role, "--to", "n2").code == OK
         assert "n2" in watcher.stdout.readline()
+
+
+@pytest.mark.release
+def test_connections_survive_a_firewall_that_forgets_idle_ones(networks):
+    rules = "table inet idle { chain input { type filter hook input priority 0; ct state invalid drop; }; }"
+    settings = [f"net.netfilter.nf_conntrack_tcp_{name}" for name in ("loose=0", "timeout_established=90")]
+    with NetCluster(3, voters="agent") as nodes:
+        wait_until_voting(nodes.nodes)
+        n1 = founded(nodes)["n1"]
+        n1.kill_voter()
+        nodes.spaces["n1"].run("nft", "-f", "-", text=rules)
+        nodes.spaces["n1"].run("sysctl", *settings)
+        n1.start_voter()
+        wait_for(lambda: n1.polity("voters", "--ready").returncode == OK, 60, "direct connections")
+        time.sleep(110)
+        queries = n1.serf_log.read_text().count("query: polity")
+        nodes.block_udp()
+        assert n1.polity("elect", "job").returncode == OK
+        assert n1.serf_log.read_text().count("query: polity") == queries

@@ -27,7 +27,12 @@ NEW_TOKEN = b"new token "
 HANDSHAKE_TIMEOUT_S = 5.0
 """Long enough for TCP to retransmit a lost packet twice, after 1 s and after 3 s."""
 IDLE_S = 600
-"""A client closes a connection that has been unused for this long, and TCP starts to probe it."""
+"""A client closes a connection that has been unused for this long."""
+_KEEPALIVE_S = 30
+"""TCP probes a connection after this much silence, and closes it if no answer arrives within as long again.
+
+Both together are less than 90 s, after which some firewalls silently drop an idle connection's packets.
+"""
 MAX_UNSENT_BYTES = 4 << 20
 """New messages are dropped while more than this is buffered for a slow reader."""
 PEER_ERRORS = (OSError, EOFError, ValueError, TypeError, LookupError)
@@ -230,7 +235,8 @@ def _configure(sock: socket.socket) -> None:
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MS)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, IDLE_S)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE_S)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _KEEPALIVE_S)
 
 
 def enable_quick_retransmission(sock: socket.socket) -> None:

@@ -123,3 +123,13 @@ async def test_closing_a_link_fails_its_unanswered_requests(agent):
         answer = ask(link, b"hello")
         link.close()
         assert await answer is None
+
+
+@in_event_loop
+async def test_an_idle_connection_is_probed_or_closed_before_a_firewall_forgets_it(agent):
+    async with link_to(agent) as link:
+        await ask(link, b"hello")
+        sock = link._connection._writer.get_extra_info("socket")
+        assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        timers = socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL
+        assert sum(sock.getsockopt(socket.IPPROTO_TCP, timer) for timer in timers) < 90
