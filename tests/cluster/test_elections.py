@@ -26,16 +26,23 @@ from tests.cluster.commands import (
 from tests.support.clusters import ClusterFactory
 from tests.support.sessions import session_on
 from tests.support.shapes import mismatches
+from tests.support.users import COMMAND_USERS, with_ledger, with_commands_of
 
 
 @pytest.fixture(
-    params=[(5, "agent"), pytest.param((3, "hook"), marks=[pytest.mark.release, pytest.mark.alone])],
-    ids=["5 agents", "3 hooks"],
+    params=[
+        (5, "agent"),
+        pytest.param((3, "hook"), marks=[pytest.mark.release, pytest.mark.alone]),
+        *(pytest.param((3, user), marks=pytest.mark.slow) for user in COMMAND_USERS),
+    ],
+    ids=["5 agents", "3 hooks", *(f"only commands as {user}" for user in COMMAND_USERS)],
 )
 def nodes(request: pytest.FixtureRequest, shared_cluster: ClusterFactory) -> DevCluster:
     """A founded polity that the tests of this module share."""
-    size, voters = request.param
-    return founded(shared_cluster(size, voters=voters))
+    size, kind = request.param
+    if kind in COMMAND_USERS:
+        return founded(with_commands_of(kind, shared_cluster, size))
+    return founded(shared_cluster(size, voters=kind))
 
 
 def test_every_node_reports_the_winner(nodes: DevCluster) -> None:
@@ -107,11 +114,14 @@ def test_a_recall_with_another_holder_or_term_changes_nothing(
     assert ask(nodes["n1"], "elect", "guarded").data["term"] == 1
     wait_until_all_know(nodes, "guarded", 1)
     before = dump_all(nodes)
-    refused = ask(nodes["n3"], "recall", "guarded", *guard)
+    refused = ask(with_ledger(nodes["n3"]), "recall", "guarded", *guard)
     assert refused.code == NO, refused
     assert (refused.data["outcome"], refused.data["previous_holder"]) == ("guard", "n1")
     assert refused.data["term"] == 1
     assert dump_all(nodes) == before
+    # A command without a ledger has the voters promise a ballot before it sees the tenure.
+    assert ask(nodes["n3"], "recall", "guarded", *guard).code == refused.code
+    assert ask(nodes["n2"], "who", "guarded").data["term"] == 1
     assert ask(nodes["n2"], "who", "guarded").data["holder"] == "n1"
 
 
@@ -162,7 +172,7 @@ def test_the_log_shows_holders_and_reasons(nodes: DevCluster) -> None:
         "6 vacant all done",
     ]
     wait_until_all_know(nodes, "logged", 6)
-    cached = ask(n1, "log", "logged", "--cached", "-n", "1")
+    cached = ask(with_ledger(n1), "log", "logged", "--cached", "-n", "1")
     assert (cached.code, cached.data["source"]) == (OK, "ledger"), cached
     assert [row["term"] for row in cached.data["tenures"]] == [6]
     assert ask(n1, "log", "logged", "--cached", "--state-dir", "/nonexistent").code == UNFIT
@@ -238,7 +248,7 @@ def test_a_name_is_one_role_however_it_was_typed(nodes: DevCluster) -> None:
         lost = ask(nodes["n2"], "elect", name)
         assert (lost.code, lost.data["holder"], lost.data["term"]) == (NO, "n1", 1)
     wait_until_all_know(nodes, decomposed, 1)
-    assert ask(nodes["n3"], "who", composed, "--cached").data["holder"] == "n1"
+    assert ask(with_ledger(nodes["n3"]), "who", composed, "--cached").data["holder"] == "n1"
     assert ask(nodes["n3"], "recall", composed).code == OK
 
 

@@ -2,7 +2,8 @@
 
 import os
 import socket
-from contextlib import closing
+import threading
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 
@@ -17,6 +18,8 @@ from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.exchange import link
 from polity_cli.transport.lending import RunFiles
 from polity_cli.transport.news import SUBSCRIBE, News, Subscription
+from polity_cli.wire.fields import pack
+from polity_cli.wire.frames import frame
 from tests.transport.agents import FakeSerf, agents, answers
 
 
@@ -48,6 +51,43 @@ def test_the_token_is_enough_to_ask_and_to_subscribe(serf, address, tmp_path):
         follower.subscribe(subscription, "job")
         assert follower.wait(subscription, 20, Stop()).keys() == {"job"}
         follower.cancel(subscription)
+
+
+@contextmanager
+def stalled(exchange):
+    has_stalled, may_resume = threading.Event(), threading.Event()
+    exchange._loop.call(lambda: (has_stalled.set(), may_resume.wait(20)))
+    assert has_stalled.wait(20)
+    try:
+        yield
+    finally:
+        may_resume.set()
+
+
+@pytest.mark.parametrize("is_shared", [True, False], ids=["another user", "the agent's user"])
+@pytest.mark.parametrize("leaves", ["before the agent accepts", "with an unread reply", "with replies due"])
+def test_the_agent_handles_all_messages_of_a_process_that_has_exited(
+    serf, tmp_path, monkeypatch, address, is_shared, leaves
+):
+    request = frame(1, pack([["n1"], SUBSCRIBE + b"key"]))
+    sent, handled = [b"%d" % number for number in range(200)], []
+    with agents(serf, tmp_path, "n1") as (exchange,), ExitStack() as stall:
+        monkeypatch.setattr(exchange, "_announce", handled.append)
+        if leaves == "before the agent accepts":
+            stall.enter_context(stalled(exchange))
+        sock, _ = (address if is_shared else AgentAddress(str(tmp_path / "n1" / "socket"))).connect()
+        with sock:
+            sock.settimeout(20)
+            if leaves == "with an unread reply":
+                sock.sendall(request)
+                sock.recv(1)
+            if leaves != "before the agent accepts":
+                stall.enter_context(stalled(exchange))
+            if leaves == "with replies due":
+                sock.sendall(request)
+            sock.sendall(b"".join(frame(2, pack([None, message])) for message in sent))
+        stall.close()
+        wait_for(lambda: handled == sent, 20, "the agent to handle all messages")
 
 
 def test_a_known_agent_is_reached_while_serf_is_down(serf, address, tmp_path):

@@ -4,7 +4,7 @@ import asyncio
 import hmac
 import os
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AbstractContextManager, ExitStack, closing
 from io import FileIO
 from typing import Any
@@ -31,6 +31,33 @@ _MAX_UNAUTHENTICATED = 128
 _MAX_CALL_BYTES = 1024
 
 
+class _ProcessSocket(socket.socket):
+    """A connection on which the exit of the process shows only as the end of its data.
+
+    A command may exit before the agent has read its last messages. asyncio would discard them at the first
+    error, whether that comes from sending a reply or from a reply that the process has left unread.
+    """
+
+    def send(self, data: Any, flags: int = 0, /) -> int:
+        try:
+            return super().send(data, flags)
+        except ConnectionError:
+            return len(data)
+
+    def sendmsg(self, buffers: Iterable[Any], /, *options: Any) -> int:
+        parts = list(buffers)
+        try:
+            return super().sendmsg(parts, *options)
+        except ConnectionError:
+            return sum(map(len, parts))
+
+    def recv(self, size: int, flags: int = 0, /) -> bytes:
+        try:
+            return super().recv(size, flags)
+        except ConnectionResetError:  # a unix socket reports this only after all its data
+            return b""
+
+
 class LocalPort:
     """Calls `serve` for each connection that carries messages, and `call` for each request of `lending`.
 
@@ -54,7 +81,9 @@ class LocalPort:
     async def accept(self, listener: socket.socket, token: str = "") -> None:
         """Serve each connection in a new task; with a `token`, only after its proof. Never returns."""
         while True:
-            sock, _ = await accept(listener)
+            accepted, _ = await accept(listener)
+            sock = _ProcessSocket(fileno=accepted.detach())
+            sock.setblocking(False)
             self._tasks.create_task(self._serve_socket(sock, token))
 
     async def _serve_socket(self, sock: socket.socket, token: str) -> None:
