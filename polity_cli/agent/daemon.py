@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from polity_cli.agent.dialer import AgentDialer
 from polity_cli.agent.features import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, AgentFeatures, FeatureContext
+from polity_cli.agent.setup_warnings import warn_about_unused_key, warn_about_zone
 from polity_cli.agent.startup_checks import check_address, check_ledger
 from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf, open_client
@@ -378,6 +379,7 @@ class Agent:
         self._set_is_voter(self._sets_voter_tag or own.voter.votes(partial(self._tag.is_set, client)))
         if self._exchange_thread is None:
             self._start_threads(node, tasks)
+        warn_about_unused_key(client, self._settings)
         if warning := describe_unfiltered(client.stats().get("event_handlers", {})):
             logger.warning("%s. To prevent that, %s", warning, FILTER_ADVICE)
         start_thread("ready", self._report_ready, node, own.ledger.path, tasks.tag_keeper)
@@ -561,6 +563,7 @@ def serve(
     """Set this process up as a service, and run an agent in it."""
     settings = load_settings()
     log_to_stderr("polity agent")
+    warn_about_zone(settings)
     end_on_shortage()
     leave_no_lock_file()
     Client.dialer = AgentDialer()

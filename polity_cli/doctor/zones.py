@@ -6,12 +6,15 @@ from polity_cli.consensus.electorate import VoterSet
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.membership.placement import VoterPlacement, positions_of
 from polity_cli.membership.policy import nodes_of
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.manual import manual_page
 from polity_cli.transport.port import Node
 
 
 def check_zones(voters: VoterSet, members: Collection[Node], answering: Collection[str]) -> Iterator[Finding]:
     """Check the zones of the voters that are `answering`, if the cluster uses zones."""
+    misspelt = list(_check_spelling(members))
+    yield from misspelt
     working = nodes_of(voters).intersection(answering)
     zoned = {node.name for node in members if node.zone and (node.name in working or node.may_be_spare)}
     may_fail = len(working) - voters.q
@@ -34,8 +37,26 @@ def check_zones(voters: VoterSet, members: Collection[Node], answering: Collecti
             f"these voters have no zone, so they may be in the same one as others: {', '.join(unknown)}",
             "start their polity agents with --zone. If you did, look for a warning in their logs",
         )
-    elif not critical:
+    elif not critical and not misspelt:
         yield Finding("zones", OK, "the quorum survives the loss of any one zone")
+
+
+def _check_spelling(members: Collection[Node]) -> Iterator[Finding]:
+    """Warn about names that probably mean one zone. The agents count them as independent zones."""
+    nodes_in: dict[str, list[str]] = {}
+    for node in members:
+        if node.zone and node.status == MemberStatus.ALIVE:
+            nodes_in.setdefault(node.zone, []).append(node.name)
+    for name in sorted({zone.lower() for zone in nodes_in}):
+        spellings = sorted(zone for zone in nodes_in if zone.lower() == name)
+        if len(spellings) > 1:
+            listing = "; ".join(f"{zone} on {', '.join(sorted(nodes_in[zone]))}" for zone in spellings)
+            yield Finding(
+                "zones",
+                WARN,
+                f"these zones differ only in case, but count as separate zones: {listing}",
+                "use one spelling in --zone, POLITY_ZONE or polity.toml, and restart those polity agents",
+            )
 
 
 def _advice(placement: VoterPlacement, voters: set[str], members: Collection[Node]) -> str:

@@ -29,6 +29,9 @@ def test_a_cluster_without_zones_gets_no_finding():
         (["aaabbc", "12345", ""], WARN, "zone a", "permanent voters"),
         (["aabbc", "1235"], WARN, "zone a", "unreachable voters"),
         (["aab--"], WARN, "n4, n5", "--zone"),
+        (["aaAbc"], WARN, "differ only in case, but count as separate zones: A on n3; a on n1, n2", "one"),
+        (["aabbcC"], WARN, "C on n6; c on n5", "one spelling"),
+        (["AABBc"], OK, "survives", ""),
     ],
 )
 def test_each_layout_gets_suitable_advice(arguments, level, text, advice):
@@ -36,3 +39,8 @@ def test_each_layout_gets_suitable_advice(arguments, level, text, advice):
     assert finding.level == level
     assert text in finding.text
     assert advice in finding.advice
+
+
+def test_the_spelling_of_a_terminated_node_is_ignored():
+    members = [Node("n1", "alive", True, zone="a"), Node("n2", "left", True, zone="A")]
+    assert list(check_zones(voter_set(1, 2, 3), members, ["n1"])) == []
