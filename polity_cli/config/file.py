@@ -5,7 +5,6 @@ The file may be in UTF-8 or UTF-16, with or without a byte-order mark, and with 
 
 import os
 import re
-import tomllib
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
@@ -124,6 +123,8 @@ def _read_toml(path: str) -> dict[str, object]:
             hint="save the configuration in a file",
         )
     _check_depth(path, text)
+    import tomllib  # noqa: PLC0415 - slows every command, and elections need no configuration file
+
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:

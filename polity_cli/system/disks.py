@@ -51,8 +51,8 @@ def is_hung(folder: str, limit_s: float) -> bool:
         return False
     args, null = ["/bin/sh", "-c", 'touch -c -- "$0" && exec sync -- "$0"', folder], subprocess.DEVNULL
     try:
-        writer = subprocess.Popen(args, stdin=null, stdout=null, stderr=null)
-        writer.wait(limit_s)
+        writer = subprocess.Popen(args, stdin=null, stdout=subprocess.PIPE, stderr=null)
+        writer.communicate(timeout=limit_s)  # sees the pipe close at once, whereas `wait` only polls
     except subprocess.TimeoutExpired:
         writer.kill()
         return True

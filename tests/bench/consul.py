@@ -67,6 +67,10 @@ def _measure_commands(report, version, rounds, nodes, servers):
             [POLITY, "run", f"shell-{number}", "--", "true"], env=nodes[number % 3].env, check=True
         )
 
+    def elect(number):
+        command = [POLITY, "elect", f"leader-{number}", "--quiet", "--take-over"]
+        subprocess.run(command, env=nodes[number % 3].env, check=True)
+
     def lock(number):
         subprocess.run([*_LOCK, f"shell-{number}", "true"], env=servers[number % 3].env, check=True)
 
@@ -77,6 +81,7 @@ def _measure_commands(report, version, rounds, nodes, servers):
         _add_lock(waiters, str(number), servers[number % 3], "deploy")
         waiters.wait_for_start("0")
 
+    compare(report, "`polity elect --take-over`, to `consul lock`", elect, lock, rounds, 3)
     compare(report, f"`true` under a lock, to {version}", run, lock, rounds, 5)
     report.ratio("hand-over, to Consul", *hand_overs_s(rounds, add_run, add_lock), 7)
 
