@@ -5,7 +5,7 @@ The result types are part of the public API. docs/reference/json.md describes th
 *Work* means services and jobs.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple, Self
 
@@ -367,12 +367,29 @@ class Work(_WorkFields):
     @property
     def headline(self) -> str:
         """A one-line summary that also names the nodes that are down. Its opening words are stable."""
+        return self._summarize(self._describe_active_work())
+
+    @property
+    def summary(self) -> str:
+        """The first line of `polity status`: the `headline`, or the holders if there is no service or job."""
+        if self.services or self.jobs:
+            return self.headline
+        return self._summarize([self._describe_roles()])
+
+    def _describe_roles(self) -> str:
+        if not self.held:
+            return "No role has a holder"
+        holders = [f"{role.role} ({few(role.holders)})" for role in self.held]
+        verb = "is" if len(holders) == 1 else "are"
+        return f"{_counted(len(holders), 'role')} {verb} held: {few(holders)}"
+
+    def _summarize(self, opening: Iterable[str]) -> str:
         errors = [problem for problem in self.problems if problem.level is Level.ERROR]
         if errors:
             roles = dict.fromkeys(problem.role or "no quorum can write" for problem in errors)
             clauses = [f"Work is not being done: {few(list(roles))}"]
         else:
-            clauses = [*self._describe_active_work(), *self._special_states(), *self._warnings()]
+            clauses = [*opening, *self._special_states(), *self._warnings()]
         if self.down_nodes:
             clauses.append(describe_down_nodes(self.down_nodes))
         return "; ".join(clauses)

@@ -64,6 +64,19 @@ def test_status_lists_services_jobs_and_voters_when_all_work_is_being_done(monke
     ]
 
 
+def test_status_starts_with_the_elections_if_there_is_nothing_else():
+    elected = service(held("db1"), role="primary", use=None, waiting=[])
+    vacant = service(held("db1"), ended(0, 5), role="hello", use=None)
+    view = view_of([elected, vacant])
+    lines = screen(view, shows_all=False)
+    assert lines[0] == "1 role is held: primary (db1)"
+    assert lines[2].startswith("ROLE ")
+    assert "Vacant roles: hello" in lines
+    assert view.data["work"]["headline"] == "No service or job is known", "its opening words are stable"
+    assert screen(view_of([vacant], spare=0), shows_all=False)[0] == "No role has a holder; 1 warning"
+    assert "OTHER ROLE" in "".join(screen(view_of([*WELL, elected]), shows_all=False))
+
+
 @pytest.mark.parametrize("columns", [80, 100])
 @pytest.mark.parametrize(
     "roles",

@@ -45,15 +45,18 @@ def _work_sections(work: Work, limit: int | None) -> list[list[str]]:
     services = [_service_row(service) for service in work.services]
     jobs = [_job_row(job) for job in work.jobs]
     others = [_service_row(role) for role in work.held]
+    has_only_roles = not services and not jobs
+    title = "ROLE" if has_only_roles else "OTHER ROLE"
     parts = [
         _problems(work, limit),
         _table(("MAINTENANCE", "STATE", "SINCE", "REASON"), _maintenance_rows(work), limit),
         _table(("SERVICE", "STATE", "HOLDER", "SINCE", "STANDBYS"), services, limit),
         _table(("JOB", "STATE", "LAST", "NEXT", "LAST SUCCESS"), jobs, limit),
-        _table(("OTHER ROLE", "STATE", "HOLDER", "SINCE", "WAITING"), others, limit),
+        _table((title, "STATE", "HOLDER", "SINCE", "WAITING"), others, limit),
     ]
     if work.vacant:
-        parts.append([f"Vacant locks and other roles: {_names(work.vacant, limit is None)}"])
+        kinds = "roles" if has_only_roles else "locks and other roles"
+        parts.append([f"Vacant {kinds}: {_names(work.vacant, limit is None)}"])
     return parts
 
 
@@ -70,7 +73,7 @@ def _reported_pins(view: StatusView) -> list[str]:
 
 
 def _problems(work: Work, limit: int | None) -> list[str]:
-    lines = [printable(work.headline)]
+    lines = [printable(work.summary)]
     for problem in work.problems[:limit]:
         label = "FAIL" if problem.level is Level.ERROR else "warn"
         lines += [
