@@ -26,8 +26,8 @@ def keep_announced(session: Session) -> None:
         announce(session)
     elif value != LEAVING:
         raise StillWorking(
-            f"{session.node} is no longer leaving, because its polity agent was restarted or another "
-            "`polity leave` was cancelled",
+            f"{session.node} is no longer leaving, because its polity agent was restarted or the leave "
+            "was cancelled",
             hint="run this command again if the node should leave",
         )
 
@@ -44,7 +44,7 @@ def retire(session: Session) -> None:
 def cancel(session: Session) -> None:
     """Let the node take work and vote again."""
     namespace = session.namespace
-    label = cluster_label(session.electorate())
+    label = cluster_label(session.records.stored())
     _change(session, {namespace: VOTER_TAG, auto_tag(namespace): label, leave_time_tag(namespace): ""})
 
 

@@ -6,8 +6,10 @@ from polity_cli.client.local import stored_electorate
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import BadConfiguration
+from polity_cli.membership.leave_record import LeaveRecord, LeaveStage
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
+from polity_cli.system.log import logger
 from polity_cli.transport.endpoint import tag_name
 from polity_cli.transport.port import LEAVING
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
@@ -19,12 +21,21 @@ class VoterTags:
     """Tracks the voter tag, and the tag that marks a node as replaceable (`transport/spares.py`).
 
     `may_vote` is the agent's option --vote. `polity leave` sets the second tag to LEAVING. The agent then
-    keeps that value until it exits or the command cancels the leave, even if Serf restarts. `expect` is
-    the option --expect, which a third tag shows until the node belongs to a cluster.
+    keeps that value until it exits or the leave is cancelled, even if Serf restarts, and saves the stage in
+    `record`. `expect` is the option --expect, which a third tag shows until the node belongs to a cluster.
     """
 
-    def __init__(self, settings: Settings, node: str, *, may_vote: bool, expect: int = 0) -> None:
-        self.is_leaving = False
+    def __init__(
+        self,
+        settings: Settings,
+        node: str,
+        *,
+        may_vote: bool,
+        expect: int = 0,
+        record: LeaveRecord | None = None,
+    ) -> None:
+        self._stage = LeaveStage.STAYING
+        self._record = record
         self._settings = settings
         self._node = node
         self._may_vote = may_vote
@@ -33,12 +44,31 @@ class VoterTags:
         self._has_cleared_leaving = False
         """False while LEAVING may be left over from the previous agent."""
         self._is_permanent: bool | None = None
-        self._has_withdrawn = False
+
+    @property
+    def is_leaving(self) -> bool:
+        return self._stage is not LeaveStage.STAYING
 
     @property
     def is_replaceable(self) -> bool:
         """Whether the node has --vote and is not a permanent voter, as of the last call of `changes`."""
         return self._may_vote and not self._is_permanent
+
+    def resume_leave(self, tags: Mapping[str, str]) -> None:
+        """Adopt the previous agent's leave, which the first call of `changes` would otherwise cancel."""
+        recorded = self._record.read() if self._record else None
+        if not self._may_vote:
+            return
+        if tags.get(self._auto_tag) == LEAVING:
+            self._stage = recorded or LeaveStage.LEAVING
+        elif self._auto_tag not in tags:  # Serf has restarted
+            self._stage = recorded or LeaveStage.STAYING
+        if self.is_leaving:
+            logger.warning(
+                "%s wins no elections, because `polity leave` was run on it; to undo that, run "
+                "`polity leave --cancel`",
+                self._node,
+            )
 
     def changes(self, tags: Mapping[str, str]) -> dict[str, str]:
         """Return the changes that the node's current tags need. An empty value deletes a tag.
@@ -47,6 +77,8 @@ class VoterTags:
         """
         wanted = self._wanted_tags(tags) if self._may_vote else self._leftover_deletions(tags)
         wanted |= self._wanted_expect_tag(tags)
+        if self._record is not None:
+            self._record.write(self._stage)
         if not self.is_leaving:
             wanted[leave_time_tag(self._settings.namespace)] = ""
         if wanted.get(self._auto_tag) and not self.is_leaving and self._excess_bytes(tags, wanted):
@@ -77,9 +109,9 @@ class VoterTags:
         if tags.get(self._auto_tag) != LEAVING:
             self._has_cleared_leaving = True
             if self._auto_tag in tags:  # A Serf restart drops the tag, but a cancelled leave replaces it.
-                self.is_leaving = self._has_withdrawn = False
-        elif self._has_cleared_leaving:
-            self.is_leaving = True
+                self._stage = LeaveStage.STAYING
+        elif self._has_cleared_leaving and not self.is_leaving:
+            self._stage = LeaveStage.LEAVING
 
         if not value or self._auto_tag in tags:
             self._is_permanent = None
@@ -91,8 +123,9 @@ class VoterTags:
         if not self.is_leaving:
             return {namespace: VOTER_TAG, self._auto_tag: cluster_label(self._electorate())}
         # `polity leave` deletes the voter tag last, when new nodes no longer need it to find the cluster.
-        self._has_withdrawn |= not value and self._auto_tag in tags
-        return {namespace: "" if self._has_withdrawn else VOTER_TAG, self._auto_tag: LEAVING}
+        if not value and self._auto_tag in tags:
+            self._stage = LeaveStage.WITHDRAWN
+        return {namespace: "" if self._stage is LeaveStage.WITHDRAWN else VOTER_TAG, self._auto_tag: LEAVING}
 
     def _wanted_expect_tag(self, tags: Mapping[str, str]) -> dict[str, str]:
         name = expect_tag(self._settings.namespace)

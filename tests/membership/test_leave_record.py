@@ -1,0 +1,43 @@
+"""Which starts of an agent keep a `polity leave`."""
+
+import pytest
+
+from polity_cli.config.settings import load
+from polity_cli.membership import leave_record
+from polity_cli.membership.leave_record import LeaveRecord, LeaveStage
+from polity_cli.membership.voter_tags import VoterTags
+from polity_cli.transport.port import LEAVING
+from polity_cli.transport.spares import NO_CLUSTER
+
+LEFT = {"polity-auto": LEAVING}
+CANCELLED = {"polity": "voter", "polity-auto": NO_CLUSTER}
+
+
+@pytest.mark.parametrize(
+    ("tags", "recorded_in", "is_detached", "is_leaving"),
+    [
+        pytest.param({}, None, True, False, id="new node"),
+        pytest.param(LEFT, "this boot", True, True, id="agent killed"),
+        pytest.param(LEFT, None, True, True, id="older agent or full disk"),
+        pytest.param({}, "this boot", True, True, id="Serf restarted too"),
+        pytest.param(CANCELLED, "this boot", True, False, id="cancelled without an agent"),
+        pytest.param({}, "last boot", True, False, id="reboot"),
+        pytest.param(LEFT, "last boot", True, False, id="reboot with a tags_file"),
+        pytest.param(LEFT, "this boot", False, False, id="foreground"),
+    ],
+)
+def test_a_detached_agent_keeps_a_leave_of_this_boot(
+    tmp_path, monkeypatch, tags, recorded_in, is_detached, is_leaving
+):
+    settings = load(state_dir=str(tmp_path))
+    record = LeaveRecord(settings, "n1")
+    if recorded_in:
+        monkeypatch.setattr(leave_record, "boot_id", lambda: recorded_in)
+        record.write(LeaveStage.WITHDRAWN)
+    monkeypatch.setattr(leave_record, "boot_id", lambda: "this boot")
+
+    voter_tags = VoterTags(settings, "n1", may_vote=True, record=record)
+    if is_detached:
+        voter_tags.resume_leave(tags)
+    assert tags | voter_tags.changes(tags) == (LEFT if is_leaving else CANCELLED)
+    assert record.read() == (LeaveStage.WITHDRAWN if is_leaving else None)
