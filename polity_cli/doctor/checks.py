@@ -15,6 +15,7 @@ from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_opt
 from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.address import check_address, configured_address, join_command, running_address
+from polity_cli.doctor.agent_process import check_agent_process
 from polity_cli.doctor.agent_version import check_agent_version
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.electorate import check_electorate
@@ -75,6 +76,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
             findings += check_keys(serf)
     except SerfError as error:
         findings += _check_absent_serf(settings, error)
+    findings += check_agent_process(settings, is_disk_hung=is_hung)
     return [*findings, *check_units(), *check_jobs(), check_hook()]
 
 

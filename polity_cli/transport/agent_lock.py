@@ -29,6 +29,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.access import MESSAGES, AgentAddress, credentials_of, token_of
+from polity_cli.transport.presence import RunningAgent
 from polity_cli.transport.questions import decode, encode
 
 _WAIT_S = 15.0
@@ -164,6 +165,20 @@ def why_not_serving(serf: SerfClient, namespace: str, node: str) -> Unfit | None
         "`polity agent` is running, but does not accept connections",
         hint="see the agent's log, and check that the [direct] table does not disable them",
     )
+
+
+def lock_holder(serf: SerfClient, namespace: str, node: str) -> RunningAgent | None:
+    """Return the process that holds the node's lock, if there is one. Raises SerfError."""
+    name = lock_name(namespace, _own_member(serf, node))
+    owner = _ask_owner(name)
+    with socket.socket(socket.AF_UNIX) as probe:
+        # The owner may have exited instead of replying, and the queue of a frozen one may be full.
+        probe.setblocking(False)
+        is_free = probe.connect_ex(name) == errno.ECONNREFUSED
+    if owner is None:
+        return None if is_free else RunningAgent()
+    has_replied = owner.is_stopping is not None
+    return RunningAgent(owner.pid or None, owner.uid, has_replied, bool(owner.is_stopping) or is_free)
 
 
 def lock_name(namespace: str, member: Member) -> str:
