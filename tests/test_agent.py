@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import socket
 from contextlib import closing
 from pathlib import Path
@@ -105,3 +106,20 @@ def test_an_agent_exits_if_it_cannot_write_its_ledger(tmp_path):
         ledger._db._connection.execute("PRAGMA query_only = ON")
         with pytest.raises(LedgerError, match="readonly database"):
             check_ledger(ledger)
+
+
+@pytest.mark.slow
+def test_the_warnings_thin_out_in_each_outage_of_serf(cluster: ClusterFactory) -> None:
+    (node,) = cluster(1, voters="agent").nodes
+
+    def delays_s() -> list[float]:
+        return [float(s) for s in re.findall(r"trying again in (\S+) s", node.voter_log.read_text())]
+
+    node.kill_serf()
+    wait_for(lambda: len(delays_s()) >= 4, 60, "four warnings")
+    assert delays_s()[3] >= 2.5, "the delay doubles, and only the 8th attempt has such a long one"
+    node.voter_log.write_text("")
+    node.start()
+    wait_for(lambda: "voting as" in node.voter_log.read_text(), 60, "the agent to reconnect")
+    node.kill_serf()
+    wait_for(lambda: len(delays_s()) >= 2, 30, "warnings about the next outage")

@@ -18,6 +18,7 @@ from collections import ChainMap
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
+from itertools import count
 from typing import NamedTuple
 
 from polity_cli.agent.dialer import AgentDialer
@@ -50,7 +51,7 @@ from polity_cli.serf.tags import tags_of
 from polity_cli.serf.types import Event, QueryEvent, UserEvent
 from polity_cli.system import reload_socket, systemd
 from polity_cli.system.clock import monotonic, sleep, time
-from polity_cli.system.log import log_to_stderr, logger, set_level
+from polity_cli.system.log import log_to_stderr, logger, occurrence, set_level
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import SERVICE_STOP_SIGNALS, handle_stop_signals, on_stop_signal
 from polity_cli.system.stop import Stop
@@ -69,6 +70,7 @@ from polity_cli.voter.events import Voter
 from polity_cli.voter.heartbeats import HeartbeatVoter
 from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.voter.schema import DiskFull
 
 _TICK_S = 1.0
 """The agent notices a stop signal within this time."""
@@ -159,6 +161,8 @@ class Agent:
         )
 
         # Step 2. These never return to None, so other threads may check them and then use them.
+        self._serf_failures = 0
+        """The attempts to connect to Serf that have failed in a row."""
         self._own: _OwnVoter | None = None
         self._tasks: _NodeTasks | None = None
         self._exchange: Exchange | None = None
@@ -368,12 +372,13 @@ class Agent:
             self._exchange.poll_soon()
 
     def _start_voting(self, client: SerfClient) -> None:
-        """Open the ledger, if this is the first connection, and announce that the voter is ready."""
+        """Start the threads, if this is the first connection, and announce that the voter is ready."""
         node = self._check_name(client)
         if self._is_renamed:
             return
+        own = self._own
+        assert own is not None
         # A call to Serf can fail between any two of these steps. The next connection does the remaining ones.
-        own = self._own or self._open_voter(node)
         tasks = self._tasks or self._start_tag_keeper(client, node)
         self._tag = OwnTag(self._settings.namespace, node)
         self._set_is_voter(self._sets_voter_tag or own.voter.votes(partial(self._tag.is_set, client)))
@@ -415,7 +420,19 @@ class Agent:
         start_thread("tags", tag_keeper.run, self._stopping)
         return self._tasks
 
-    def _open_voter(self, node: str) -> _OwnVoter:
+    def _open_voter_when_disk_has_room(self, node: str) -> None:
+        """Call `_open_voter` until it succeeds. Raises SerfUnreachable if the agent is stopped meanwhile."""
+        for attempt in count(1):
+            try:
+                self._open_voter(node)
+                return
+            except DiskFull as error:
+                logger.warning("%s; %s", error, error.hint, extra=occurrence(attempt))
+                self._report_waiting(str(error))
+            if self._stopping.wait(_TICK_S):
+                raise SerfUnreachable("stopped while waiting for disk space")
+
+    def _open_voter(self, node: str) -> None:
         """Open and check the ledger, and start the heartbeat and inspector threads."""
         state_dir = self._settings.state_dir
         namespace = self._settings.namespace
@@ -439,7 +456,6 @@ class Agent:
             start_thread("beats", self._heartbeat_voter.run, path, node, self._stopping),
             self._features.start_inspector(node),
         ]
-        return self._own
 
     def _start_threads(self, node: str, tasks: _NodeTasks) -> None:
         """Start the threads that talk to other nodes, and so need this node's name."""
@@ -513,20 +529,30 @@ class Agent:
 
     def _connection_changed(self, change: Change) -> None:
         self._features.set_serf_reachable(change.connected)
-        if not change.connected:
-            logger.warning("%s; trying again in %.1f s", change.error, change.retry_s)
-            status = f"STATUS=the Serf agent is unreachable: {change.error}"
-            is_late = self._voting_connection is None and monotonic() >= self._started_s + _READY_TIMEOUT_S
-            systemd.notify_if_service(f"READY=1\n{status}" if is_late else status)
-        elif change.error is not None:
-            logger.warning("%s", change.error)
+        if change.connected:
+            self._serf_failures = 0
+            if change.error is not None:
+                logger.warning("%s", change.error)
+        elif not self._stopping.is_set():
+            self._serf_failures += 1
+            extra = occurrence(self._serf_failures)
+            logger.warning("%s; trying again in %.1f s", change.error, change.retry_s, extra=extra)
+            self._report_waiting(f"the Serf agent is unreachable: {change.error}")
+
+    def _report_waiting(self, reason: str) -> None:
+        """Tell systemd why the agent does not vote. A long wait must not hold up the boot."""
+        is_late = self._voting_connection is None and monotonic() >= self._started_s + _READY_TIMEOUT_S
+        systemd.notify_if_service(f"READY=1\nSTATUS={reason}" if is_late else f"STATUS={reason}")
 
     def _connect_as_voter(self) -> SerfClient:
         with ExitStack() as on_error:
             serf = on_error.enter_context(self._connect())
             if self._own is None:
                 check_address(serf, self._settings.rpc_addr)
-                self._lock.acquire(serf, self._settings, node_name(serf))
+                node = node_name(serf)
+                self._lock.acquire(serf, self._settings, node)
+                # Before any event stream is open, because nothing would read it during the wait.
+                self._open_voter_when_disk_has_room(node)
             on_error.pop_all()
         return serf
 

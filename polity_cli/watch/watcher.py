@@ -19,7 +19,7 @@ from polity_cli.config.watch import WatchSettings
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.serf.follow import Change
 from polity_cli.system.clock import Deadline
-from polity_cli.system.log import logger
+from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
@@ -202,11 +202,20 @@ class AgentWatcher(threading.Thread):
 def follow_events(settings: Settings, wake_up: WakeUp, *, stop: Stop) -> None:
     """Wake the poller for Serf's events until `stop` is set."""
 
+    failures = 0
+
     def connection_changed(change: Change) -> None:
+        nonlocal failures
+        failures = 0 if change.connected else failures + 1
         if change.connected:
             wake_up.wake_for_all()  # events may have been missed
         else:
-            logger.warning("cannot receive events: %s; trying again in %.1f s", change.error, change.retry_s)
+            logger.warning(
+                "cannot receive events: %s; trying again in %.1f s",
+                change.error,
+                change.retry_s,
+                extra=occurrence(failures),
+            )
 
     try:
         subscribe(

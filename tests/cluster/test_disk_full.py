@@ -14,7 +14,7 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 from polity_cli.watch.outbox import pending_changes
-from tests.cluster.commands import NO_QUORUM, OK, UNFIT, UNKNOWN, VACANT, ask
+from tests.cluster.commands import NO_QUORUM, OK, UNFIT, UNKNOWN, VACANT, ask, dump
 from tests.cluster.runs import TIGHT, clock, end, last_alive, pid_in, running
 from tests.cluster.watchers import lines, watching
 from tests.support.disks import fill, make_room, small_disk
@@ -169,3 +169,28 @@ def test_a_watcher_with_a_full_disk_loses_no_change(small: Small, tmp_path: Path
     with watching(n1, log, *words, "--exec", command):
         wait_for(lambda: lines(reported)[-1:] == ["3 n2"], 30, "the next change to be delivered")
     assert lines(reported) == ["1 n2", "2", "3 n2"]
+
+
+@pytest.mark.slow
+def test_an_agent_that_starts_on_a_full_disk_votes_once_there_is_room(small: Small) -> None:
+    n1, n2, n3 = small.nodes.nodes
+
+    def start_and_wait() -> None:
+        n1.voter_log.write_text("")
+        n1.start_voter()
+        wait_for(lambda: n1.voter_log.read_text().count("the disk is full") >= 2, 60, "a second attempt")
+
+    n1.kill_voter()
+    dump(n1)  # closing the ledger deletes its log, as an orderly stop does
+    small.fill()
+    start_and_wait()
+    os.kill(n1.voter_pid, signal.SIGTERM)
+    wait_for(lambda: n1.voter_pid is None, 30, "the waiting agent to stop")
+    assert n1.voter_log.read_text().endswith("stopped\n")
+
+    start_and_wait()
+    assert ask(n1, "elect", "meanwhile").code == OK
+    small.make_room()
+    wait_for(lambda: "voting as" in n1.voter_log.read_text(), 60, "it to vote")
+    n3.kill_voter()
+    assert ask(n2, "elect", "afterwards", "--wait", "--timeout", "60").code == OK
