@@ -188,17 +188,24 @@ class AgentLink:
         """
         self._number = self._number % (2**32 - 1) + 1
         message = frame(self._number, pack([nodes, data]))
-        if nodes is None:
-            # Use a separate connection. If this process closes the main connection while answers are still
-            # arriving, the agent stops reading from it and would miss the announcement.
-            if self._announcement_link is None or not self._announcement_link.is_open:
-                self._announcement_link = AgentLink(self._address, is_optional=True)
-            self._announcement_link.await_proof()  # nothing reads from that connection later
-            if self._announcement_link.is_open:
-                self._announcement_link._send(message)
-        else:
-            self._send(message)
+        link = self._link_for_announcements() if nodes is None else self
+        if link.is_open:
+            link._send(message)
         return self._number
+
+    def _link_for_announcements(self) -> "AgentLink":
+        """Return a second connection if it can send immediately, and otherwise this one.
+
+        An agent of 0.6.0 stops reading from a connection that is closed while answers are still arriving.
+        """
+        link = self._announcement_link
+        if link is None or not link.is_open:
+            link = self._announcement_link = AgentLink(self._address, is_optional=True)
+        link.await_proof()
+        link._finish_handshake()
+        # Nothing reads from that connection later, so a message that waited for the proof would be lost.
+        can_send = link.is_open and (link._handshake is None or link._handshake.is_trusted)
+        return link if can_send else self
 
     def _send(self, message: bytes) -> None:
         self._finish_handshake()

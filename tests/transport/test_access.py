@@ -90,6 +90,20 @@ def test_the_agent_handles_all_messages_of_a_process_that_has_exited(
         wait_for(lambda: handled == sent, 20, "the agent to handle all messages")
 
 
+def test_a_process_in_a_container_announces_without_waiting_for_a_busy_agent(
+    serf, address, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(access, "credentials_of", lambda _: access._OUTSIDE_CONTAINER)
+    handled = []
+    with agents(serf, tmp_path, "n1") as (exchange,):
+        monkeypatch.setattr(exchange, "_announce", handled.append)
+        connection = AgentLink(address)
+        answers(connection, 1, connection.ask(b"hello", []))
+        with stalled(exchange), closing(connection):
+            connection.ask(b"won", None)
+        wait_for(lambda: handled == [b"won"], 20, "the announcement")
+
+
 def test_a_known_agent_is_reached_while_serf_is_down(serf, address, tmp_path):
     def fail():
         raise SerfUnreachable("down")
