@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 from polity_cli.agent.dialer import AgentDialer
 from polity_cli.agent.features import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, AgentFeatures, FeatureContext
+from polity_cli.agent.launch import AgentLaunch
 from polity_cli.agent.setup_warnings import warn_about_unused_key, warn_about_zone
 from polity_cli.agent.startup_checks import check_address, check_ledger
 from polity_cli.client.client import Client
@@ -33,8 +34,9 @@ from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
-from polity_cli.errors import LedgerError, PolityError, SerfError, SerfUnreachable
+from polity_cli.errors import LedgerError, PolityError, SerfError, SerfTimeout, SerfUnreachable
 from polity_cli.membership.bootstrapper import Bootstrapper
+from polity_cli.membership.leave_record import LeaveRecord
 from polity_cli.membership.log_copier import LogCopier
 from polity_cli.membership.maintainer import MembershipMaintainer
 from polity_cli.membership.member_watch import MemberChanges, MemberWatch
@@ -118,6 +120,7 @@ class Agent:
         settings: Settings,
         load_settings: Callable[[], Settings],
         assemble: Callable[[FeatureContext], AgentFeatures],
+        launch: AgentLaunch,
         *,
         sets_voter_tag: bool = False,
         expect: int = 0,
@@ -126,6 +129,7 @@ class Agent:
         self._load_settings = load_settings
         self._sets_voter_tag = sets_voter_tag
         self._expect = expect
+        self._launch = launch
         self._started_s = monotonic()
         self._reloading = threading.RLock()
 
@@ -182,16 +186,26 @@ class Agent:
             signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGHUP])  # blocked by `serve` before a restart
             start_thread("shutdown", self._follow_shutdown)
             reload_socket.listen(self._reload)
+            self._launch.show_presence(self._settings, self._leaving.is_set)
             self._apply_log_level()
-            # A second agent should start nothing. If Serf is down, `_connect_as_voter` takes the lock later.
-            with suppress(SerfError), connect_to_serf(self._settings, _TICK_S) as serf:
-                self._lock.acquire(serf, self._settings, node_name(serf))
+            serf_error = self._try_to_lock()
             start_thread("reconcile", self._maintainer.reconcile_electorate)
             self._features.start()
+        if isinstance(serf_error, SerfTimeout | SerfUnreachable):
+            self._launch.on_started()
         self._vote()
         self._lock.release()
         self._features.stop()
         self._client.close()
+
+    def _try_to_lock(self) -> SerfError | None:
+        """Keep a second agent from starting anything. If Serf fails, `_connect_as_voter` locks later."""
+        try:
+            with connect_to_serf(self._settings, _TICK_S) as serf:
+                self._lock.acquire(serf, self._settings, node_name(serf))
+        except SerfError as error:
+            return error
+        return None
 
     def _handle_signal(self, number: int) -> None:
         if number == signal.SIGHUP:
@@ -391,6 +405,7 @@ class Agent:
         self._voting_connection = client
         self._note_new_members()  # a Serf agent that has restarted may be alone, and lacks the tag
         self._features.on_connected(node, own.ledger.path)
+        self._launch.on_started()
 
     def _report_ready(self, node: str, path: str, tag_keeper: TagKeeper) -> None:
         """Report that the agent is ready once it has its tags, without which messages go through Serf."""
@@ -410,8 +425,17 @@ class Agent:
 
     def _start_tag_keeper(self, serf: SerfClient, node: str) -> _NodeTasks:
         """Set the tags. Check the ledger first: a tagged node that cannot vote blocks bootstrapping."""
-        voter_tags = VoterTags(self._settings, node, may_vote=self._sets_voter_tag, expect=self._expect)
-        voter_tags.changes(tags_of(serf, node))  # fails the start if the voter tag cannot be set
+        voter_tags = VoterTags(
+            self._settings,
+            node,
+            may_vote=self._sets_voter_tag,
+            expect=self._expect,
+            record=LeaveRecord(self._settings, node),
+        )
+        tags = tags_of(serf, node)
+        if self._launch.keeps_leave:
+            voter_tags.resume_leave(tags)
+        voter_tags.changes(tags)  # fails the start if the voter tag cannot be set
         rescue_follower = RescueFollower(self._client, node, self._features.affiliation(node, voter_tags))
         tag_keeper = TagKeeper(partial(self._connect_as, node), voter_tags, self._settings.namespace, node)
         self._tasks = _NodeTasks(tag_keeper, rescue_follower, LogCopier(self._client, node, self._stopping))
@@ -540,7 +564,8 @@ class Agent:
             self._report_waiting(f"the Serf agent is unreachable: {change.error}")
 
     def _report_waiting(self, reason: str) -> None:
-        """Tell systemd why the agent does not vote. A long wait must not hold up the boot."""
+        """Tell systemd why the agent does not vote. A long wait must not hold up the boot or --detach."""
+        self._launch.on_started()
         is_late = self._voting_connection is None and monotonic() >= self._started_s + _READY_TIMEOUT_S
         systemd.notify_if_service(f"READY=1\nSTATUS={reason}" if is_late else f"STATUS={reason}")
 
@@ -582,6 +607,7 @@ class Agent:
 def serve(
     load_settings: Callable[[], Settings],
     assemble: Callable[[FeatureContext], AgentFeatures],
+    launch: AgentLaunch,
     *,
     sets_voter_tag: bool = False,
     expect: int = 0,
@@ -594,7 +620,7 @@ def serve(
     leave_no_lock_file()
     Client.dialer = AgentDialer()
     own_agent_unavailable.set()
-    agent = Agent(settings, load_settings, assemble, sets_voter_tag=sets_voter_tag, expect=expect)
+    agent = Agent(settings, load_settings, assemble, launch, sets_voter_tag=sets_voter_tag, expect=expect)
     agent.run()
     if not agent.is_terminated:
         # From here on, a stop signal kills the process, and SIGHUP stays pending for the restarted agent.

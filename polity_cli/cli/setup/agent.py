@@ -1,18 +1,22 @@
-"""Implements `polity agent`, which starts the daemon, or checks or reloads its configuration."""
+"""Implements `polity agent`, which starts the daemon, or checks or reloads its configuration.
+
+Cron runs `--detach` every minute, so the daemon's modules are imported only when an agent is missing.
+"""
 
 import os
+from collections.abc import Callable
 from functools import partial
 
 import click
 
-from polity_cli.agent.components import Components
-from polity_cli.agent.daemon import serve
+from polity_cli.agent.launch import AgentLaunch
 from polity_cli.cli.common.options import Command, Location, with_location
-from polity_cli.client.starting_agents import MIN_VOTERS
-from polity_cli.config.settings import load
+from polity_cli.cli.common.terminal import say
+from polity_cli.config.settings import FEWEST_VOTERS, Settings, load
 from polity_cli.errors import BadInput
 from polity_cli.system import reload_socket
 from polity_cli.system.signals import kill_children_on_fatal_signals
+from polity_cli.transport.presence import ask_presence
 from polity_cli.wire.electorate_codec import MAX_VOTERS
 
 
@@ -20,7 +24,7 @@ from polity_cli.wire.electorate_codec import MAX_VOTERS
     cls=Command,
     short_help="Run polity's daemon next to the Serf agent.",
     exits=(2, 7, 8),
-    example="polity agent --vote &",
+    example="polity agent --vote --expect 3 --detach",
 )
 @click.option("--vote", is_flag=True, help="Let this node vote, without changing Serf's configuration.")
 @click.option(
@@ -36,6 +40,12 @@ from polity_cli.wire.electorate_codec import MAX_VOTERS
     help="This node's availability zone or rack. The agents spread the votes so that the quorum survives the "
     "loss of a zone. Overrides POLITY_ZONE and the setting zone.",
 )
+@click.option(
+    "--detach",
+    is_flag=True,
+    help="Start the agent in the background, unless the node has a running agent or an enabled systemd unit "
+    "for one. Run it from cron every minute. `polity doctor` shows the process ID and the log file.",
+)
 @click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
 @click.option(
     "--reload",
@@ -44,15 +54,22 @@ from polity_cli.wire.electorate_codec import MAX_VOTERS
 )
 @with_location
 def agent(
-    vote: bool, expect: int | None, zone: str | None, check: bool, reload: bool, location: Location
+    vote: bool,
+    expect: int | None,
+    zone: str | None,
+    detach: bool,
+    check: bool,
+    reload: bool,
+    location: Location,
 ) -> int:
-    """Run polity's daemon in the foreground, until SIGTERM or SIGINT stops it with exit code 0.
+    """Run polity's daemon until SIGTERM or SIGINT stops it with exit code 0.
 
     To add leader election to a running Serf cluster, start `polity agent --vote` on at least three nodes. It
     needs neither root nor systemd. The option sets the Serf tag polity=voter, and restores it when Serf
     restarts or reloads. Without it, the node votes only if it already has that tag or is already a voter.
     Always start the agent as the same user, because it stores its votes in that user's state directory. If
-    the node already has an agent for this namespace, the command exits with status 8.
+    the node already has an agent for this namespace, the command exits with status 8, or with 0 if you use
+    --detach. Neither changes that agent.
 
     Up to five such nodes vote. The others are spares, which replace voters that fail or leave.
 
@@ -66,16 +83,39 @@ def agent(
     """
     if expect is not None:
         _check_expect(expect, vote)
+    if detach and reload:
+        raise BadInput(
+            "--detach and --reload cannot be combined", hint="send SIGHUP to reload a detached agent"
+        )
     load_settings = partial(load, zone=zone, **location._asdict())
+    serve = partial(_serve, load_settings, vote, expect or 0)
     if check:
         load_settings()
     elif reload:
         load_settings()
         reload_socket.request(_main_pid())
+    elif detach:
+        _detach(load_settings(), serve)
     else:
-        kill_children_on_fatal_signals()
-        serve(load_settings, Components, sets_voter_tag=vote, expect=expect or 0)
+        serve(AgentLaunch())
     return 0
+
+
+def _serve(load_settings: Callable[[], Settings], vote: bool, expect: int, launch: AgentLaunch) -> None:
+    from polity_cli.agent.components import Components  # noqa: PLC0415 - see the top of this file
+    from polity_cli.agent.daemon import serve  # noqa: PLC0415 - see the top of this file
+
+    kill_children_on_fatal_signals()
+    serve(load_settings, Components, launch, sets_voter_tag=vote, expect=expect)
+
+
+def _detach(settings: Settings, serve: Callable[[AgentLaunch], None]) -> None:
+    running = ask_presence(settings)
+    if running is not None and not running.is_stopping:
+        return
+    from polity_cli.agent.detach import ensure_agent  # noqa: PLC0415 - see the top of this file
+
+    ensure_agent(settings, serve, lambda warning: say(f"polity: {warning}"))
 
 
 def _check_expect(expect: int, vote: bool) -> None:
@@ -83,9 +123,9 @@ def _check_expect(expect: int, vote: bool) -> None:
         raise BadInput(
             "--expect needs --vote", hint="add --vote, or omit --expect on a node that never votes"
         )
-    if expect < MIN_VOTERS:
+    if expect < FEWEST_VOTERS:
         raise BadInput(
-            f"--expect must be at least {MIN_VOTERS}, because a smaller cluster survives no failure",
+            f"--expect must be at least {FEWEST_VOTERS}, because a smaller cluster survives no failure",
             hint="for a smaller cluster, omit --expect and see `polity found --help`",
         )
     if expect > MAX_VOTERS:
