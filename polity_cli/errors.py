@@ -317,6 +317,10 @@ class NotFounded(Unfit):
 class TwoPolities(Unfit):
     """The Serf cluster contains two separately bootstrapped polity clusters."""
 
+    def __init__(self, message: str, *, hint: str = "") -> None:
+        super().__init__(message, hint=hint)
+        self.clusters: dict[bytes, list[str]] = {}  # internal: the nodes that answered, by cluster ID
+
 
 class BadConfiguration(Unfit):
     """The configuration file or an environment variable is invalid."""

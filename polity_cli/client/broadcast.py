@@ -76,9 +76,11 @@ def multiple_clusters_error(
     replied. `stale_node` is the local node's name, if only its own ledger causes the error.
     """
 
+    def nodes_in(polity: bytes) -> list[str]:
+        return sorted(node for node, cluster_id in cluster_id_by_node.items() if cluster_id == polity)
+
     def describe(polity: bytes) -> str:
-        nodes = sorted(node for node, cluster_id in cluster_id_by_node.items() if cluster_id == polity)
-        return f"{', '.join(nodes) or 'no node that answered'} in {polity.hex()}"
+        return f"{', '.join(nodes_in(polity)) or 'no node that answered'} in {polity.hex()}"
 
     others = sorted(set(cluster_id_by_node.values()) - {mine, m.NO_POLITY})
     advice = (
@@ -91,11 +93,13 @@ def multiple_clusters_error(
             f"{stale_node} has the ledger of a cluster without a quorum, and the other cluster works. To "
             f"join that one, run `polity dissolve` on {stale_node}"
         )
-    return TwoPolities(
+    error = TwoPolities(
         f"{'two' if len(others) == 1 else len(others) + 1} separate polity clusters are connected through "
         f"Serf: {describe(mine)}, which received this request; {'; '.join(map(describe, others))}",
         hint=warning + advice,
     )
+    error.clusters = {polity: nodes_in(polity) for polity in (mine, *others)}
+    return error
 
 
 class SystemRandomness:

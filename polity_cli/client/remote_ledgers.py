@@ -3,7 +3,7 @@
 This uses ordinary protocol messages, which agents of every version answer on a direct connection.
 """
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
@@ -12,12 +12,14 @@ from polity_cli.client.agent_records import first_pages, whole_record
 from polity_cli.client.session import Session
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.succession import Survivor
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire import codec
 from polity_cli.wire.frames import MAX_BYTES
+from polity_cli.wire.log_pages import LOG_PAGE, LogPage
 
 T = TypeVar("T")
 
@@ -80,6 +82,31 @@ def read_ledger(session: Session, node: str, electorate: Electorate) -> LedgerEx
         after = page.registers[-1][0]
     leases = _query(session, node, m.ListLeases(*head))
     return LedgerExtract(registers, leases.leases) if isinstance(leases, m.LeaseList) else None
+
+
+def read_logs(
+    session: Session, nodes: set[str], polity: bytes, roles: Collection[str], deadline: Deadline
+) -> Iterator[tuple[str, Sequence[HistoryEntry]]]:
+    """Yield each node's log of each of these roles, as far as the nodes answer before the deadline."""
+    unread = sorted(roles)
+    after = ""
+    while unread and nodes and deadline.left_s():
+        after = max(after, unread[0][:-1])  # skips most other roles, of which there may be thousands
+        pages = _log_pages(session, nodes, polity, after)
+        # Roles beyond the shortest page are requested again.
+        after = min((max(page.logs) for page in pages.values() if page.more), default=unread[-1])
+        for page in pages.values():
+            yield from ((role, page.logs[role]) for role in unread if role <= after and role in page.logs)
+        nodes = set(pages)
+        unread = [role for role in unread if role > after]
+
+
+def _log_pages(session: Session, nodes: set[str], polity: bytes, after: str) -> dict[str, LogPage]:
+    request = {"polity": polity, "after": after}
+    answers = ask_repeatedly(
+        session, nodes, lambda rest: session.ask_agents(rest, LOG_PAGE, request, Deadline(ANSWER_S))
+    )
+    return {node: page for node, body in answers.items() if (page := LogPage.of(body, after))}
 
 
 def _survivors(session: Session, pages: dict[str, m.Page]) -> dict[str, Survivor]:

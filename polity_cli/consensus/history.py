@@ -16,12 +16,14 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from polity_cli.consensus.ballot import ID_BYTES
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import NO_CLAIM, Tenure
 
 MAX_AT = 2**37
 """The latest time that can be saved, in the year 6325. A wrong clock may show anything."""
 UNHEALTHY = "unhealthy: "
 """The prefix of the reason that `polity run` logs when its command fails its health checks."""
+ENDED_WITH = "the command ended with "
+"""The prefix of the reason that is logged when a command exits by itself. The exit code follows it."""
 HOLDER_GONE = "the holder was gone"
 """The prefix of the reason that is logged when automatic failover takes or recalls a role."""
 ELECTED_BY_AGENT = "succession"
@@ -62,6 +64,11 @@ class HistoryEntry(NamedTuple):
     def is_rescued(self) -> bool:
         """True if a rescue has carried this holder over."""
         return self.holder is not None and self.after == self.claim
+
+    @property
+    def begins_cluster(self) -> bool:
+        """True if a rescue has decided this holder or vacancy, and has skipped the terms before it."""
+        return self.is_rescued or (self.holder is None and not self.after and self.claim != NO_CLAIM)
 
     @property
     def is_transfer(self) -> bool:
@@ -165,6 +172,8 @@ def missing(entries: Sequence[HistoryEntry]) -> list[int]:
     """
     gaps: list[int] = []
     for later, earlier in pairwise(entries):
+        if later.begins_cluster:
+            continue
         skipped = {later.term - 1} if later.skips_a_term else set()
         gaps += [term for term in range(later.term - 1, earlier.term, -1) if term not in skipped]
     return gaps

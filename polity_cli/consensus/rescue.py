@@ -33,17 +33,25 @@ Ballots need no such care, because ballots of the old cluster mean nothing in th
 nevertheless, so that they stay comparable.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from polity_cli.consensus import horizon, uses
+from polity_cli.consensus import history, horizon, uses
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
+from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.machine import Codec, Randomness
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.consensus.tenure import ELECTORATE, Tenure, forgetting_claim, leased_claim
+from polity_cli.consensus.tenure import (
+    ELECTORATE,
+    Tenure,
+    exited_claim,
+    forgetting_claim,
+    leased_claim,
+    rescued_claim,
+)
 from polity_cli.consensus.term_floor import cluster_id_with, floor_of
 from polity_cli.consensus.work_locks import is_lock
 
@@ -111,6 +119,28 @@ def _highest_term(register: Register) -> int:
     return max(register.tenure.term, register.confirmed.term)
 
 
+def jobs_in(registers: Mapping[str, Register]) -> list[str]:
+    """Return the roles that have used a slot, sorted by name."""
+    with_slot = (role for role, register in registers.items() if newest(register)[0].slot)
+    return sorted(role for role in with_slot if not role.startswith(uses.PREFIX))
+
+
+def job_log(logs: Iterable[Sequence[HistoryEntry]], register: Register) -> list[HistoryEntry]:
+    """Merge the survivors' logs of a job, whose newest register is given.
+
+    A spare logs no reasons, and readers take a vacancy without one for an interruption. So the reason is
+    restored from the exit code. Without a code the vacancy is left out, and the result reads as unknown.
+    """
+    result = []
+    for entry in history.merged(logs, newest(register)[0]):
+        code = Tenure(entry.term, entry.holder, entry.claim).exit_code
+        if entry.reason or entry.holder is not None or entry.begins_cluster:
+            result.append(entry)
+        elif code is not None:
+            result.append(entry._replace(reason=f"{history.ENDED_WITH}{code}"))
+    return result
+
+
 def successor_id(registers: Mapping[str, Register], floor: int, jump: int, rng: Randomness) -> bytes:
     """Return a cluster ID whose floor is at least `jump` above the old `floor` and all known terms."""
     terms = [_highest_term(register) for role, register in registers.items() if role != ELECTORATE]
@@ -172,6 +202,10 @@ def _decided(role: str, register: Register, ballot: Ballot, claim: bytes, floor:
     term = max(_highest_term(register), floor) + jump
     # Terms are even for vacancies, and odd for holders.
     term += term % 2 if tenure.is_vacant else 1 - term % 2
+    if not tenure.is_vacant:
+        claim = rescued_claim(claim, tenure)
+    elif tenure.exit_code is not None:
+        claim = exited_claim(claim, tenure.exit_code)
     after = b"" if tenure.is_vacant else claim
     if tenure.is_forgotten:
         claim = forgetting_claim(claim)

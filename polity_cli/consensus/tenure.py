@@ -35,6 +35,8 @@ PINNED = b"\xa7pin"
 """The claim prefix of a work lock that pins the service to its node (`run/pins.py`)."""
 EXITED = b"\xa7ex"
 """The claim prefix of a vacancy after a command that exited by itself. The exit code follows it."""
+_OLD_TERM_BYTES = 4
+"""The claim of a holder that a rescue has carried over ends with this many bytes of its original term."""
 PAUSED = "(paused)"
 """The holder of a paused role."""
 
@@ -119,6 +121,15 @@ class Tenure(NamedTuple):
         """True for the vacancy in which every new role starts. After a rescue, its term can be above 0."""
         return not self.term or self.claim == NO_CLAIM
 
+    @property
+    def is_rescued(self) -> bool:
+        """True if a rescue has carried this holder over."""
+        return self.holder is not None and self.after == self.claim
+
+    def is_rescued_from(self, term: int) -> bool:
+        """Return whether this continues the tenure that had `term` before one or more rescues."""
+        return self.is_rescued and self.claim.endswith(_term_suffix(term))
+
     def filled_by(self, node: str, claim: bytes, slot: str = NO_SLOT) -> "Tenure":
         """Return the tenure in which `node` fills this vacancy, optionally for a slot."""
         after = self.claim + self.after
@@ -177,6 +188,16 @@ def marked_claim(claim: bytes, mark: bytes) -> bytes:
 def exited_claim(claim: bytes, code: int) -> bytes:
     """Turn a random claim into the claim of the vacancy after a command that exited with this code."""
     return EXITED + bytes([code]) + claim[len(EXITED) + 1 :]
+
+
+def rescued_claim(claim: bytes, old: Tenure) -> bytes:
+    """Turn a claim into that of the tenure in which a rescue carries over the holder of `old`."""
+    suffix = old.claim[-_OLD_TERM_BYTES:] if old.is_rescued else _term_suffix(old.term)
+    return claim[:-_OLD_TERM_BYTES] + suffix
+
+
+def _term_suffix(term: int) -> bytes:
+    return term.to_bytes(ID_BYTES, signed=True)[-_OLD_TERM_BYTES:]
 
 
 def check_name(name: str, what: str, max_bytes: int) -> str:

@@ -21,8 +21,9 @@ import json
 import os
 import pwd
 import socket
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
+from math import ceil
 from time import gmtime, strftime
 from typing import NamedTuple
 
@@ -32,11 +33,13 @@ from polity_cli.consensus import uses
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.drain_marks import is_reserved
 from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.names import composed, forms_of
+from polity_cli.consensus.places import is_place
 from polity_cli.consensus.shell import shell_word
-from polity_cli.consensus.tenure import ELECTORATE, check_role
+from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, Tenure, check_role
 from polity_cli.consensus.term_floor import floor_of
 from polity_cli.errors import BadInput, LedgerError, PolityError, Unfit
 from polity_cli.hints import option_or_variable
@@ -48,6 +51,9 @@ from polity_cli.wire import electorate_codec
 
 _TIMESTAMP_FORMAT = "%Y%m%dT%H%M%SZ"
 _FOLLOWED = ".before-following-"
+
+SurvivorLogs = dict[str, list[Sequence[HistoryEntry]]]
+"""For each role, its log on each survivor."""
 
 
 class LatestTenure(NamedTuple):
@@ -87,6 +93,11 @@ class Inheritance(NamedTuple):
     """The nodes whose ledgers were read."""
     left_out: tuple[str, ...]
     """The live nodes that could not be reserved, and so may not follow by themselves."""
+    logs: SurvivorLogs
+    pinned: tuple[str, ...]
+    """The other survivors that a pin keeps from following."""
+    busy: tuple[str, ...]
+    """The other survivors that follow once their work has stopped."""
 
 
 class Rescued(NamedTuple):
@@ -99,6 +110,10 @@ class Rescued(NamedTuple):
     after: LedgerContent
     kept: str
     record: str
+    tenures: Mapping[str, Tenure]
+    """The first tenure of each role in the new cluster."""
+    leased_s: int
+    """How long the new cluster waits for the leases of the old one."""
     inheritance: Inheritance | None = None
 
     @property
@@ -200,9 +215,15 @@ def carry_out(
         kept, record = f"{path}.before-{suffix}", f"{path.removesuffix('.ledger')}.{suffix}.json"
         try:
             copy_ledger(path, kept)
-            leased_s = inheritance.leased_s if inheritance else 0
+            for job in rules.jobs_in(registers):
+                inherited = inheritance.logs.get(job, []) if inheritance else []
+                logs = [ledger.history(job, MAX_TERM, -1), *inherited]
+                transaction.replace_history(job, rules.job_log(logs, registers[job]))
+            leased_s = max(inheritance.leased_s, _leased_s(ledger)) if inheritance else None
             transaction.reset_to(new.me, new.record, dict(new.registers), leased_s=leased_s)
-            rescued = Rescued(before, _read_content(ledger, node), kept, record, inheritance)
+            tenures = {role: register.tenure for role, register in new.registers if role != ELECTORATE}
+            after = _read_content(ledger, node)
+            rescued = Rescued(before, after, kept, record, tenures, ledger.leased_s(), inheritance)
             _write(record, _report(rescued, strftime("%Y-%m-%dT%H:%M:%SZ", now)))
         except PolityError:
             # The ledger stays in use and the copy gets out of date, so it must never be restored.
@@ -243,12 +264,25 @@ def follow(ledger: Ledger, voter: bytes, successor: Electorate, rng: Randomness)
             return None
         try:
             copy_ledger(ledger.path, kept)
-            transaction.reset_to(identity, record, {})
+            transaction.reset_to(identity, record, {}, leased_s=_leased_s(ledger))
         except PolityError:
             with suppress(OSError):  # or each retry would leave another file on a full disk
                 os.unlink(kept)
             raise
     return kept
+
+
+def _leased_s(ledger: Ledger) -> int:
+    """Return how long work may still run under this ledger's leases, once its cluster has no quorum.
+
+    Later heartbeats need no margin, because a holder continues only if a quorum has accepted them.
+    """
+    left_ms = 0
+    for lease in ledger.running_leases():
+        has_ended_here = 0 < lease.term == ledger.last_end(lease.role)
+        if not has_ended_here and not is_place(lease.role):
+            left_ms = max(left_ms, lease.left_ms)
+    return ceil(left_ms / 1000)
 
 
 def archive_before_following(path: str, polity: bytes) -> str | None:

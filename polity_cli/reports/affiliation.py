@@ -16,11 +16,10 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.questions import Body, Topic
 from polity_cli.voter.ledger import Ledger
 from polity_cli.wire.affiliation import AFFILIATION, Affiliation
-from polity_cli.wire.report import MOST_WORK, Phase
+from polity_cli.wire.report import MOST_WORK
 
 _REUSE_S = 0.5
 """How long the result of a probe is reused. All nodes ask at once when cron starts a job."""
-_ACTIVE_PHASES = Phase.STARTING, Phase.UP, Phase.STOPPING, Phase.BLOCKED
 
 
 class AffiliationReporter:
@@ -57,7 +56,7 @@ class AffiliationReporter:
             epoch=electorate.epoch if electorate else 0,
             is_replaceable=self._is_replaceable(),
             has_quorum=has_quorum,
-            has_work=any(work.phase in _ACTIVE_PHASES for work in services) or bool(held_roles),
+            has_work=any(work.may_be_active for work in services) or bool(held_roles),
             has_pin=has_stored_pin or any(work.is_pinned for work in services),
             held_roles=tuple(sorted(held_roles)),
         )

@@ -3,6 +3,7 @@
 import os
 from collections.abc import Container
 from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
@@ -12,7 +13,7 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import NoQuorum, NotFounded, OutcomeUnknown, PolityError
 from polity_cli.run.held_role import check_released
 from polity_cli.run.job import QUERY_TIMEOUT_S
-from polity_cli.run.reasons import LEFT_HELD
+from polity_cli.run.reasons import LEFT_HELD, ended_with
 from polity_cli.run.run_locks import RunLock, RunRecord, orphans
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger, occurrence
@@ -57,7 +58,8 @@ class AbandonedRoles:
         roles = set()
         for role, _, lock in orphans(*self._state_location):
             record = lock.record()
-            delay_s = 0.0 if record and (record.is_block or record.is_lent) else self._delay_s
+            is_urgent = record and (record.is_block or record.is_lent or record.exit_code is not None)
+            delay_s = 0.0 if is_urgent else self._delay_s
             attempts = earlier.get(record, _ReleaseAttempts(0, monotonic() + delay_s))
             if monotonic() >= attempts.next_s:
                 roles.add(role)
@@ -176,14 +178,19 @@ def _recall(session: Session, record: RunRecord, deadline: Deadline) -> bool:
     released = _is_ended_block(session, record, deadline)
     if released:  # the role may have moved on, to a holder that waits for this block
         session.note_end(record.role, record.term, record.free_in)
-    outcome = session.recall(
+    recall = partial(
+        session.recall,
         record.role,
         holder=session.node,
-        term=record.term or None,
         deadline=deadline,
         final=True,
-        released=released,
-        reason=LEFT_HELD,
+        exit_code=record.exit_code,
+        reason=LEFT_HELD if record.exit_code is None else ended_with(record.exit_code),
     )
+    outcome = recall(term=record.term or None, released=released)
+    current = outcome.tenure
+    if current is not None and current.holder == session.node and current.is_rescued_from(record.term):
+        # It does not count as released, because the lost voters may have known a later holder.
+        outcome = recall(term=current.term)
     check_released(session, record.role, outcome)
     return outcome.verdict is Verdict.RECALLED

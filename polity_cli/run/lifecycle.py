@@ -30,6 +30,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.drains import DrainWatch
 from polity_cli.client.explain import paused, shell_word
 from polity_cli.client.gate import Caller
+from polity_cli.client.rescue_wait import RescueUnderWay, check_has_joined, recognising_rescues
 from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
@@ -46,6 +47,7 @@ from polity_cli.errors import (
     NoQuorum,
     NotFit,
     NotFounded,
+    OutcomeUnknown,
     Paused,
     PolityError,
     SerfAuthError,
@@ -249,11 +251,14 @@ class Run:
         if self._settings is not None:
             self._settings.reload(has_worked=bool(self.node))
         settings = self._client.settings
-        with self._frontend.session(self._client, self.job.timeout_s) as session:
+        with (
+            self._frontend.session(self._client, self.job.timeout_s) as session,
+            recognising_rescues(session, was_waiting=self._waiter.why is not None),
+        ):
             self.node = session.node
             self.uses_hooks = not session.has_agent
             if self.held is not None:  # an earlier attempt has won the role, and then failed
-                return self._complete_handover(session, settings, self.held)
+                return self._resume(session, settings, self.held)
             if not self._choose_seat(session, settings):
                 return None
             self._work.check_may_request(session, self.job)
@@ -269,6 +274,20 @@ class Run:
                     # waiting for the slot to be marked as used.
                     return self._confirm(session, held)
             return self._complete_handover(session, settings, held)
+
+    def _resume(self, session: Session, settings: Settings, held: HeldRole) -> HeldRole | None:
+        """Continue with a role that an earlier attempt has won. Returns None if its cluster was replaced."""
+        deadline = Deadline(self.job.query_timeout_s)
+        if session.electorate(deadline=deadline).polity != held.electorate.polity:
+            self.held = None  # the run file keeps the term, so the role is released like an abandoned one
+            return None
+        if (record := held.lock.record()) and record.is_idle:
+            # Read first, or each attempt during an outage would count as running work until it times out.
+            with self._admitted_as_holder(session, held):
+                session.tenure_of(held.job.role, deadline=Deadline(self.job.query_timeout_s))
+            held.lock.write(held.job.role, held.tenure.term)
+            self._reporter.report_phase(Phase.STARTING)
+        return self._complete_handover(session, settings, held)
 
     def _complete_handover(self, session: Session, settings: Settings, held: HeldRole) -> HeldRole | None:
         """Perform the steps that follow the election, without blocking other commands on this node."""
@@ -305,7 +324,7 @@ class Run:
 
     def _is_permanent_error(self, error: PolityError) -> bool:
         """Return whether this error is permanent, so that waiting cannot help."""
-        if isinstance(error, FoundingRefused):  # the missing voters may still come
+        if isinstance(error, FoundingRefused | RescueUnderWay):  # the missing nodes may still come
             return False
         # A cron job must exit, because cron sends its mail only then. Standbys, and runs that have reached
         # Serf before, survive a token change, because each attempt reloads the settings.
@@ -319,6 +338,11 @@ class Run:
 
     def _prepare_next_attempt(self, error: PolityError) -> None:
         """Prepare for the next attempt after this error."""
+        if isinstance(error, NoQuorum | OutcomeUnknown | RescueUnderWay):
+            # A rescue waits for running work, and this process may be waiting for the rescue.
+            self._reporter.on_idle()
+            if self.held is not None:
+                self.held.lock.note_idle()
         self._unlock()
         tenure = self._candidacy.winning_tenure
         self._candidacy.winning_tenure = None
@@ -580,6 +604,7 @@ class Run:
         """Have a quorum confirm the role, and use the slot. Returns None if the role was lost."""
         if self.job.slot and is_too_old(self.job.slot):
             raise too_old(self.job.role, self.job.slot)
+        check_has_joined(session)
         held.lock.note_free(self.job.role, held.tenure.term, held.electorate.polity)
         asked_s = boottime_s()
         deadline = Deadline(self.job.query_timeout_s)
@@ -640,6 +665,7 @@ class Run:
             if released:
                 with suppress(*_RESOURCE_ERRORS):
                     held.note_end()
+                    held.lock.note_idle(exit_code if self.job.slot else None)
             self._frontend.report(
                 f"could not release {held.job.role} (term {held.tenure.term}): {error}",
                 hint="polity keeps retrying on this node; to release the role manually, run `polity resign "

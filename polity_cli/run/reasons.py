@@ -10,7 +10,7 @@ import signal
 from enum import Enum, Flag, auto
 from typing import NamedTuple
 
-from polity_cli.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE, UNHEALTHY, HistoryEntry
+from polity_cli.consensus.history import ELECTED_BY_AGENT, ENDED_WITH, HOLDER_GONE, UNHEALTHY, HistoryEntry
 from polity_cli.run.holder import UNCONFIRMED
 
 TIMED_OUT_CODE = 124
@@ -51,7 +51,7 @@ WORK_KILLED = "the work did not stop in time, and was killed"
 
 
 def ended_with(code: int) -> str:
-    return f"the command ended with {code}"
+    return f"{ENDED_WITH}{code}"
 
 
 def timed_out(limit_s: float) -> str:
@@ -217,7 +217,7 @@ _PATTERNS = {
 }
 
 RESERVED_PREFIXES = (
-    "the command ended with ",
+    ENDED_WITH,
     "stopped by SIG",
     "the lease of ",
     BY_OPERATOR,

@@ -149,6 +149,11 @@ class Reporter:
                 self._work = self._work._replace(succeeded_at=int(time()))
                 self._send()
 
+    def on_idle(self) -> None:
+        """Report that nothing runs, and that nothing can start before a quorum answers."""
+        if self._work.phase in (Phase.STARTING, Phase.STOPPING):
+            self.report_phase(Phase.STANDBY)
+
     def on_lost_quorum(self, term: int) -> None:
         """Report that this term's work was stopped by a loss of quorum, which no voter could log.
 

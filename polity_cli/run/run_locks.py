@@ -70,6 +70,10 @@ class RunRecord(NamedTuple):
     """
     is_tried: bool = False
     """Whether a hook has started a process to release the role."""
+    is_idle: bool = False
+    """Whether the work of this term is over, or cannot start before a quorum answers."""
+    exit_code: int | None = None
+    """The result of a job, if the voters could not be told."""
 
 
 class RunLock:
@@ -115,6 +119,13 @@ class RunLock:
             with suppress(BadConfiguration):  # after a kill, the next holder then waits for the lease
                 self._save(RunRecord(role, term, True, self.is_lent, polity), is_durable=False)
 
+    def note_idle(self, exit_code: int | None = None) -> None:
+        """Record that no work runs in the recorded term, until the next `write`."""
+        if record := self.record():
+            with suppress(BadConfiguration):  # the work then counts as running, or as interrupted
+                idle = record._replace(is_idle=True, exit_code=exit_code)
+                self._save(idle, is_durable=exit_code is not None)
+
     def clear(self) -> None:
         """Record that the role is no longer held."""
         self._write(b"")
@@ -136,6 +147,8 @@ class RunLock:
                 is_lent="lent" in fields,
                 free_in=bytes.fromhex(fields.get("block", "")),
                 is_tried="tried" in fields,
+                is_idle="idle" in fields,
+                exit_code=int(fields["exit"]) % 256 if "exit" in fields else None,
             )
         return None
 
@@ -164,6 +177,10 @@ class RunLock:
             fields["block"] = record.free_in.hex()
         if record.is_tried:
             fields["tried"] = 1
+        if record.is_idle:
+            fields["idle"] = 1
+        if record.exit_code is not None:
+            fields["exit"] = record.exit_code
         content = json.dumps(fields, ensure_ascii=False)  # escapes might not fit
         self._write(content.encode(), is_durable=is_durable)
 

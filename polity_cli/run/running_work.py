@@ -39,6 +39,7 @@ class RunningWork:
                 suppress(FileNotFoundError),
                 closing(RunLock(path, os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK))) as file,
             ):
-                if (record := file.record()) is not None and record.term:  # 0 is an election in progress
+                record = file.record()
+                if record and record.term and not record.is_idle:  # term 0 is an election in progress
                     recorded.add((record.role, record.term))
         return recorded

@@ -236,10 +236,11 @@ def longest_s(db: LedgerDb, memory: LeaseMemory) -> int:
     return _seconds(max((lease.left_ms for lease in leases if not places.is_place(lease.role)), default=0))
 
 
-def anonymize(db: LedgerDb, least_s: int = 0) -> None:
+def anonymize(db: LedgerDb, left_s: int | None = None) -> None:
     """Within a transaction, replace all leases by one that says only how long any command may still run."""
-    # Heartbeats are accepted until the commit, so only the bound covers them.
-    left_s = max(least_s, longest_s(db, LeaseMemory()), _seconds(noted(db)[1]))
+    if left_s is None:
+        # Heartbeats are accepted until the commit, so only the bound covers them.
+        left_s = max(longest_s(db, LeaseMemory()), _seconds(noted(db)[1]))
     db.execute("DELETE FROM lease")
     values = ELECTORATE, left_s, _now_ms(), boot_id()
     db.execute("INSERT INTO lease SELECT ?, node, 0, ?, ?, ? FROM self", values)

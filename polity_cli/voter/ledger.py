@@ -453,12 +453,17 @@ class Transaction:
         self.register = register
 
     def reset_to(
-        self, identity: VoterIdentity, record: bytes, registers: Mapping[str, Register], *, leased_s: int = 0
+        self,
+        identity: VoterIdentity,
+        record: bytes,
+        registers: Mapping[str, Register],
+        *,
+        leased_s: int | None = None,
     ) -> None:
         """Reset the ledger to the voter `identity`, the voter list `record` (if any) and these registers.
 
         The stored serials of other voters are kept, because they do not depend on this voter's identity.
-        The next holder of any role waits for this ledger's leases, and at least for `leased_s`.
+        The next holder of any role waits for `leased_s`, by default for this ledger's leases.
         """
         leases.anonymize(self._db, leased_s)  # first, since only the registers show which roles were released
         self._db.execute("DELETE FROM register")
@@ -477,6 +482,11 @@ class Transaction:
         self.register = registers.get(self._role, Register())  # or `enter` would save the old horizon
         self.enter(identity)
         register_table.save(self._db, {}, registers)
+
+    def replace_history(self, role: str, log: Sequence[HistoryEntry]) -> None:
+        """Replace the whole history of a role."""
+        self._db.execute("DELETE FROM seen WHERE role = ?", (role,))
+        register_table.add_history(self._db, role, log)
 
     def save_page(self, digest: bytes, page: int, pages: int, data: bytes) -> bool:
         """Save a page of a voter list, and return whether the list is complete."""

@@ -184,6 +184,8 @@ class WorkReport(NamedTuple):
     """Under a pin: the first unit that is not up, among the mounts and the units before them."""
     is_unit_stopping: bool = False
     """Whether the holder waits for a `systemctl stop`. The phase is STARTING until that has finished."""
+    has_stopped: bool = False
+    """Whether the stop is verified. The phase stays STOPPING until a quorum has released the work lock."""
     running_service: str = ""
     """Under a pin: the first service after the mounts that is running, starting or stopping."""
     lacks_address: bool = False
@@ -229,6 +231,13 @@ class WorkReport(NamedTuple):
     def is_running(self) -> bool:
         """Whether a process for this service is connected to the agent."""
         return self.phase not in ("", Phase.ENDED)
+
+    @property
+    def may_be_active(self) -> bool:
+        """Whether any part of the service may be running on the node."""
+        if self.phase == Phase.STOPPING:
+            return not self.has_stopped
+        return self.phase in (Phase.STARTING, Phase.UP, Phase.BLOCKED)
 
     @property
     def is_starting(self) -> bool:

@@ -363,6 +363,14 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("may_fail", "count", "how many voters may fail while all others answer"),
         Key("answer", "count", "how many voters answered just now"),
     ),
+    "step": (
+        Key("kind", "leases|pinned_node|busy_node|left_out|blocked|interrupted|lost_holder", "the cause"),
+        Key("text", "text", "what to do, and on which node"),
+        Key("node", "text?"),
+        Key("role", "text?"),
+        Key("command", "text?", "the command in that text"),
+        Key("wait_s", "count?", "the seconds to wait"),
+    ),
     "remembered": (
         _ROLE_NAME,
         _HOLDER,
@@ -622,6 +630,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("record", "text?", "the path of the record of the rescue; null with `--show`"),
         Key("sources", "[text]", "the nodes whose ledgers were read"),
         Key("left_out", "[text]", "the live nodes that could not take part in a rescue of `--vote` nodes"),
+        Key("pending", "[step]", "what still needs an operator or a wait"),
     ),
     "service add": (
         Key(

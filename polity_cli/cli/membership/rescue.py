@@ -22,8 +22,9 @@ from polity_cli.errors import BadInput, SerfError, Unfit
 from polity_cli.membership import rescue as rescuing
 from polity_cli.membership.recovery.coordinator import TIMEOUT_S, RescueCoordinator
 from polity_cli.membership.recovery.notes import NoteStore
+from polity_cli.membership.recovery.pending import PendingStep, pending_steps
 from polity_cli.membership.recovery.survey import Surveyor
-from polity_cli.membership.rescue import Inheritance, LatestTenure, LedgerContent, Rescued
+from polity_cli.membership.rescue import LatestTenure, LedgerContent, Rescued
 from polity_cli.system.clock import Deadline
 from polity_cli.system.disks import is_on_network
 from polity_cli.voter.ledger import ledger_path
@@ -119,8 +120,9 @@ def rescue(
                 "survivors with --show, and follow the steps in `polity voters rescue --help`",
             )
         session = _session_of(invocation, name)
+        surveyor = Surveyor(NoteStore(settings, name), session)
         coordinator = RescueCoordinator(
-            Surveyor(NoteStore(settings, name), session),
+            surveyor,
             also=also,
             jump=jump,
             rng=SystemRandomness(),
@@ -133,7 +135,10 @@ def rescue(
                 f"polity: warning: no other survivor was asked or reserved, because the Serf agent of {name} "
                 f"could not be used at {settings.rpc_addr}. Do not run a rescue on any other node"
             )
-        return invocation.report(_rescue_answer(done))
+        alive: set[str] = set()
+        with suppress(SerfError):  # the rescue is complete, and must be reported
+            alive = surveyor.alive()
+        return invocation.report(_rescue_answer(done, pending_steps(done, alive)))
 
 
 def _choose_ledger(settings: Settings, node: str | None) -> tuple[str, str]:
@@ -180,6 +185,7 @@ def _data(content: LedgerContent) -> dict[str, object]:
         "record": None,
         "sources": [content.node],
         "left_out": [],
+        "pending": [],
     }
 
 
@@ -200,7 +206,7 @@ def _show(content: LedgerContent) -> Answer:
     return Answer(_data(content), "\n".join([head, *rows]), note=note)
 
 
-def _rescue_answer(done: Rescued) -> Answer:
+def _rescue_answer(done: Rescued, pending: list[PendingStep]) -> Answer:
     before = done.before
     after = done.after
     data = _data(after) | {
@@ -211,6 +217,7 @@ def _rescue_answer(done: Rescued) -> Answer:
         "record": done.record,
         "sources": done.sources,
         "left_out": list(done.inheritance.left_out) if done.inheritance else [],
+        "pending": [step._asdict() for step in pending],
     }
     lines = [
         (
@@ -221,32 +228,26 @@ def _rescue_answer(done: Rescued) -> Answer:
         f"old ledger: {done.kept}",
         f"record:     {done.record}",
     ]
-    if done.inheritance is not None:
-        return Answer(data, "\n".join(lines), note=_consequences(done.inheritance))
-    note = (
-        "Now run `polity dissolve --yes` on every other node that has a ledger of the old cluster "
-        f"{before.me.polity.hex()}, and then `polity voters sync` on this node. Check `polity roles`, "
-        "because decisions made without this node are lost. `polity voters rescue --help` lists the "
-        "remaining steps. " + LOST_LOCKS
-    )
-    return Answer(data, "\n".join(lines), note=note)
+    notes = [f"{_consequences(done)} {LOST_LOCKS}"]
+    if pending:
+        notes += ["Still to do:", *(f"- {printable(step.text)}" for step in pending)]
+    return Answer(data, "\n".join(lines), note="\n".join(notes))
 
 
-def _consequences(inheritance: Inheritance) -> str:
-    parts = [
-        f"Decisions that are not in the ledgers of {', '.join(inheritance.sources)} are lost: a role may "
-        "have another holder, a job may repeat its last slot, and a pause, drain or pin may be gone. Check "
-        f"`polity roles`. All other roles continue above term {floor_of(inheritance.polity)}.",
-        "The other nodes join by themselves; check that with `polity voters`.",
-    ]
-    if inheritance.leased_s:
-        parts.append(f"Jobs and services wait at least {inheritance.leased_s} s for old leases to expire.")
-    if inheritance.left_out:
-        parts.append(
-            f"{', '.join(inheritance.left_out)} did not take part. If such a node uses polity-hook or an "
-            "older `polity agent`, run `polity dissolve --yes` there."
+def _consequences(done: Rescued) -> str:
+    if done.inheritance is None:
+        return (
+            "Now run `polity dissolve --yes` on every other node that has a ledger of the old cluster "
+            f"{done.before.me.polity.hex()}, and then `polity voters sync` on this node. Check `polity "
+            "roles`, because decisions made without this node are lost. `polity voters rescue --help` lists "
+            "the remaining steps."
         )
-    return " ".join([*parts, LOST_LOCKS])
+    return (
+        f"Decisions that are not in the ledgers of {', '.join(done.sources)} are lost: a role may have "
+        "another holder, a job may repeat its last slot, and a pause, drain or pin may be gone. Check "
+        f"`polity roles`. All other roles continue above term {floor_of(done.inheritance.polity)}. The other "
+        "nodes join by themselves; check that with `polity voters`."
+    )
 
 
 def _table(rows: list[tuple[LatestTenure, str]]) -> list[str]:

@@ -25,6 +25,8 @@ from polity_cli.voter.ledger import ledger_path
 
 TIMEOUT_S = 4 * RESERVATION_S
 """Long enough for a killed rescue's reservations and a default lease to expire."""
+_LOGS_S = RESERVATION_S / 3
+"""The logs must not cost a rescue its reservations. Each job's latest exit code is in its register too."""
 _RETRY_S = 1.0
 _AGAIN = "and run this command again"
 
@@ -133,6 +135,7 @@ class RescueCoordinator:
         registers = ledger_rules.merged(each.registers for each in extracts.values())
         leases = [lease for each in extracts.values() for lease in each.leases if not is_place(lease.role)]
         _check_work_is_known(census, registers, leases)
+        logs = self._surveyor.logs(census, ledger_rules.jobs_in(registers), Deadline(_LOGS_S))
 
         floor = rules.highest_floor(census)
         polity = ledger_rules.successor_id(registers, floor, self._jump, self._rng)
@@ -140,6 +143,7 @@ class RescueCoordinator:
         succession = rules.new_succession(census, self._node, polity, is_stand_in=is_stand_in)
         self._announce(census, participants, attempt, succession)
 
+        others = sorted((node, each) for node, each in census.survivors.items() if node != self._node)
         inheritance = Inheritance(
             polity=polity,
             old=old,
@@ -148,6 +152,9 @@ class RescueCoordinator:
             leased_s=ceil(max((lease.left_ms for lease in leases), default=0) / 1000),
             sources=tuple(sorted(extracts)),
             left_out=tuple(sorted(census.silent | (census.survivors.keys() - set(participants)))),
+            logs=logs,
+            pinned=tuple(node for node, each in others if each.has_pin),
+            busy=tuple(node for node, each in others if each.has_work and not each.has_pin),
         )
         return carry_out(
             self._path,
@@ -216,8 +223,8 @@ def _check_work_is_known(
         if unknown or (survivor.has_work and not (pinned if survivor.has_pin else leased)):
             raise _NotYet(
                 f"a job or service is still running on {node}, and no survivor knows when it will stop",
-                hint=f"stop it, {_AGAIN}. To stop a pinned service, run `systemctl restart "
-                f"polity-service@NAME` on {node}",
+                hint=f"stop it, {_AGAIN}. If a service is pinned or has already stopped, run "
+                f"`systemctl restart polity-service@NAME` on {node}",
             )
 
 

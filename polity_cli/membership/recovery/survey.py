@@ -14,13 +14,14 @@ from polity_cli.client.remote_ledgers import (
     identify_directly,
     identify_through_serf,
     read_ledger,
+    read_logs,
 )
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import is_quorum_heard
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.succession import Census, RescueNotes, Survivor
+from polity_cli.consensus.succession import Census, RescueNotes, Survivor, replaced_clusters
 from polity_cli.membership.recovery.notes import NoteStore
-from polity_cli.membership.rescue import all_registers
+from polity_cli.membership.rescue import SurvivorLogs, all_registers
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import questions
@@ -126,6 +127,18 @@ class Surveyor:
             with self.store.open_ledger() as ledger:
                 return LedgerExtract(all_registers(ledger), ledger.running_leases())
         return read_ledger(self._session, node, electorate)
+
+    def logs(self, census: Census, roles: Collection[str], deadline: Deadline) -> SurvivorLogs:
+        """Read the other survivors' logs of these roles, as far as the deadline allows."""
+        logs: SurvivorLogs = {role: [] for role in roles}
+        if self._session is None:
+            return logs
+        others = {node: each for node, each in census.survivors.items() if each.notes and node != self.node}
+        for polity in replaced_clusters(census):
+            nodes = {node for node, each in others.items() if each.polity == polity}
+            for role, log in read_logs(self._session, nodes, polity, roles, deadline):
+                logs[role].append(log)
+        return logs
 
     def _affiliations(self, nodes: set[str]) -> dict[str, Affiliation]:
         if self._session is None:

@@ -25,6 +25,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.explain import shell_word
 from polity_cli.client.follow import Follower
 from polity_cli.client.gate import Caller, admitted
+from polity_cli.client.rescue_wait import RescueUnderWay, recognising_rescues
 from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry, entry_of, missing
 from polity_cli.consensus.operation import Verdict
@@ -81,7 +82,7 @@ _HOOKS_PENALTY_S = 15.0
 
 It is three times a slow election.
 """
-_TRANSIENT_ERRORS = NoQuorum, OutcomeUnknown, SerfError, NotFounded
+_TRANSIENT_ERRORS = NoQuorum, OutcomeUnknown, SerfError, NotFounded, RescueUnderWay
 
 
 def has_failed(run: SlotRun) -> bool:
@@ -389,6 +390,7 @@ class Attempts:
         job = self._job
         with (
             self._frontend.session(self._client, job.timeout_s) as session,
+            recognising_rescues(session, was_waiting=self._follower is not None),
             admitted(session, Caller.OTHER, job.timeout_s),
         ):
             if self._follower is None:

@@ -230,10 +230,16 @@ def slot_runs(entries: Sequence[HistoryEntry], current: Tenure | None = None) ->
 
     The `current` tenure supplies the latest slot if the log does not reach back that far.
     """
-    runs = []
+    runs: list[SlotRun] = []
     for index, entry in enumerate(entries):
         successor = entries[index - 1] if index else None
-        if entry.slot and (run := _run_of(entry, successor)):
+        run = _run_of(entry, successor) if entry.slot else None
+        if run is None:
+            continue
+        if successor and successor.is_rescued and runs and runs[-1].recorded == run.recorded:
+            # A rescue has given the same run a second term.
+            runs[-1] = runs[-1]._replace(begun_at=run.begun_at, user=run.user)
+        else:
             runs.append(run)
     if current is not None and is_after(current.slot, runs[0].recorded if runs else NO_SLOT):
         runs.insert(0, _unlogged_run(current))

@@ -194,6 +194,7 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
     jobs = snapshot.jobs if is_running and snapshot else {}
     fields: dict[str, object] = {
         "is_unit_stopping": "stop" in jobs.values(),
+        "has_stopped": _has_stopped(decision.state.mode, facts),
         "needs_quorum": _needs_quorum(decision.state.mode, facts),
         "is_pinned": not decision.timers.has_deadline,
         "lock_term": decision.state.lock_term if is_running else 0,
@@ -219,6 +220,11 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
     if facts.role.lease is not None:
         fields["term"] = facts.role.lease.tenure.term
     return fields
+
+
+def _has_stopped(mode: Mode, facts: Facts) -> bool:
+    """Return whether all that remains of a term is to tell the voters."""
+    return mode is Mode.RELEASING and not (facts.stray or facts.lock.is_kept_for_pin)
 
 
 def _needs_quorum(mode: Mode, facts: Facts) -> bool:

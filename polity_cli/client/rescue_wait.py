@@ -1,0 +1,88 @@
+"""Tells a rescue, which a waiting process must outlast, from two clusters that stay apart.
+
+Until all survivors have joined the rescued cluster, operations fail with TwoPolities. Nothing starts after
+that error, so mutual exclusion does not depend on whether the process then waits or exits.
+"""
+
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
+
+from polity_cli.client.affiliations import AFFILIATION_S, read_affiliations
+from polity_cli.client.agent_records import first_pages
+from polity_cli.client.broadcast import multiple_clusters_error
+from polity_cli.client.session import Session
+from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.term_floor import floor_of
+from polity_cli.errors import TwoPolities
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+from polity_cli.wire.fields import Garbled
+from polity_cli.wire.rescue_notes import RESCUE, decode_notes
+
+
+class RescueUnderWay(TwoPolities):
+    """A rescue has replaced a cluster, and some of its nodes have yet to join the new one."""
+
+
+@contextmanager
+def recognising_rescues(session: Session, *, was_waiting: bool) -> Iterator[None]:
+    """Turn TwoPolities into RescueUnderWay if a rescue is its cause. Raises SerfError."""
+    try:
+        yield
+    except TwoPolities as error:
+        if not _is_due_to_rescue(session, error, was_waiting=was_waiting):
+            raise
+        newest = max(error.clusters, key=floor_of)
+        behind = {node for polity, nodes in error.clusters.items() if polity != newest for node in nodes}
+        names = ", ".join(sorted(behind)) or session.node
+        raise RescueUnderWay(
+            f"the cluster was rescued, and nothing can start until these nodes have joined it: {names}",
+            hint="`polity agent --vote` joins once its node's work has stopped, and logs any other obstacle. "
+            "With permanent voters, follow the steps in `polity voters rescue --help`",
+        ) from error
+
+
+def check_has_joined(session: Session) -> None:
+    """Raise PolityError if the session uses a rescued cluster that this node may not have joined.
+
+    A process that cannot read the node's ledger gets its voter list from whichever voter answers first.
+    """
+    electorate = session.records.current
+    if session.ledger is not None or not session.has_agent or electorate is None:
+        return
+    if not floor_of(electorate.polity):
+        return
+    pages = dict(first_pages(session.connections.send_to_agents, [session.node], Deadline(ANSWER_S)))
+    own = pages.get(session.node)
+    if own is not None and own.polity not in (electorate.polity, NO_POLITY):
+        voters = {entry.node: electorate.polity for entry in electorate.voters}
+        raise multiple_clusters_error(electorate.polity, voters | {session.node: own.polity})
+
+
+def _is_due_to_rescue(session: Session, error: TwoPolities, *, was_waiting: bool) -> bool:
+    newest = max(error.clusters, key=floor_of, default=NO_POLITY)
+    if not floor_of(newest):
+        return False
+    nodes = {session.node}.union(*error.clusters.values())
+    states = read_affiliations(session.ask_agents, nodes, Deadline(AFFILIATION_S))
+    if any(state.has_quorum and state.polity != newest for state in states.values()):
+        return False
+
+    predecessors, is_certain = _predecessors_of(session, newest, nodes)
+    if error.clusters.keys() <= {newest, *predecessors}:
+        return True
+    # A rescue of permanent voters is announced nowhere, and a busy agent may not answer. Without proof, new
+    # commands still fail, so that cron reports the conflict.
+    has_permanent_voter = any(member.votes and not member.auto for member in session.members())
+    return was_waiting and (has_permanent_voter or not is_certain)
+
+
+def _predecessors_of(session: Session, polity: bytes, nodes: Collection[str]) -> tuple[set[bytes], bool]:
+    """Return the clusters that `polity` has replaced, and whether no silent node could know better."""
+    silent = set(nodes)
+    for node, answer in dict(session.ask_agents(nodes, RESCUE, {}, Deadline(ANSWER_S))).items():
+        with suppress(Garbled):
+            if succession := decode_notes(answer.get("notes")).succession_of(polity):
+                return set(succession.predecessors), True
+            silent.discard(node)
+    return set(), not silent
