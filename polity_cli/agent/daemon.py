@@ -28,6 +28,7 @@ from polity_cli.agent.setup_warnings import warn_about_unused_key, warn_about_zo
 from polity_cli.agent.startup_checks import check_address, check_ledger
 from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf, open_client
+from polity_cli.client.first_list import awaits_trim
 from polity_cli.client.local import entered_record, node_name
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
@@ -531,6 +532,7 @@ class Agent:
             publish=tasks.tag_keeper.publish,
             listen_on=(direct.host, direct.port),
             listed_voters=self._listed_voters,
+            connects_early=lambda: not awaits_trim(self._electorate, self._settings.reconcile),
             on_link_lost=self._member_watch.expect_change,
             find_bound=lambda port: bound_host(self._settings.rpc_addr, port),
             on_announcement=self._handle_announcement,

@@ -9,6 +9,8 @@ from contextlib import suppress
 
 from polity_cli.client import queries
 from polity_cli.client.cluster_choice import choose_cluster, may_be_from_stale_node
+from polity_cli.client.first_list import awaits_trim
+from polity_cli.client.large_groups import sample_voter_list, skipped_newcomers
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import AskEnd, Page, RunEnd
@@ -34,6 +36,8 @@ def roll_call(
     """
     alive = {node.name: node.votes for node in session.members() if node.status == MemberStatus.ALIVE}
     expected = {name for name, votes in alive.items() if votes or name in listed_voters}
+    if (electorate := session.records.current) is not None:
+        expected -= skipped_newcomers(session.node, session.last_members, electorate)
     awaited = alive.keys() & {known_as(node, alive.keys()) for node in awaited}
     non_voters = {
         node: page for node in sorted(awaited - expected) if (page := identify(session, node, deadline))
@@ -99,9 +103,16 @@ def cluster_conflict(
 
 def fetch_electorate(session: Session, deadline: Deadline) -> None:
     """Bring the record in this node's ledger up to date. Raises NoQuorum if no other node answers."""
-    if session.records.stored() is None:
+    stored = session.records.stored()
+    if stored is None:
         session.records.adopt(session.electorate(deadline=deadline))
-    elif not newest_electorate(session, deadline, ())[1].keys() - {session.node}:
+        return
+    if awaits_trim(stored, session.connections.settings.reconcile):  # a roll call would go to every node
+        sampled = sample_voter_list(session.voters, session.connections.send_to_agents, deadline)
+        if isinstance(sampled, Electorate) and sampled.polity == stored.polity:
+            session.records.adopt(sampled)
+            return
+    if not newest_electorate(session, deadline, ())[1].keys() - {session.node}:
         raise NoQuorum(queries.NOBODY_ANSWERED)
 
 

@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from polity_cli.client.broadcast import Broadcaster
+from polity_cli.client.first_list import AUTOMATIC_SUFFIX
+from polity_cli.client.first_list import is_automatic as is_automatic
 from polity_cli.client.session import Session
 from polity_cli.consensus import bootstrap
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
@@ -21,17 +23,6 @@ from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire import codec
 
-_AUTOMATIC = bytes.fromhex("a07001")
-"""The suffix of the cluster ID if an election has bootstrapped a cluster with replaceable voters.
-
-Any agent can then trim the first voter list, even if the process that created it has been killed.
-"""
-
-
-def is_automatic(polity: bytes) -> bool:
-    """Return whether the cluster with this ID was bootstrapped with `automatic`."""
-    return polity.endswith(_AUTOMATIC)
-
 
 def known_record(session: Session) -> Electorate | None:
     """Return the locally known voter list, or None if there is none."""
@@ -44,7 +35,7 @@ def found_with(
     """Call `run_founding`, and switch the session to the new cluster."""
     polity = session.voters.rng.id()
     if automatic:
-        polity = polity[: -len(_AUTOMATIC)] + _AUTOMATIC
+        polity = polity[: -len(AUTOMATIC_SUFFIX)] + AUTOMATIC_SUFFIX
     outcome = run_founding(session.voters, nodes, polity, rule, deadline=deadline)
     if outcome.verdict is BootstrapVerdict.FOUNDED:
         session.records.current = session.founded = outcome.record

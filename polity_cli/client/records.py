@@ -5,10 +5,13 @@ A node reads the list from its ledger if its voter has one. Otherwise it queries
 
 from collections.abc import Collection
 from contextlib import suppress
+from typing import NamedTuple
 
 from polity_cli.client import queries
+from polity_cli.client.agent_records import SendToAgents
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.cluster_choice import choose_cluster, may_be_from_stale_node
+from polity_cli.client.large_groups import NoList, awaits_cluster, sample_voter_list, skipped_newcomers
 from polity_cli.client.local import entered_record
 from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.consensus import epochs
@@ -24,29 +27,69 @@ from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import electorate_codec
 
 
-class ElectorateRecords:
-    """Keeps the newest voter list that a session knows in `current`.
+class _NoRecord(NamedTuple):
+    """The session has no voter list. Each use looks for one again."""
 
-    With a `pinned` list, the session stays with that cluster even if the local voter has joined another.
+
+class _FetchedRecord(NamedTuple):
+    """A list from other nodes. The local voter gets it only after an operation has met no other cluster."""
+
+    electorate: Electorate
+
+
+class _SettledRecord(NamedTuple):
+    """A list that the local voter has, has been offered, or is not to be offered."""
+
+    electorate: Electorate
+
+
+class ElectorateRecords:
+    """Keeps the newest voter list that a session on `node` knows.
+
+        _NoRecord       -> _SettledRecord   `stored` finds a list in the ledger
+        _NoRecord       -> _FetchedRecord   `find` gets one from other nodes
+        _FetchedRecord  -> _SettledRecord   `follow` or `adopt` offers it to the local voter
+        any state       -> _SettledRecord   `reread` or `adopt` switches to a list that is at least as new
+
+    Only `adopt` writes to the ledger. With a `pinned` list it never does, and the session stays with that
+    cluster even if the local voter has joined another.
     """
 
-    def __init__(self, voters: Broadcaster, ledger: Ledger | None, pinned: Electorate | None = None) -> None:
+    def __init__(
+        self,
+        voters: Broadcaster,
+        ledger: Ledger | None,
+        pinned: Electorate | None = None,
+        *,
+        node: str,
+        send_to_agents: SendToAgents,
+    ) -> None:
         self._voters = voters
         self._ledger = ledger
+        self._node = node
+        self._send_to_agents = send_to_agents
         self._is_pinned = pinned is not None
-        self._is_fetched = False
-        """The record came from other voters, and this node's voter has not been offered it yet."""
-        self._not_bootstrapped: set[str] = set()
-        """The nodes that have answered the latest `find` without a record."""
-        self.current: Electorate | None = None
+        self._state: _NoRecord | _FetchedRecord | _SettledRecord = _NoRecord()
         if pinned is not None:
             self.reread(pinned)
 
+    @property
+    def current(self) -> Electorate | None:
+        """The list in use. One that is assigned here is not offered to the local voter."""
+        return None if isinstance(self._state, _NoRecord) else self._state.electorate
+
+    @current.setter
+    def current(self, electorate: Electorate | None) -> None:
+        self._state = _NoRecord() if electorate is None else _SettledRecord(electorate)
+
     def stored(self) -> Electorate | None:
         """Return the current record without asking other nodes, or None if this node knows none."""
-        if self.current is None and self._ledger is not None:
-            self.current = entered_record(self._ledger)
+        if isinstance(self._state, _NoRecord):
+            self.current = self._read_ledger()
         return self.current
+
+    def _read_ledger(self) -> Electorate | None:
+        return None if self._ledger is None else entered_record(self._ledger)
 
     def choose_nodes(self, members: Collection[Node]) -> set[str]:
         """Return the recipients of the current operation's messages, or none if the agent may choose.
@@ -58,7 +101,8 @@ class ElectorateRecords:
             return set()
         tagged = {node.name for node in members if node.is_live_voter}
         listed = {entry.node for entry in self.current.voters}
-        return (tagged - spares_in(members, self.current)) | listed | self._voters.recipients
+        skipped = spares_in(members, self.current) | skipped_newcomers(self._node, members, self.current)
+        return (tagged - skipped) | listed | self._voters.recipients
 
     def known_voters(self) -> set[str]:
         """Return the nodes that are on the voter list, or on one that the current operation has used."""
@@ -73,27 +117,41 @@ class ElectorateRecords:
 
     def find(self, deadline: Deadline) -> Electorate | None:
         """Return the current voter list, fetching it if necessary. Returns None before the bootstrap."""
-        if self.stored() is None:
-            self._not_bootstrapped = set()
-            fetched = queries.learn_electorate(
-                self._voters, deadline=deadline, unfounded=self._not_bootstrapped
-            )
-            if fetched is not None:
-                would_join = self._ledger is not None and self._ledger.me().polity == NO_POLITY
-                if would_join or may_be_from_stale_node(self._voters, fetched):
-                    fetched = choose_cluster(self._voters, fetched)
-                self.current = fetched
-                self._is_fetched = True
-        return self.current
+        found = self.stored() or self._fetch(deadline)
+        return found if isinstance(found, Electorate) else None
 
     def require(self, deadline: Deadline) -> Electorate:
         """Like `find`, but raise NotFounded before the bootstrap, or NoQuorum if that is uncertain."""
-        electorate = self.find(deadline)
-        if electorate is None:
-            raise self._missing_record_error()
-        return electorate
+        found = self.stored() or self._fetch(deadline)
+        if isinstance(found, Electorate):
+            return found
+        raise found
 
-    def _missing_record_error(self) -> NotFounded | NoQuorum:
+    def _fetch(self, deadline: Deadline) -> Electorate | NotFounded | NoQuorum:
+        """Switch to the voter list of the other nodes. If those that answer have none, return the error."""
+        members = self._voters.network.members()
+        sampled: Electorate | NoList = NoList.ASK_ALL
+        # Otherwise this is another user's command, which the agent passes only to the voters on its list.
+        if self._ledger is not None or any(map(awaits_cluster, members)):
+            sampled = sample_voter_list(self._voters, self._send_to_agents, deadline)
+        if sampled is NoList.NOT_BOOTSTRAPPED:
+            return _not_bootstrapped_yet(members)
+        found = sampled if isinstance(sampled, Electorate) else self._ask_all(deadline)
+        if isinstance(found, Electorate):
+            self._state = _FetchedRecord(found)
+        return found
+
+    def _ask_all(self, deadline: Deadline) -> Electorate | NotFounded | NoQuorum:
+        without_record: set[str] = set()
+        fetched = queries.learn_electorate(self._voters, deadline=deadline, unfounded=without_record)
+        if fetched is None:
+            return self._missing_record_error(without_record)
+        would_join = self._ledger is not None and self._ledger.me().polity == NO_POLITY
+        if would_join or may_be_from_stale_node(self._voters, fetched):
+            return choose_cluster(self._voters, fetched)
+        return fetched
+
+    def _missing_record_error(self, without_record: set[str]) -> NotFounded | NoQuorum:
         """Return the error for a missing voter list.
 
         A voter that lost its ledger replies like one that was never bootstrapped, so one reply is not enough.
@@ -104,8 +162,8 @@ class ElectorateRecords:
             for node in members
             if node.votes and node.status in (MemberStatus.ALIVE, MemberStatus.FAILED)
         }
-        answered = sorted(self._not_bootstrapped)
-        silent = sorted(tagged - self._not_bootstrapped)
+        answered = sorted(without_record)
+        silent = sorted(tagged - without_record)
         if silent:
             return (NoQuorum if len(silent) >= len(answered) else NotFounded)(
                 f"no cluster state was found on {', '.join(answered)}, and {', '.join(silent)} did not "
@@ -115,7 +173,7 @@ class ElectorateRecords:
                 "found` only for a new cluster",
             )
         if any(node.expects for node in members):
-            return NotFounded("the cluster is not bootstrapped yet", hint=missing_voters_hint(members))
+            return _not_bootstrapped_yet(members)
         if len(answered) == 1:
             return NotFounded(
                 f"no cluster state was found on {answered[0]}, and Serf shows no other voter",
@@ -130,12 +188,13 @@ class ElectorateRecords:
 
     def reread(self, known: Electorate) -> Electorate:
         """Switch to the ledger's voter list, unless `known` is newer or belongs to another cluster."""
-        self.current = None
-        own = self.stored()
-        if own is None or own.polity != known.polity or own.epoch < known.epoch:
-            own = known
-        self.current = own
-        return own
+        own = self._read_ledger()
+        if own is not None and own.polity == known.polity and own.epoch >= known.epoch:
+            self._state = _SettledRecord(own)
+            return own
+        if known != self.current:
+            self._state = _SettledRecord(known)
+        return known
 
     def adopt(self, electorate: Electorate) -> None:
         """Switch to a newer voter list that is known to be chosen, and offer it to the local voter.
@@ -146,7 +205,7 @@ class ElectorateRecords:
         """
         if self.current is not None and electorate.epoch < self.current.epoch:
             return
-        self.current = electorate
+        self._state = _SettledRecord(electorate)
         if self._is_pinned:
             return  # the local voter may have left that cluster on purpose
         offers = epochs.offers(self._voters.rng.id(), electorate, electorate_codec, chosen=True)
@@ -161,6 +220,9 @@ class ElectorateRecords:
         Call this only if no other cluster has replied to the operation.
         """
         newest = self._voters.electorate or asked
-        if newest != asked or self._is_fetched:
-            self._is_fetched = False
+        if newest != asked or isinstance(self._state, _FetchedRecord):
             self.adopt(newest)
+
+
+def _not_bootstrapped_yet(members: Collection[Node]) -> NotFounded:
+    return NotFounded("the cluster is not bootstrapped yet", hint=missing_voters_hint(members))

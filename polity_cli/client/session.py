@@ -115,7 +115,13 @@ class Session:
         self.founded: Electorate | None = None
         self.ledger = ledger
         self.voters = voters
-        self.records = ElectorateRecords(voters, ledger, holding.electorate if holding else None)
+        self.records = ElectorateRecords(
+            voters,
+            ledger,
+            holding.electorate if holding else None,
+            node=self.node,
+            send_to_agents=connections.send_to_agents,
+        )
         self.names = RoleNames(voters, self.records, ledger, self.node)
         self._changes_work_locks = False
         self._ignores_leave = False

@@ -1,9 +1,9 @@
 """Bootstraps a cluster without `polity found`, but never beside a node that belongs to one."""
 
-from collections.abc import Collection
-from functools import partial
+from collections.abc import Callable, Collection
 
 from polity_cli.client.existing_cluster import ExistingCluster, find_existing_cluster, join_cluster
+from polity_cli.client.founding import known_record
 from polity_cli.client.session import Session
 from polity_cli.client.starting_agents import MIN_VOTERS
 from polity_cli.consensus.electorate import Electorate
@@ -21,10 +21,22 @@ class SecondClusterRefused(FoundingRefused):
 
 
 def found_or_join(
-    session: Session, *, deadline: Deadline, default_rule: QuorumRule | None = None
+    session: Session,
+    *,
+    deadline: Deadline,
+    default_rule: QuorumRule | None = None,
+    give_way: Callable[[], None] = lambda: None,
 ) -> tuple[Electorate, bool]:
-    """Like `found`, but first look for a cluster that a non-voter knows."""
-    existing = partial(_join_existing, session, deadline)
+    """Like `found`, but first look for a cluster that a non-voter knows.
+
+    `give_way` is called once the voters' tags have arrived, and so show whether another node should
+    bootstrap. It may wait for that node, or raise an error.
+    """
+
+    def existing() -> Electorate | None:
+        give_way()
+        return known_record(session) or _join_existing(session, deadline)
+
     return found(session, default_rule=default_rule, deadline=deadline, automatic=True, existing=existing)
 
 

@@ -1,18 +1,35 @@
-"""Runs in `polity agent` while its node belongs to no cluster, and implements the option --expect."""
+"""Runs in `polity agent` while its node belongs to no cluster, and implements the option --expect.
 
-from collections.abc import Sequence
+A bootstrap connects to every tagged node, and concurrent attempts interrupt each other. So the first few
+agents by name take turns, and the others only answer. Safety does not depend on the turns.
+
+    _Gathering  -> _InLine      the expected agents are up
+    _InLine     -> _InLine      the agents have changed, or another one has begun an attempt
+    _InLine     -> _Gathering   too few agents are left
+    _InLine     -> _Barred      the attempt has found nodes of an older cluster
+    _Barred     -> _Gathering   those nodes have left
+    any state   -> _InCluster   the ledger has a voter list
+    _InCluster  -> _Gathering   it has none, for example after `polity dissolve`
+"""
+
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from math import inf
+from typing import NamedTuple
 
 from polity_cli.client.client import Client
 from polity_cli.client.electorate import ask_for_electorate, fetch_electorate
 from polity_cli.client.existing_cluster import find_existing_cluster
 from polity_cli.client.founding import known_record
+from polity_cli.client.group_start import bootstrap_ballot
+from polity_cli.client.large_groups import all_await_cluster, is_large_group
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.client.starting_agents import MIN_VOTERS
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import namespace_option
+from polity_cli.consensus.ballot import Ballot
 from polity_cli.errors import LedgerError, NoQuorum, NotFounded, PolityError, SerfUnreachable
 from polity_cli.membership.auto_bootstrap import (
     SecondClusterRefused,
@@ -23,19 +40,64 @@ from polity_cli.membership.auto_bootstrap import (
 from polity_cli.membership.founding import expected_voters
 from polity_cli.membership.unused_ledgers import find_unused_ledgers
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.system.clock import Deadline, backoff_s
+from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger, occurrence
-from polity_cli.system.stop import Stop
+from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.transport.direct import MEMBERS_CACHE_S
-from polity_cli.transport.port import GOSSIP_TICK_S, Node
+from polity_cli.transport.port import ANSWER_S, GOSSIP_TICK_S, Node
 
 REMINDER_S = 60.0
 """An agent that has no cluster after this time logs what is missing."""
-_TURN_S = 3.0
-"""The agents try one after the other, because concurrent attempts interrupt each other."""
-_MAX_TURNS = 10
+_TURN_S = 3 * ANSWER_S
+"""The time from an agent's turn to its first message. It waits for late tags and for silent non-voters."""
+_COORDINATORS = 5
+"""How many agents get a turn. More would not help, because a bootstrap needs answers from these too."""
+_ATTEMPT_S = DEFAULT_TIMEOUT_S
+_RECHECK_S = 3.0
+"""The delay after a failure of Serf or the ledger, and after an attempt that has not failed."""
 _RETRY_S = 2.0, 300.0
 """The first and longest retry delays. An attempt that a dead node blocks sends Serf queries."""
+
+
+class _InCluster(NamedTuple):
+    """The node belongs to a cluster. An agent assumes this until its first check."""
+
+
+class _Gathering(NamedTuple):
+    """Too few agents are up, or this one may not bootstrap."""
+
+
+class _InLine(NamedTuple):
+    """This agent bootstraps at `turn`, unless `agents` change or an attempt after `ballot` reaches it."""
+
+    agents: list[str]
+    ballot: Ballot
+    turn: Deadline
+
+
+class _Barred(NamedTuple):
+    """These nodes have prevented a bootstrap. Endless retries would find them silent one day."""
+
+    nodes: tuple[str, ...]
+
+
+class _TurnLost(Exception):
+    """Another agent goes first after all."""
+
+
+class _OneTimeReminder:
+    """Logs a message once, after REMINDER_S."""
+
+    def __init__(self) -> None:
+        self._due = Deadline(REMINDER_S)
+        self._is_logged = False
+
+    def call_if_due(self, log: Callable[[], None]) -> float:
+        """Return the seconds until this should be called again."""
+        if not self._is_logged and not self._due.left_s():
+            self._is_logged = True
+            log()
+        return inf if self._is_logged else self._due.left_s()
 
 
 class Bootstrapper:
@@ -45,32 +107,29 @@ class Bootstrapper:
         self._client = client
         self._stop = stop
         self._may_bootstrap = may_bootstrap
-        self._changed = Stop(stop)
-        self._reminder: Deadline | None = None
-        """None while the node belongs to a cluster."""
-        self._turn: Deadline | None = None
-        self._in_old_cluster: tuple[str, ...] = ()
-        """The nodes that have prevented a bootstrap. Endless retries would find them silent one day."""
+        self._wakeup = Wakeup()
+        self._state: _InCluster | _Gathering | _InLine | _Barred = _InCluster()
+        self._reminder = _OneTimeReminder()
 
     def on_new_members(self) -> None:
         """Report a change of Serf's members. May be called from any thread."""
-        if self._reminder is not None:
-            self._changed.set()
+        if not isinstance(self._state, _InCluster):
+            self._wakeup.wake()
 
     def on_new_voter_list(self) -> None:
         """Report that the ledger has another voter list, or none. May be called from any thread."""
-        self._changed.set()
+        self._wakeup.wake()
 
     def run(self) -> None:
         failures = 0
         while not self._stop.is_set():
-            self._changed = Stop(self._stop)
             try:
                 with self._client.session(self._stop) as session:
                     wait_s = self.check(session)
-                failures = 0
+                if not isinstance(self._state, _InLine):  # waiting for another agent is no success
+                    failures = 0
             except (SerfUnreachable, LedgerError):  # the voter logs these
-                wait_s = _TURN_S
+                wait_s = _RECHECK_S
             except PolityError as error:
                 failures += 1
                 wait_s = backoff_s(failures, *_RETRY_S)
@@ -78,36 +137,64 @@ class Bootstrapper:
                     logger.warning(
                         "cannot bootstrap the cluster: %s; %s", error, error.hint, extra=occurrence(failures)
                     )
-            if self._changed.wait(wait_s):
-                self._stop.wait(MEMBERS_CACHE_S)  # or the next session might still see the old members
+            self._sleep(wait_s)
+
+    def _sleep(self, seconds: float) -> None:
+        """Sleep for this time, or until shortly after a change."""
+        end_s = monotonic() + seconds
+        with self._stop.waking(self._wakeup.wake):
+            if not self._stop.is_set():
+                self._wakeup.sleep(seconds)
+        if monotonic() < end_s:
+            self._stop.wait(MEMBERS_CACHE_S)  # or the next session might still see the old members
 
     def check(self, session: Session) -> float:
         """Do what is due, and return the seconds until the next check. Raises PolityError."""
         if known_record(session) is not None:
-            if self._reminder is not None:
+            if not isinstance(self._state, _InCluster):
                 self._warn_about_unused_ledgers(session)
-            self._reminder = self._turn = None
-            self._in_old_cluster = ()
+            self._state = _InCluster()
             return inf
-        self._reminder = self._reminder or Deadline(REMINDER_S)
+        if isinstance(self._state, _InCluster):
+            self._state = _Gathering()
+            self._reminder = _OneTimeReminder()
+
         members = session.members()
-        if any(node.name in self._in_old_cluster and node.status != MemberStatus.LEFT for node in members):
+        present = {node.name for node in members if node.status != MemberStatus.LEFT}
+        if isinstance(self._state, _Barred) and present.intersection(self._state.nodes):
             return inf
-        if self._may_bootstrap and are_expected_agents_up(members):
-            self._turn = self._turn or Deadline(GOSSIP_TICK_S + _TURN_S * _turn_number(session.node, members))
-            if left_s := self._turn.left_s():
-                return left_s
-            try:
-                _bootstrap(session)
-            except SecondClusterRefused as refusal:
-                self._in_old_cluster = refusal.nodes
-                raise
-            return _TURN_S
-        self._turn = None
-        if not self._reminder.left_s():
-            self._reminder = Deadline(inf)
-            _log_next_step(session, members)
-        return self._reminder.left_s()
+        if not self._may_bootstrap or not are_expected_agents_up(members):
+            self._state = _Gathering()
+            return self._reminder.call_if_due(partial(_log_next_step, session, members))
+
+        self._state = line = self._place_in_line(session)
+        if left_s := line.turn.left_s():
+            return min(left_s, self._reminder.call_if_due(partial(_log_coordinator, line)))
+        return self._take_turn(session, line)
+
+    def _place_in_line(self, session: Session) -> _InLine:
+        agents = _agents_in_order(session.members())
+        ballot = bootstrap_ballot(session)
+        delay_s = _turn_delay_s(session.node, agents)
+        if isinstance(self._state, _InLine):
+            if ballot != self._state.ballot:
+                delay_s += _ATTEMPT_S
+            elif agents == self._state.agents:
+                return self._state
+        return _InLine(agents, ballot, Deadline(delay_s))
+
+    def _take_turn(self, session: Session, line: _InLine) -> float:
+        try:
+            _bootstrap(session, line)
+        except _TurnLost:
+            return GOSSIP_TICK_S
+        except SecondClusterRefused as refusal:
+            self._state = _Barred(refusal.nodes)
+            raise
+        except PolityError:
+            self._state = line._replace(ballot=bootstrap_ballot(session))  # not another agent's attempt
+            raise
+        return _RECHECK_S
 
     def _warn_about_unused_ledgers(self, session: Session) -> None:
         """Warn only once there is a cluster. Serf then lists any nodes that share the directory."""
@@ -116,26 +203,53 @@ class Bootstrapper:
             logger.warning("%s. To prevent that, %s", unused.text, unused.hint)
 
 
-def _turn_number(node: str, members: Sequence[Node]) -> int:
-    earlier = sum(other.is_live_voter and other.expects > 0 and other.name < node for other in members)
-    return min(earlier, _MAX_TURNS)
+def _agents_in_order(members: Sequence[Node]) -> list[str]:
+    """Return the nodes with --expect. Permanent voters come last: `polity init` sets the same tag."""
+    order = sorted((not node.auto, node.name) for node in members if node.is_live_voter and node.expects)
+    return [name for _, name in order]
 
 
-def _bootstrap(session: Session) -> None:
+def _turn_delay_s(node: str, agents: list[str]) -> float:
+    if node not in agents[:_COORDINATORS]:
+        return inf
+    return GOSSIP_TICK_S + _TURN_S * agents.index(node)
+
+
+def _check_turn(session: Session, line: _InLine) -> None:
+    """Raise _TurnLost if an earlier agent's tag or another attempt has arrived since the turn began."""
+    agents = _agents_in_order(session.members())
+    has_moved_back = _turn_delay_s(session.node, agents) > _turn_delay_s(session.node, line.agents)
+    if has_moved_back or bootstrap_ballot(session) != line.ballot:
+        raise _TurnLost
+
+
+def _bootstrap(session: Session, line: _InLine) -> None:
     with suppress(NotFounded):
         fetch_electorate(session, Deadline(DEFAULT_TIMEOUT_S))
         return
-    electorate, is_new = found_or_join(session, deadline=Deadline(DEFAULT_TIMEOUT_S))
+    give_way = partial(_check_turn, session, line)
+    electorate, is_new = found_or_join(session, deadline=Deadline(_ATTEMPT_S), give_way=give_way)
     if is_new:
         logger.info("bootstrapped the cluster with %d voters", len(electorate.voters))
     else:
         logger.info("joined the existing cluster %s", electorate.polity.hex())
 
 
+def _log_coordinator(line: _InLine) -> None:
+    logger.warning(
+        "the cluster is not bootstrapped yet, although enough agents are up. If that lasts, see the log of "
+        "`polity agent` on %s",
+        " or ".join(line.agents[:2]),
+    )
+
+
 def _log_next_step(session: Session, members: Sequence[Node]) -> None:
     voters = {node.name for node in members if node.is_live_voter}
+    if session.node not in voters:
+        return
+    is_new_group = is_large_group(members) and all_await_cluster(members)
     try:
-        if session.node not in voters or ask_for_electorate(session, Deadline(DEFAULT_TIMEOUT_S)):
+        if not is_new_group and ask_for_electorate(session, Deadline(DEFAULT_TIMEOUT_S)):
             return
     except NoQuorum as error:
         logger.warning("this node belongs to no cluster yet: %s; %s", error, error.hint)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from polity_cli.client.drains import check_undrained, check_unreserved, seems_drained
+from polity_cli.client.group_start import wait_for_group_start
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome
 from polity_cli.consensus.quorum import QuorumRule
@@ -49,10 +50,12 @@ def elect_or_found(
         leased=leased,
         reason=reason,
     )
+    wait_for_agents = partial(wait_for_group_start, session, deadline)
+    wait_for_agents()
     try:
         return elect()
     except NotFounded:
         # Imported here, so that ordinary elections do not load code that is needed once per cluster.
         from polity_cli.membership.auto_bootstrap import found_or_join  # noqa: PLC0415
-    found_or_join(session, default_rule=default_rule, deadline=deadline)
+    found_or_join(session, default_rule=default_rule, deadline=deadline, give_way=wait_for_agents)
     return elect()

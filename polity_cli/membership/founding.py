@@ -66,6 +66,8 @@ def found(
             break
     if (known := existing()) is not None:
         return known, False
+    # More tags may have arrived during that call.
+    members = _await_voters(session, expect, rule, deadline.within(_AGENT_START_S))
     candidates = future_voters(members)
     planned = expected_voters(members)
     if rule is None and planned:

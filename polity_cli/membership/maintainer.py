@@ -5,8 +5,9 @@ with `polity agent --vote`, so that a spare may take its place. All others are *
 """
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
+from enum import Enum, auto
 from math import inf
 
 from polity_cli.client.client import Client
@@ -24,7 +25,7 @@ from polity_cli.membership.reconcile import is_due, reconcile, try_lock
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
 from polity_cli.system.clock import Deadline, backoff_s, time, uniform
 from polity_cli.system.log import logger, occurrence
-from polity_cli.system.stop import Stop
+from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.transport.direct import MEMBERS_CACHE_S
 from polity_cli.transport.port import Node
 from polity_cli.transport.spares import NO_CLUSTER, has_live_quorum
@@ -34,6 +35,91 @@ _REPEAT_S = MEMBERS_CACHE_S
 """The first delay before a check is repeated. An earlier check would see the same members."""
 _REWRITE_ADDRESSES_S = 120.0
 """How soon the voters' addresses are saved again if that has failed, for example on a full disk."""
+
+
+class _CheckReason(Enum):
+    """Why the voter list is checked."""
+
+    REGULAR = auto()
+    NEW_MEMBERS = auto()
+    REPLACEMENT = auto()
+    """A voter has been absent for long enough to be replaced."""
+    REPEAT = auto()
+    """The previous check has left something to do, or may have seen cached members."""
+
+
+class _ListState(Enum):
+    """What the agent knows about the voter list in its ledger."""
+
+    UNVERIFIED = auto()
+    """The node may have missed a change, while its agent was stopped or could not reach a quorum."""
+    MISSING = auto()
+    """There is none. The next one comes straight from other nodes, and needs no roll call."""
+    CURRENT = auto()
+
+
+class _CheckSchedule:
+    """Times the checks of the voter list. Other threads may call only the methods that begin with `on_`."""
+
+    def __init__(self, interval_s: float, stop: Stop) -> None:
+        self._stop = stop
+        self._wakeup = Wakeup()
+        self._has_new_members = threading.Event()
+        self._timers: dict[_CheckReason, Deadline] = {}
+        """The pending REPLACEMENT and REPEAT."""
+        self._repeats = 0
+        self.on_reload(interval_s)
+
+    def on_reload(self, interval_s: float) -> None:
+        """Start a new interval. 0 disables all checks."""
+        self._interval_s = interval_s
+        self._regular = self._next_regular()
+        self._wakeup.wake()
+
+    def on_new_members(self) -> None:
+        self._has_new_members.set()
+        self._wakeup.wake()
+
+    def expect_replacement(self, seconds: float) -> None:
+        self._timers[_CheckReason.REPLACEMENT] = Deadline(seconds)
+
+    def repeat(self) -> None:
+        """Check again, after a delay that grows until `settle` is called or the members change."""
+        self._repeats += 1
+        longest_s = self._interval_s or _REPEAT_S
+        self._timers[_CheckReason.REPEAT] = Deadline(backoff_s(self._repeats, _REPEAT_S, longest_s))
+
+    def settle(self) -> None:
+        self._repeats = 0
+        self._timers.pop(_CheckReason.REPEAT, None)
+
+    def checks(self) -> Iterator[set[_CheckReason]]:
+        """Yield the reasons for each check when it is due, until the agent stops."""
+        with self._stop.waking(self._wakeup.wake):
+            while not self._stop.is_set():
+                if not self._interval_s:
+                    self._wakeup.sleep(inf)
+                elif reasons := self._take_due():
+                    yield reasons
+                else:
+                    self._wakeup.sleep(min(due.left_s() for due in (self._regular, *self._timers.values())))
+
+    def _take_due(self) -> set[_CheckReason]:
+        reasons = {reason for reason, due in self._timers.items() if not due.left_s()}
+        for reason in reasons:
+            del self._timers[reason]
+        if not self._regular.left_s():
+            self._regular = self._next_regular()
+            reasons.add(_CheckReason.REGULAR)
+        if self._has_new_members.is_set():
+            self._has_new_members.clear()
+            self._repeats = 0
+            reasons.add(_CheckReason.NEW_MEMBERS)
+        return reasons
+
+    def _next_regular(self) -> Deadline:
+        # The jitter keeps agents that were started together from querying at the same time.
+        return Deadline((self._interval_s or _REPEAT_S) * uniform(0.75, 1.25))
 
 
 class MembershipMaintainer:
@@ -49,28 +135,23 @@ class MembershipMaintainer:
         self._client = client
         self._stopping = stopping
         self._on_votes = on_votes
-        self._members_changed = threading.Event()
-        self._reloaded = Stop(stopping)
-        """Set, and then replaced, at each reload."""
-        self._check_early = Stop()
-        self._replacement_due = Deadline(inf)
+        self._rejoin_wakeup = Wakeup()
+        self._schedule = _CheckSchedule(settings.reconcile.tend_every_s, stopping)
         self._lock: int | None = None
         self._has_replaceable = False
-        self._has_fetched = False
+        self._list_state = _ListState.UNVERIFIED
         self._is_at_risk = False
-        self._settled_members: set[Node] | None = None
-        """The members that the latest check saw, unless it left something to do."""
+        self._settled_members: set[Node] = set()
+        """The members for which the latest check has left nothing to do."""
 
     def on_reload(self, settings: Settings) -> None:
         self._settings = settings
-        reloaded = self._reloaded
-        self._reloaded = Stop(self._stopping)
-        reloaded.set()
-        self._members_changed.set()
+        self._schedule.on_reload(settings.reconcile.tend_every_s)
+        self._rejoin_wakeup.wake()
 
     def on_new_members(self) -> None:
-        self._members_changed.set()
-        self._check_early.set()
+        self._schedule.on_new_members()
+        self._rejoin_wakeup.wake()
 
     @property
     def _reconcile_every_s(self) -> float:
@@ -78,12 +159,10 @@ class MembershipMaintainer:
 
     def _wait_until_enabled(self) -> bool:
         """Wait while automatic voter list updates are disabled. Returns False if the agent is stopping."""
-        while not self._stopping.is_set():
-            reloaded = self._reloaded
-            if self._reconcile_every_s:
-                return True
-            reloaded.wait()
-        return False
+        with self._stopping.waking(self._rejoin_wakeup.wake):
+            while not self._stopping.is_set() and not self._reconcile_every_s:
+                self._rejoin_wakeup.sleep(inf)
+        return not self._stopping.is_set()
 
     def reconnect_absent_voters(self) -> None:
         """Reconnect to absent voters whenever Serf's members or the voter list change."""
@@ -96,9 +175,8 @@ class MembershipMaintainer:
                     closing(Rejoiner(serf, settings.state_dir, settings.namespace)) as rejoiner,
                 ):
                     while not self._stopping.is_set() and self._reconcile_every_s:
-                        self._members_changed.clear()
                         is_waiting = not rejoiner.try_lock() or rejoiner.reconnect_absent()
-                        self._members_changed.wait(RETRY_S if is_waiting else _REWRITE_ADDRESSES_S)
+                        self._rejoin_wakeup.sleep(RETRY_S if is_waiting else _REWRITE_ADDRESSES_S)
             except (PolityError, OSError) as error:
                 if not isinstance(error, SerfUnreachable):  # the voter logs that Serf is unreachable
                     failures += 1
@@ -114,31 +192,14 @@ class MembershipMaintainer:
         faster than that, so with them, each change in Serf's member list starts a check too.
         """
         failures = 0
-        repeats = 0
-        reloaded = self._reloaded
-        regular = self._next_regular_check()
-        while self._wait_until_enabled():
-            early = self._check_early
-            repeat_s = backoff_s(repeats, _REPEAT_S, self._reconcile_every_s) if repeats else inf
-            Stop(reloaded, early).wait(min(regular.left_s(), repeat_s, self._replacement_due.left_s()))
-            is_regular = not regular.left_s()
-            if is_regular or reloaded.is_set():
-                regular = self._next_regular_check()
-            if reloaded.is_set():
-                reloaded = self._reloaded
-                continue
-            if early.is_set():
-                self._check_early = Stop()
-                repeats = 0
-            if is_regular or early.is_set() or not self._replacement_due.left_s():
-                self._settled_members = None
-                self._replacement_due = Deadline(inf)
+        for reasons in self._schedule.checks():
             try:
                 with self._client.session(self._stopping) as session:
-                    is_settled = self._check_unless_settled(session, is_regular=is_regular)
+                    is_settled = self._check_unless_settled(session, reasons)
                 failures = 0
             except PolityError as error:
                 is_settled = False
+                self._settled_members = set()
                 failures += 1
                 times = "" if failures == 1 else f" ({failures} failures in a row)"
                 hint = f". {error.hint}" if error.hint else ""
@@ -146,19 +207,18 @@ class MembershipMaintainer:
                     "cannot update the voter list%s: %s%s", times, error, hint, extra=occurrence(failures)
                 )
             # A session may have cached the members before they changed, so always look a second time.
-            repeats = repeats + 1 if early.is_set() or (self._has_replaceable and not is_settled) else 0
+            if _CheckReason.NEW_MEMBERS in reasons or (self._has_replaceable and not is_settled):
+                self._schedule.repeat()
+            else:
+                self._schedule.settle()
 
-    def _next_regular_check(self) -> Deadline:
-        # The jitter keeps agents that were started together from querying at the same time.
-        return Deadline(self._reconcile_every_s * uniform(0.75, 1.25) or inf)
-
-    def _check_unless_settled(self, session: Session, *, is_regular: bool) -> bool:
+    def _check_unless_settled(self, session: Session, reasons: set[_CheckReason]) -> bool:
         members = set(session.members())
-        if members != self._settled_members:
-            self._settled_members = None
-            if self._check(session, is_regular=is_regular):
-                self._settled_members = members
-        return self._settled_members is not None
+        if reasons == {_CheckReason.REPEAT} and members == self._settled_members:
+            return True
+        is_settled = self._check(session, is_regular=_CheckReason.REGULAR in reasons)
+        self._settled_members = members if is_settled else set()
+        return is_settled
 
     def _check(self, session: Session, *, is_regular: bool) -> bool:
         """Check the voter list once. Returns False if a change is still due. Raises PolityError."""
@@ -192,20 +252,23 @@ class MembershipMaintainer:
         members = session.members()
         stored = known_record(session)
         if stored is None:
+            self._list_state = _ListState.MISSING
             # The tags show whether there is a list to fetch, except in a cluster of permanent voters.
             is_replaceable = any(node.auto for node in members if node.name == session.node)
             is_outdated = is_replaceable and any(
                 node.is_live_voter and node.auto != NO_CLUSTER for node in members
             )
+        elif self._list_state is _ListState.UNVERIFIED or not has_live_quorum(members, stored):
+            self._list_state = _ListState.UNVERIFIED
+            is_outdated = self._has_replaceable
         else:
-            is_outdated = self._has_replaceable and not (
-                self._has_fetched and has_live_quorum(members, stored)
-            )
+            self._list_state = _ListState.CURRENT
+            is_outdated = False
         if is_outdated:
-            self._has_fetched = False
             with suppress(NoQuorum):  # this node is alone
                 fetch_electorate(session, Deadline(DEFAULT_TIMEOUT_S))
-                self._has_fetched = has_live_quorum(members, session.electorate())
+                has_quorum = has_live_quorum(members, session.electorate())
+                self._list_state = _ListState.CURRENT if has_quorum else _ListState.UNVERIFIED
 
     def _review_fault_tolerance(self, session: Session) -> bool:
         """Log the fault tolerance, and schedule the next replacement. Returns False if a change is due."""
@@ -225,5 +288,5 @@ class MembershipMaintainer:
         left_s = [
             REPLACE_AFTER_S - facts.absent[node].seconds for node in absent if node in facts.replaceable
         ]
-        self._replacement_due = Deadline(min((seconds for seconds in left_s if seconds > 0), default=inf))
+        self._schedule.expect_replacement(min((seconds for seconds in left_s if seconds > 0), default=inf))
         return not is_due(electorate, facts, self._settings.reconcile)

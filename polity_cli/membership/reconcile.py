@@ -16,6 +16,7 @@ from math import ceil
 from polity_cli.client import own_voter
 from polity_cli.client.drains import is_drained
 from polity_cli.client.electorate import reread_electorate
+from polity_cli.client.first_list import awaits_trim
 from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.session import Session
 from polity_cli.config.paths import file_of
@@ -39,6 +40,8 @@ _TIMEOUT_S = 120.0
 _TURN_S = 3.0
 """A node waits this long for each node with an earlier turn, so that it sees that node's change begin."""
 _MAX_TURNS = 10
+_TRIM_TURN_S = 4 * _TURN_S
+"""The turn for trimming a large group. Its node first asks all others, and waits for those that hang."""
 _CHANGE_S = 15.0
 """How long another node has to complete a change that it has started."""
 _POLL_S = 0.25
@@ -75,7 +78,7 @@ def reconcile(
         _log_absences(facts)
         if not is_due(electorate, facts, limits):
             return is_changed
-        if not may_shrink_to_one and not _wait_for_turn(session, electorate, facts, wait):
+        if not may_shrink_to_one and not _wait_for_turn(session, electorate, facts, limits, wait):
             return is_changed
         # A plan is valid for one list only, so start again whenever another node has changed it.
         if (newest := reread_electorate(session)).epoch != electorate.epoch:
@@ -108,10 +111,19 @@ def _log_absences(facts: VoterFacts) -> None:
 
 
 def _wait_for_turn(
-    session: Session, electorate: Electorate, facts: VoterFacts, wait: Callable[[float], bool]
+    session: Session,
+    electorate: Electorate,
+    facts: VoterFacts,
+    limits: ReconcileSettings,
+    wait: Callable[[float], bool],
 ) -> bool:
     """Give nodes with an earlier turn time to make the change. Returns False if the caller wants to stop."""
-    delay_s = _TURN_S * _turn_number(session, facts) + _CHANGE_S * electorate.is_joint
+    turn = _turn_number(session, facts)
+    delay_s = _CHANGE_S if electorate.is_joint else 0.0
+    if awaits_trim(electorate, limits):
+        delay_s += _TRIM_TURN_S * turn  # nodes that shared a last turn would all connect to one another
+    else:
+        delay_s += _TURN_S * min(turn, _MAX_TURNS)
     if not facts.replaceable:
         return not wait(delay_s)
     # The next change may be due within seconds, so do not wait for one that has already been made.
@@ -131,7 +143,7 @@ def _turn_number(session: Session, facts: VoterFacts) -> int:
         return 0  # no other node knows that a change is due
     alive = sorted((node.name not in listed, node.name) for node in session.members() if node.is_live_voter)
     names = [name for _, name in alive]
-    return min(names.index(session.node) if session.node in names else len(names), _MAX_TURNS)
+    return names.index(session.node) if session.node in names else len(names)
 
 
 def _plan(

@@ -113,6 +113,7 @@ class Exchange:
 
     `topics` are the handlers for the requests of `../questions.py`. `publish` is called with the
     endpoint for the node's tag after each poll, or None if the agent does not listen. It must not block.
+    While `connects_early` returns True, a voter connects to the others before it has a message for them.
     """
 
     def __init__(
@@ -126,6 +127,7 @@ class Exchange:
         listen_on: tuple[str, int],
         publish: Callable[[Endpoint | None], None] = lambda endpoint: None,
         listed_voters: Callable[[], Collection[str] | None] = lambda: None,
+        connects_early: Callable[[], bool] = lambda: True,
         find_bound: Callable[[int], str] = lambda port: "",
         on_announcement: Callable[[bytes], None] = lambda message: None,
         on_link_lost: Callable[[], None] = lambda: None,
@@ -140,6 +142,7 @@ class Exchange:
         self._answer_heartbeat = answer_heartbeat
         self._run_file_provider = lender
         self._publish = publish
+        self._connects_early = connects_early
         self._files_worker = Worker("exchange-run-files")
         self._save_end_worker = Worker("exchange-ends")
         self._on_announcement = on_announcement
@@ -296,9 +299,13 @@ class Exchange:
         """Poll Serf: keep the links up to date, listen at this node's address, and publish the endpoint."""
         while True:
             self._poll_now.clear()
+            could_connect = self._connects_early()  # the voter list may change during the poll
             view = await _result_of(self._serf_worker, self._directory.poll, set(self._outdated))
             if view is not None:
                 self._update_links(view)
+                if could_connect and self._connects_early() and self._node not in view.non_voters:
+                    for link in self._voter_links().values():
+                        link.open()  # so that no message waits for a handshake
                 port.move(self._listen_on)
                 await port.follow(view.address, view.bound)
                 self._publish(port.endpoint)
@@ -339,9 +346,6 @@ class Exchange:
         }
         for node, link in self._links.items():
             link.may_connect = node not in view.retired
-        if self._node not in view.non_voters:
-            for link in self._voter_links().values():
-                link.open()  # so that no message waits for a handshake
         self._greeter.update(view.addresses, is_voter=self._node not in view.non_voters)
 
     def _update_heartbeat_links(self) -> None:

@@ -1,0 +1,77 @@
+"""Keeps the nodes of a large group quiet while one agent bootstraps the cluster and trims its voter list.
+
+Both steps involve every node. If all nodes held an election meanwhile, each would connect to all others.
+A process of an earlier version may import this file after an upgrade, and pass its own kind of session.
+"""
+
+from contextlib import suppress
+
+from polity_cli.client.first_list import SMALL_GROUP, awaits_trim
+from polity_cli.client.large_groups import all_await_cluster, awaits_cluster
+from polity_cli.client.session import Session
+from polity_cli.consensus.ballot import ZERO, Ballot
+from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.errors import FoundingRefused, LedgerError
+from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.direct import MEMBERS_CACHE_S
+
+_LONGEST_WAIT_S = 30.0
+"""By then, several agents have had their turn."""
+_WAIT_SHARE = 2 / 3
+"""The rest of the timeout is for the election, and for a bootstrap that no agent has attempted."""
+_POLL_S = MEMBERS_CACHE_S / 2
+
+
+def bootstrap_ballot(session: Session) -> Ballot:
+    """Return the ballot of the latest bootstrap attempt that has reached this node, or ZERO if unknown."""
+    with suppress(LedgerError):
+        if session.ledger is not None:
+            return session.ledger.register(ELECTORATE).promised
+    return ZERO
+
+
+def wait_for_group_start(session: Session, deadline: Deadline) -> None:
+    """Give the agents of a large new group time to finish. In any other cluster, return at once.
+
+    Raises FoundingRefused if a bootstrap is still running at the deadline, and the errors of `records.find`.
+    """
+    limits = session.connections.settings.reconcile
+    stored = session.records.stored()
+    if stored is not None and not awaits_trim(stored, limits):
+        return
+    members = session.voters.network.members()
+    alive = sum(node.status == MemberStatus.ALIVE for node in members)
+    wait_s = min(_LONGEST_WAIT_S, _WAIT_SHARE * deadline.left_s())
+    # Only a recent start justifies the delay, because older agents or drains can prevent a trim for good.
+    if alive <= SMALL_GROUP or not any(map(awaits_cluster, members)) or not wait_s:
+        return
+    limit = Deadline(wait_s)
+    _wait_for_bootstrap(session, limit, deadline)
+    if session.records.stored() is None and all_await_cluster(session.members()):
+        return
+    while awaits_trim(session.records.find(deadline), limits):
+        if not limit.left_s() or session.stop.wait(_POLL_S):
+            return
+        session.records.current = None  # so that `find` looks again
+
+
+def _wait_for_bootstrap(session: Session, limit: Deadline, deadline: Deadline) -> None:
+    """Wait until `limit`, or until `deadline` once an attempt has begun, which another would interrupt."""
+    ballot = bootstrap_ballot(session)
+    while session.records.stored() is None and _is_bootstrap_due(session):
+        if not limit.left_s() and bootstrap_ballot(session) == ballot:
+            return
+        if not deadline.left_s():
+            raise FoundingRefused(
+                "the agents are bootstrapping the cluster, and did not finish in time",
+                hint="try again. If that fails too, `polity doctor` shows which nodes do not answer",
+            )
+        if session.stop.wait(min(_POLL_S, deadline.left_s())):
+            return
+
+
+def _is_bootstrap_due(session: Session) -> bool:
+    members = session.members()
+    expectations = [node.expects for node in members if awaits_cluster(node)]
+    return all_await_cluster(members) and len(expectations) >= max(expectations)
