@@ -1,0 +1,233 @@
+"""`polity agent --detach` with real Serf agents. `hosts/test_detached_agents.py` adds cron, ssh and units."""
+
+import fcntl
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from polity_cli.agent.log_file import MAX_BYTES
+from polity_cli.config.settings import load
+from polity_cli.devcluster import wait_for
+from polity_cli.serf.tags import tags_of
+from polity_cli.system import processes
+from polity_cli.transport import presence
+from tests.cluster.commands import UNFIT, ask, ok
+from tests.support import disks, releases
+
+pytestmark = pytest.mark.slow
+DETACH = "agent", "--vote", "--detach"
+POLITY = sys.executable, "-m", "polity_cli"
+
+
+@pytest.fixture
+def node(cluster):
+    (node,) = cluster(1, voters="none", rpc_auth="secret").nodes
+    yield node
+    kill_agents(node)
+
+
+def agents(node):
+    return set(processes.of_environment(f"POLITY_STATE_DIR={node.state_dir}")) - {node.serf_pid}
+
+
+def kill_agents(node):
+    pids = agents(node)
+    processes.signal_all(pids, signal.SIGKILL)
+    wait_for(lambda: not any(map(processes.is_running, pids)), 30, "the agents to exit")
+
+
+def detach(node, *options):
+    """Run the command, which must be silent, and return the ID of the node's only agent."""
+    done = node.polity(*DETACH, *options)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    (pid,) = agents(node)
+    return pid
+
+
+def log_of(node):
+    return Path(presence.log_path(load(environ=node.env)))
+
+
+def tags(node):
+    with node.serf() as serf:
+        return tags_of(serf, node.name)
+
+
+def wait_until_voting(node):
+    wait_for(lambda: tags(node).get("polity") == "voter", 90, "the voter tag")
+
+
+def doctor(node):
+    return re.search(r"(?m)^\w+ +agent\b.*", node.polity("doctor").stdout)[0]
+
+
+@pytest.mark.parametrize("serf", ["up", "down", "frozen"])
+def test_ten_simultaneous_commands_leave_one_agent(node, serf):
+    {"up": node.start, "down": node.kill_serf, "frozen": node.pause_serf}[serf]()
+    with ExitStack() as stack:
+        commands = [stack.enter_context(node.popen(*DETACH)) for _ in range(10)]
+        assert {(*command.communicate(timeout=90), command.wait()) for command in commands} == {("", "", 0)}
+    (pid,) = agents(node)
+    assert log_of(node).read_text().count("started in the background") == 1
+    node.resume()
+    assert re.search(rf"process {pid} .* logs to {re.escape(str(log_of(node)))}", doctor(node))
+    node.start()
+    wait_until_voting(node)
+    assert detach(node) == pid
+
+
+def test_a_running_agent_is_left_alone_without_loading_the_daemon(node):
+    pid = detach(node)
+    command = [sys.executable, "-X", "importtime", *POLITY[1:], *DETACH, "--zone", "other"]
+    imports = subprocess.run(command, env=node.env, capture_output=True, text=True, check=True).stderr
+    assert "polity_cli.transport.presence" in imports
+    assert not re.findall(r"polity_cli\.(?:client|voter|agent\.daemon)|sqlite3", imports)
+    assert agents(node) == {pid}
+
+    host, port = node.rpc_addr.split(":")
+    assert detach(node, "--rpc-addr", f"[::ffff:{host}]:{port}") == pid
+
+
+def test_a_frozen_agent_counts_even_after_hours_of_cron_runs(node, monkeypatch):
+    pid = detach(node)
+    os.kill(pid, signal.SIGSTOP)
+    assert detach(node) == pid
+    monkeypatch.setattr(presence, "_REPLY_S", 0.001)
+    while presence.ask_presence(load(environ=node.env)).pid:
+        pass
+    node.kill_serf()
+    assert detach(node) == pid
+    assert re.match(rf"warn.*process {pid} .*does not respond", doctor(node))
+
+
+def test_a_stopping_or_killed_agent_is_replaced(node):
+    first = detach(node)
+    wait_until_voting(node)
+    os.kill(first, signal.SIGTERM)
+    assert detach(node) != first
+    kill_agents(node)
+    assert "is not running" in doctor(node)
+    detach(node)
+
+
+def test_an_agent_of_the_last_release_counts_until_it_is_stopped(node, tmp_path):
+    node.kill_serf()
+    settings = node.settings
+    releases.use(node, releases.exported(releases.LATEST, tmp_path))
+    with node.popen("agent", "--vote") as old:
+        node.settings = settings
+        next(line for line in old.stderr if "trying again" in line)
+        assert detach(node) == old.pid
+        node.start()
+        wait_until_voting(node)
+        assert detach(node) == old.pid
+        old.send_signal(signal.SIGSTOP)
+        assert detach(node) == old.pid
+        old.send_signal(signal.SIGCONT)
+        old.terminate()
+        assert detach(node) != old.pid
+
+
+def test_each_namespace_gets_an_agent(node):
+    node.kill_serf()
+    detach(node)
+    assert node.polity(*DETACH, "--namespace", "other").returncode == 0
+    assert len(agents(node)) == 2
+
+
+def test_immediate_errors_have_their_exit_status(node, tmp_path):
+    (tmp_path / "token").write_text("wrong")
+    with node.serf() as serf:
+        serf.tags({"taken": "x"})
+    for options, code, text in [
+        ("--expect 2", 2, "at least 3"),
+        ("--reload", 2, "cannot be combined"),
+        ("--rpc-addr a:b", 2, "not an RPC address"),
+        (f"--rpc-auth-file {tmp_path}/token", 7, "token"),
+        ("--state-dir /dev/null/state", UNFIT, "cannot be written"),
+        ("--namespace taken", UNFIT, "already has the tag"),
+    ]:
+        done = node.polity(*DETACH, *options.split())
+        assert (done.returncode, text in done.stderr) == (code, True), done.stderr
+        assert not agents(node)
+    assert "ERROR polity agent: exiting" in log_of(node).read_text()
+
+
+def test_the_agent_keeps_nothing_of_its_caller(node, tmp_path):
+    with (tmp_path / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        command = ["sh", "-c", 'trap "" TERM; "$@" <&- >&- 2>&-', "sh", *POLITY, *DETACH]
+        subprocess.run(command, env=node.env, pass_fds=[lock.fileno()], check=True)
+    with (tmp_path / "lock").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    pid = detach(node)
+    assert os.getsid(pid) == pid
+    os.kill(pid, signal.SIGTERM)
+    wait_for(lambda: not agents(node), 60, "the agent to stop")
+    assert "polity agent: stopped" in log_of(node).read_text()
+
+
+def test_the_log_is_rotated_and_returns_when_deleted(node):
+    pid = detach(node)
+    log = log_of(node)
+    with open(f"/proc/{pid}/fd/2", "a") as output:
+        output.write("x" * MAX_BYTES)
+    wait_for(lambda: Path(f"{log}.1").exists() and log.exists(), 30, "the rotation")
+    assert log.stat().st_size < MAX_BYTES
+    log.unlink()
+    wait_for(lambda: os.readlink(f"/proc/{pid}/fd/2") == str(log), 30, "a new log")
+    os.kill(pid, signal.SIGHUP)
+    wait_for(lambda: "was reloaded" in log.read_text(), 30, "a line in the new log")
+
+
+def test_one_agent_waits_for_a_full_disk(node):
+    with disks.small_disk(node), ExitStack() as stack:
+        stack.callback(kill_agents, node)
+        disks.fill(node.state_dir)
+        pid = detach(node)
+        assert detach(node) == pid
+        disks.make_room(node.state_dir)
+        wait_for(lambda: "voting as" in log_of(node).read_text(), 90, "the agent to vote")
+        assert agents(node) == {pid}
+
+
+def test_the_agent_follows_a_new_node_name(node):
+    detach(node)
+    node.kill_serf()
+    config = node.folder / "serf.json"
+    config.write_text(json.dumps(json.loads(config.read_text()) | {"node_name": "renamed"}))
+    node.start()
+    wait_for(lambda: "voting as renamed" in log_of(node).read_text(), 90, "the new name")
+    detach(node)
+
+
+def test_a_leave_outlasts_the_agent_and_serf_until_it_is_cancelled(node):
+    def start_and_read_tags():
+        endpoint = tags(node).get("polity-direct")
+        detach(node)
+        wait_for(lambda: tags(node).get("polity-direct") != endpoint, 60, "the new agent's tags")
+        return tags(node).get("polity"), tags(node)["polity-auto"]
+
+    staying = start_and_read_tags()
+    assert not ask(node, "leave", "--cancel").data["was_leaving"]
+    ok(ask(node, "leave"))
+    left = None, tags(node)["polity-auto"]
+    kill_agents(node)
+    assert start_and_read_tags() == left
+    assert "`polity leave --cancel`" in log_of(node).read_text()
+    kill_agents(node)
+    node.restart()
+    assert ask(node, "leave", "--cancel").code == UNFIT
+    assert start_and_read_tags() == left
+
+    assert ask(node, "leave", "--cancel").data["was_leaving"]
+    wait_for(lambda: not list(node.state_dir.glob("*.leave")), 60, "the agent to notice")
+    kill_agents(node)
+    assert start_and_read_tags() == staying
