@@ -67,6 +67,7 @@ class Components:
         """The questions that the notifier answers. It is updated in place, because the exchange keeps it."""
         self._affiliation_topics: dict[str, Topic] = {}
         self._report_store = ReportStore()
+        self._report_store.on_probation = context.on_probation
         self._node: str | None = None
         """Known from `start_as` on."""
         self._ledger_path: str | None = None
@@ -133,6 +134,9 @@ class Components:
 
     def open_report_channel(self) -> AbstractContextManager[ReportHandler]:
         return self._report_store.connection()
+
+    def on_failed_vote(self) -> None:
+        self._report_store.is_ledger_suspect = True
 
     def on_log_level(self) -> None:
         self._report_store.announce_log_level(self._settings.log_level)

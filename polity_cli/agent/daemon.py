@@ -162,7 +162,14 @@ class Agent:
         )
         self._heartbeat_voter = HeartbeatVoter(self._wake_waiters)
         self._features = assemble(
-            FeatureContext(self._client, load_settings, lambda: self._is_voter, self._leaving, self._stopping)
+            FeatureContext(
+                self._client,
+                load_settings,
+                lambda: self._is_voter,
+                self._nodes_on_probation,
+                self._leaving,
+                self._stopping,
+            )
         )
 
         # Step 2. These never return to None, so other threads may check them and then use them.
@@ -349,6 +356,9 @@ class Agent:
         electorate = self._electorate
         return None if electorate is None else {entry.node for entry in electorate.voters}
 
+    def _nodes_on_probation(self) -> frozenset[str]:
+        return self._maintainer.voter_watch.health.on_probation(self._listed_voters() or ())
+
     def _members_changed(self, changes: MemberChanges) -> None:
         voters = self._listed_voters() or set()
         self._update_links()
@@ -475,6 +485,7 @@ class Agent:
             Departures(state_dir, namespace, node),
             on_change=self._wake_waiters,
             on_behind=self._voter_list_follower.fetch_soon,
+            on_failure=self._features.on_failed_vote,
         )
         self._own = _OwnVoter(node, ledger, voter)
         self._ledger_threads = [
@@ -490,6 +501,7 @@ class Agent:
             self._exchange_thread = start_thread("exchange", self._exchange_messages, node)
         start_thread("members", self._member_watch.run, self._connect, node, self._stopping)
         start_thread("rejoin", self._maintainer.reconnect_absent_voters)
+        start_thread("voter-watch", self._maintainer.voter_watch.run, self._leaving)
         start_thread("bootstrap", self._bootstrapper.run)
         start_thread("record", self._voter_list_follower.run)
 
@@ -520,7 +532,9 @@ class Agent:
             ledger = Ledger.open(path, node, busy_timeout_s=_EXCHANGE_BUSY_TIMEOUT_S)
             ledger.memory = self._heartbeat_voter.memory
             ledger.let_log_grow()  # the main thread's voter truncates the log
-            return Voter(ledger, namespace, on_change=self._wake_waiters)
+            return Voter(
+                ledger, namespace, on_change=self._wake_waiters, on_failure=self._features.on_failed_vote
+            )
 
         departures = departure_topics(Departures(state_dir, namespace, node).answer)
         self._exchange = Exchange(

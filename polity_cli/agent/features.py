@@ -29,6 +29,7 @@ class FeatureContext(NamedTuple):
     client: Client
     load_settings: Callable[[], Settings]
     is_voter: Callable[[], bool]
+    on_probation: Callable[[], frozenset[str]]
     leaving: Stop
     stopping: Stop
 
@@ -69,6 +70,8 @@ class AgentFeatures(Protocol):
     def on_connected(self, node: str, ledger_path: str) -> None: ...
 
     def on_event(self, event: Event) -> None: ...
+
+    def on_failed_vote(self) -> None: ...
 
     def on_log_level(self) -> None: ...
 

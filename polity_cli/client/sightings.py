@@ -54,6 +54,13 @@ def unreachable_voters(session: Session, voters: Collection[str]) -> dict[str, l
     return unreachable
 
 
+def heard_by_voters(session: Session, electorate: Electorate, nodes: Collection[str]) -> frozenset[str]:
+    """Return those of these voters that the agent of another voter can reach right now."""
+    asked = _live_voters(session, electorate).difference(nodes, [session.node])
+    answers = _poll_contacts(session, asked, nodes, Deadline(ANSWER_S))
+    return frozenset(node for _, answer in answers for node in _nodes_in(answer.get("heard"), nodes))
+
+
 def is_quorum_heard(session: Session, electorate: Electorate, answers: Mapping[str, bytes]) -> bool:
     """Return whether a quorum is alive, counting the voters that only the agents hear from.
 

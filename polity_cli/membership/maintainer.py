@@ -23,6 +23,7 @@ from polity_cli.membership.observation import ask_about_unknown_voters, observe
 from polity_cli.membership.policy import REPLACE_AFTER_S, failures_tolerated, nodes_of
 from polity_cli.membership.reconcile import is_due, reconcile, try_lock
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
+from polity_cli.membership.voter_watch import VoterWatch
 from polity_cli.system.clock import Deadline, backoff_s, time, uniform
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop, Wakeup
@@ -125,7 +126,7 @@ class _CheckSchedule:
 class MembershipMaintainer:
     """Reconnects to missing voters and updates the voter list, in two loops that each need a thread.
 
-    `on_votes` is called at each check with whether this node is a voter.
+    `on_votes` is called at each check with whether this node is a voter. `voter_watch` needs a third thread.
     """
 
     def __init__(
@@ -137,6 +138,7 @@ class MembershipMaintainer:
         self._on_votes = on_votes
         self._rejoin_wakeup = Wakeup()
         self._schedule = _CheckSchedule(settings.reconcile.tend_every_s, stopping)
+        self.voter_watch = VoterWatch(client, self._schedule.on_new_members)
         self._lock: int | None = None
         self._has_replaceable = False
         self._list_state = _ListState.UNVERIFIED
@@ -240,7 +242,13 @@ class MembershipMaintainer:
                 return True
             if self._has_replaceable:
                 ask_about_unknown_voters(session, settings.state_dir)
-            reconcile(session, settings.reconcile, state_dir=settings.state_dir, wait=self._stopping.wait)
+            reconcile(
+                session,
+                settings.reconcile,
+                state_dir=settings.state_dir,
+                wait=self._stopping.wait,
+                health=self.voter_watch.health,
+            )
         except NotFounded:
             if electorate := found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S)):
                 logger.info("bootstrapped the cluster with %d voters", len(electorate.voters))
@@ -273,16 +281,18 @@ class MembershipMaintainer:
     def _review_fault_tolerance(self, session: Session) -> bool:
         """Log the fault tolerance, and schedule the next replacement. Returns False if a change is due."""
         electorate = reread_electorate(session)
-        facts = observe(session, electorate, self._settings.state_dir, time())
+        facts = observe(session, electorate, self._settings.state_dir, time(), self.voter_watch.health)
         absent = sorted(nodes_of(facts.voters) & facts.absent.keys())
-        is_at_risk = bool(absent) and failures_tolerated(facts.voters, facts.responding) == 0
+        is_at_risk = bool(absent or facts.unable) and failures_tolerated(facts.voters, facts.responding) == 0
         if is_at_risk and not self._is_at_risk:
+            causes = [f"Serf does not show {', '.join(absent)} alive"] if absent else []
+            causes += [f"{node} cannot vote" for node in sorted(facts.unable.keys() - absent)]
             logger.warning(
-                "no more voters may fail: %d of %d are needed, and Serf does not show %s alive. Before you "
-                "stop another node, wait for `polity voters --ready --wait`",
+                "no more voters may fail: %d of %d are needed, and %s. Before you stop another node, "
+                "wait for `polity voters --ready --wait`",
                 facts.voters.q,
                 facts.voters.n,
-                ", ".join(absent),
+                ", and ".join(causes),
             )
         self._is_at_risk = is_at_risk
         left_s = [

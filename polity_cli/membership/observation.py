@@ -15,6 +15,7 @@ from polity_cli.client.electorate import identify
 from polity_cli.client.founding import is_automatic
 from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.session import Session
+from polity_cli.client.sightings import heard_by_voters
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.electorate import Electorate, VoterSet
@@ -24,22 +25,36 @@ from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.placement import positions_of
 from polity_cli.membership.policy import ROLLING_REBOOT, Absence, VoterFacts, next_change, nodes_of
+from polity_cli.membership.voter_health import NO_FINDINGS, ObservedHealth
 from polity_cli.membership.voters import VoterList
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 
 
-def observe(session: Session, electorate: Electorate, state_dir: str, now_s: float) -> VoterFacts:
-    """Return the facts according to Serf and this node's files. Every live node is assumed to respond."""
+def observe(
+    session: Session,
+    electorate: Electorate,
+    state_dir: str,
+    now_s: float,
+    health: ObservedHealth = NO_FINDINGS,
+) -> VoterFacts:
+    """Return the facts according to Serf and this node's files.
+
+    Every live node is assumed to respond, unless the agent's `health` shows that it has long failed to.
+    """
     members = session.members()
     listed = {entry.node for entry in electorate.voters}
     memory = VoterMemory(state_dir, session.namespace, session.node)
     absences = memory.absences(members, listed, now_s)
     own = own_voter.identity(session)
     facts = assumed_facts(electorate.goal, members, {session.node: own.voter} if own else {})
+    unable = {node: health.unable[node] for node in health.overdue & listed}
     may_change = listed.union(facts.candidates)
     facts = facts._replace(
+        responding={node: voter for node, voter in facts.responding.items() if node not in unable},
+        unable=unable,
+        on_probation=health.on_probation(listed),
         absent=absences.at(now_s),
         returned=absences.returned(now_s),
         replaceable=memory.replaceable(members, listed),
@@ -92,6 +107,10 @@ def verified_change(
     responding = voter_list.dependable
     unasked = {node: facts.responding[node] for node in voter_list.spares if node in facts.responding}
     facts = _with_reports(session, facts._replace(responding=unasked | responding), deadline)
+    # A voter that has sent its report has a working link to this node, so it needs no second opinion.
+    reported = set(facts.candidates) - facts.unreported
+    if silent := facts.unable.keys() - responding.keys() - reported:
+        facts = facts._replace(heard=heard_by_voters(session, voter_list.electorate, silent))
     if facts.leaving:
         facts = facts._replace(drained=facts.drained.union(list_drained(session, deadline)))
     checked: set[str] = set()
@@ -124,6 +143,8 @@ def _with_reports(session: Session, facts: VoterFacts, deadline: Deadline) -> Vo
         candidates=candidates,
         unreported=frozenset(candidates).difference(reports),
         leaving=facts.leaving | {node for node, report in reports.items() if report.is_leaving},
+        on_probation=facts.on_probation.union(*(report.on_probation for report in reports.values())),
+        has_older_agent=not all(report.keeps_probations for report in reports.values()),
         may_trim=facts.may_trim and all(report.keeps_spares for report in reports.values()),
     )
 

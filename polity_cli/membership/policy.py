@@ -11,6 +11,8 @@ The replaceable nodes of `polity agent --vote` often never come back, so their r
 
 - They are added up to `max_voters`. The others are spares, and replace voters that are gone or leaving.
 - Without a spare, the list shrinks, but not below three voters or to a list that needs every voter.
+- A voter that is alive but unable to vote (`voter_health.py`) is only ever swapped. Its machine still exists,
+  so it may well be repaired.
 - Two voters are worse than one, because both are needed. So a single voter waits for two spares, and where
   the quorum rule allows it, the last resort of `polity leave` is to return to a single voter.
 - A responding voter is removed only by `polity leave`, once after an automatic bootstrap, or in a swap that
@@ -45,6 +47,13 @@ STEADY_AFTER_S = 60.0
 
 Otherwise a zone with an unreliable network would win and lose its votes over and over.
 """
+UNABLE_GRACE_S = 120.0
+"""How long a live replaceable voter may be unable to vote. It allows for cron to restart its agent."""
+PROBATION_S = 900.0
+"""How long a node that was replaced for being unable to vote must work before it replaces a healthy voter.
+
+A disk that is nearly full, or a machine that is short of memory, tends to fail again.
+"""
 
 
 class Absence(NamedTuple):
@@ -77,6 +86,14 @@ class VoterFacts(NamedTuple):
     """The nodes that were absent recently, and for how many seconds each has been back."""
     unreported: frozenset[str] = frozenset()
     """The candidates whose agents sent no report. They may still respond through Serf, but are tried last."""
+    unable: Mapping[str, float] = {}
+    """The live voters that are unable to vote, and for how many seconds each has been."""
+    heard: frozenset[str] = frozenset()
+    """The voters that this node cannot reach, but another voter can."""
+    on_probation: frozenset[str] = frozenset()
+    """The nodes that were replaced for being unable to vote, and have not worked for PROBATION_S since."""
+    has_older_agent: bool = False
+    """Whether an agent ignores probations, and so returns a vote to its zone as soon as the node responds."""
 
 
 def next_change(facts: VoterFacts, settings: ReconcileSettings) -> VoterChange | None:
@@ -141,7 +158,8 @@ def _follow_members(
     )
     # A spare that is added anyway replaces a missing voter at once, so that the quorum does not grow.
     missing = [*gone, *_unresponsive_voters(facts, settings)] if voters.n < settings.max_voters else due
-    voters = _use_spares(voters, [*missing, *leaving, *expired], spares, facts, grow_to=settings.max_voters)
+    outgoing = [*missing, *leaving, *expired, *_unable_voters(facts, settings)]
+    voters = _use_spares(voters, outgoing, spares, facts, grow_to=settings.max_voters)
 
     voters = _remove_permanent(voters, expired, facts.voters.may_fail)
     voters = _remove_leaving(voters, leaving, gone, facts)
@@ -195,6 +213,21 @@ def _unresponsive_voters(facts: VoterFacts, settings: ReconcileSettings) -> list
     return sorted((nodes_of(facts.voters) & facts.replaceable) - facts.drained - facts.responding.keys())
 
 
+def _unable_voters(facts: VoterFacts, settings: ReconcileSettings) -> list[str]:
+    """Return the replaceable voters that Serf shows as alive, but that have not worked for too long."""
+    grace_s = UNABLE_GRACE_S
+    if "strike_failed_after_s" in settings.explicit:  # a live voter must not go sooner than a failed one
+        grace_s = max(grace_s, settings.strike_failed_after_s or inf)
+    suspects = nodes_of(facts.voters) & facts.replaceable & facts.unable.keys()
+    result = []
+    for node in sorted(suspects.difference(facts.drained, facts.absent, facts.responding, facts.heard)):
+        # An older agent has already undone one swap, and would undo the next at the node's next recovery.
+        is_contested = facts.has_older_agent and node in facts.on_probation
+        if facts.unable[node] >= (max(grace_s, PROBATION_S) if is_contested else grace_s):
+            result.append(node)
+    return result
+
+
 def _expired_permanent(facts: VoterFacts, settings: ReconcileSettings) -> list[str]:
     return sorted(
         node
@@ -226,7 +259,8 @@ def _use_spares(
     voters = _without_nodes(voters, replaced)
     while voters.n < size:
         unused = spares.keys() - nodes_of(voters)
-        node = placement.best_spare(unused - facts.unreported or unused, nodes_of(voters))
+        reliable = unused - facts.unreported - facts.on_probation
+        node = placement.best_spare(reliable or unused, nodes_of(voters))
         voters = _with_voters(voters, [Enrolled(spares[node], node)])
     return voters
 
@@ -238,7 +272,8 @@ def _spread_over_zones(facts: VoterFacts, spares: Mapping[str, bytes]) -> VoterS
     if failures_tolerated(voters, facts.responding) < voters.may_fail or listed & facts.absent.keys():
         return voters
     movable = (listed & facts.replaceable) - facts.drained
-    steady = [node for node in spares if facts.returned.get(node, inf) >= STEADY_AFTER_S]
+    reliable = spares.keys() - facts.on_probation
+    steady = [node for node in reliable if facts.returned.get(node, inf) >= STEADY_AFTER_S]
     spread = VoterPlacement(facts.positions, voters.may_fail).spread(listed, movable, steady)
     added = [Enrolled(spares[node], node) for node in spread - listed]
     return _with_voters(_without_nodes(voters, listed - spread), added)

@@ -29,6 +29,7 @@ from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.change import error_of_change
 from polity_cli.membership.observation import is_departure_confirmed, observe, verified_change
 from polity_cli.membership.policy import VoterFacts, next_change, nodes_of
+from polity_cli.membership.voter_health import NO_FINDINGS, ObservedHealth
 from polity_cli.membership.voters import VoterList, voter_list
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system import locks
@@ -58,18 +59,21 @@ def reconcile(
     wait: Callable[[float], bool],
     deadline: Deadline | None = None,
     may_shrink_to_one: bool = False,
+    health: ObservedHealth = NO_FINDINGS,
 ) -> bool:
     """Check the voter list once, and change it if that is due. Returns True if it was changed.
 
     `wait(seconds)` sleeps, and returns True if the caller wants to stop. `polity leave` sets
-    `may_shrink_to_one` when it has run out of time, and then does not wait for its turn. Raises PolityError.
+    `may_shrink_to_one` when it has run out of time, and then does not wait for its turn. Only an agent
+    knows the voters' `health`. Raises PolityError.
     """
 
     def next_deadline() -> Deadline:
         return deadline or Deadline(_TIMEOUT_S)
 
     def observe_now(electorate: Electorate) -> VoterFacts:
-        return observe(session, electorate, state_dir, time())._replace(may_shrink_to_one=may_shrink_to_one)
+        facts = observe(session, electorate, state_dir, time(), health)
+        return facts._replace(may_shrink_to_one=may_shrink_to_one)
 
     electorate = session.electorate(deadline=next_deadline())
     is_changed = False

@@ -1,7 +1,7 @@
 """Runs the disk and configuration checks for the node's status report, in a thread that is allowed to hang.
 
 Only an actual write proves that a voter can write. The inspector writes only when someone requests a fresh
-report, so reports cause no writes in a cluster that nobody monitors.
+report or a vote has failed, so reports cause no writes in a healthy cluster that nobody monitors.
 """
 
 import os
@@ -81,17 +81,27 @@ class Inspector:
         space = report_on_space(self._folder)
         return space._replace(
             zone=zone_name(),
-            write_error=space.write_error or self._write(),
+            write_error=space.write_error or self._check_ledger(),
             config_error=self._config_error(),
             work=tuple(self._list_timer_jobs()),
             replaceable_voters=tuple(sorted(self._replaceable.read())),
         )
 
-    def _write(self) -> str:
-        """Write to the ledger as a vote would. Return the error message, or "" on success."""
+    def _check_ledger(self) -> str:
+        """Write to the ledger as a vote would. Return the error message, or "" on success.
+
+        That write touches only one page, so after a failed vote all the others are read too.
+        """
+        is_suspect = self._report_store.is_ledger_suspect
+        if is_suspect:
+            self._ledger.close()  # cached pages would hide the damage
         try:
             if (ledger := self._ledger.current()) is None:
                 return f"its ledger in {self._folder} is missing or read-only"
+            if is_suspect:
+                if ledger.check():
+                    return f"the ledger {ledger.path} is damaged"
+                self._report_store.is_ledger_suspect = False
             ledger.write_probe()
         except LedgerError as error:
             return str(error)

@@ -61,7 +61,10 @@ class ReportStore:
     def __init__(self) -> None:
         self.wake: Callable[[], object] = lambda: None
         self.is_leaving: Callable[[], bool] = lambda: False
+        self.on_probation: Callable[[], Iterable[str]] = tuple
         self.notify_error: Callable[[], str] = lambda: ""
+        self.is_ledger_suspect = False
+        """Whether a vote has failed since the inspector last found the ledger intact."""
         self.delays_shutdown = False
         self.reloaded_at = 0.0
         self._lock = threading.Lock()
@@ -232,6 +235,8 @@ class ReportStore:
             pending_s=pending_s,
             notify_error=self.notify_error(),
             keeps_spares=True,
+            keeps_probations=True,
+            on_probation=tuple(self.on_probation()),
             is_leaving=self.is_leaving(),
             work=tuple(work[:MOST_WORK]),
         ).data()
@@ -283,11 +288,11 @@ class ReportStore:
 
     @property
     def is_inspection_due(self) -> bool:
-        """Whether an inspection was requested, or the last one found a fault.
+        """Whether an inspection was requested, the last one found a fault, or a vote has failed since.
 
         The runs must learn that a fault is over even if nobody requests a report.
         """
-        return self._pending_since_s < inf or bool(self._inspection.fault)
+        return self._pending_since_s < inf or bool(self._inspection.fault) or self.is_ledger_suspect
 
     def inspect(self, run_checks: Callable[[], NodeReport]) -> None:
         """Call `run_checks`, which may hang, and store its result.

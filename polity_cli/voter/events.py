@@ -28,7 +28,7 @@ class Voter:
 
     `on_change` is called with the result of `places.news_of` when a role may have changed, or of
     `places.key_of` when its queue has. `on_behind` is called when a message shows that a non-voter's copy of
-    the voter list is out of date.
+    the voter list is out of date. `on_failure` is called when the ledger has prevented an answer.
     """
 
     def __init__(
@@ -40,9 +40,11 @@ class Voter:
         logger: logging.Logger = log.logger,
         on_change: Callable[[str], None] = lambda key: None,
         on_behind: Callable[[], None] = lambda: None,
+        on_failure: Callable[[], None] = lambda: None,
     ) -> None:
         self._on_change = on_change
         self._on_behind = on_behind
+        self._on_failure = on_failure
         self._ledger = ledger
         self._namespace = namespace
         self._departures = departures
@@ -114,6 +116,7 @@ class Voter:
             self._log_repeated(logging.WARNING, "ignored a malformed message", self.garbled, str(error))
         except LedgerError as error:
             self.failed += 1
+            self._on_failure()
             self._log_repeated(
                 logging.ERROR, "did not answer a message", self.failed, f"{error}. " + error.hint
             )

@@ -293,6 +293,10 @@ class NodeReport(NamedTuple):
     """The replaceable voters, for nodes that joined after one had died and so never saw its tags."""
     delays_shutdown: bool = False
     """Whether the agent would delay a shutdown while its vote is needed. Version 0.4.0 does not report it."""
+    keeps_probations: bool = False
+    """Whether the agent replaces voters that are unable to vote. Version 0.6.0 does not."""
+    on_probation: tuple[str, ...] = ()
+    """The nodes that this agent saw being replaced for that reason (`membership/voter_health.py`)."""
 
     @property
     def disk_fault(self) -> str:

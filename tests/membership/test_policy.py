@@ -229,3 +229,24 @@ def test_a_voter_stays_replaceable_until_it_is_seen_as_permanent(tmp_path):
     assert replaceable() == {"n2"}, "Serf has forgotten it"
     assert replaceable(Node("n2", "alive", True)) == set()
     assert replaceable() == set()
+
+
+def with_unable_n5(listed, alive):
+    facts = facts_of(listed, alive)
+    absent = {node: absence for node, absence in facts.absent.items() if node != "n5"}
+    return facts._replace(absent=absent, unable={"n5": 120})
+
+
+def test_the_only_spare_replaces_a_voter_that_is_gone_rather_than_one_that_may_be_repaired():
+    assert next_change(with_unable_n5("12345", "1236"), DEFAULTS).remove == {"n4"}
+
+
+@pytest.mark.parametrize(("on_probation", "chosen"), [("6", "n7"), ("7", "n6"), ("67", "n6")])
+def test_a_spare_on_probation_is_the_last_choice(on_probation, chosen):
+    facts = with_unable_n5("12345", "123467")._replace(on_probation=names(on_probation))
+    assert [entry.node for entry in next_change(facts, DEFAULTS).add] == [chosen]
+
+
+def test_an_unable_voter_stays_if_automatic_changes_are_disabled_or_it_has_just_recovered():
+    assert next_change(with_unable_n5("12345", "12346"), DEFAULTS._replace(tend_every_s=0)) is None
+    assert next_change(with_unable_n5("12345", "123456"), DEFAULTS) is None

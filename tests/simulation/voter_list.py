@@ -12,7 +12,7 @@ the second needs a quorum of both lists. The checked properties are:
   N3 and N4 is a single voter that remains when `polity leave` has waited for a spare in vain.
 - N5: after a staged shutdown without spares, any quorum of the original voters can start the site.
 
-`voter_placement.py` has more scenarios and properties.
+`voter_placement.py` and `unable_voters.py` have more scenarios and properties.
 """
 
 import random
@@ -54,10 +54,10 @@ def with_facts(**changed):
 
 
 @cache
-def previous_policy():
-    """Return the policy of 0.5.0, from its source."""
+def previous_policy(release=BEFORE_ZONES):
+    """Return the policy of a release, by default 0.5.0, from its source."""
     with tempfile.TemporaryDirectory() as folder:
-        source = exported(BEFORE_ZONES, Path(folder)) / "polity_cli/membership/policy.py"
+        source = exported(release, Path(folder)) / "polity_cli/membership/policy.py"
         return runpy.run_path(str(source))["next_change"]
 
 
@@ -186,7 +186,7 @@ class World:
             self.record = self.record.completed()
             return
         facts = self._facts(machine, responding)
-        change = machine.policy(facts, SETTINGS)
+        change = self._decide(machine, facts)
         if change is None:
             return
         target = change.applied_to(facts.voters)
@@ -195,6 +195,9 @@ class World:
             self._check_removals(machine, facts, target)
         assert (facts.voters.n, target.n) != (1, 2) or machine.is_previous, "N7: a second voter was added"
         self.record = self.record.joint_with(target)
+
+    def _decide(self, machine, facts):
+        return machine.policy(facts, SETTINGS)
 
     def _check_removals(self, machine, facts, target):
         removed = self.listed - nodes_of(target) - facts.leaving

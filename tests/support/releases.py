@@ -29,6 +29,8 @@ RELEASES = (
 )
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
+BEFORE_PROBATIONS = "0e60ab10"
+"""A release that replaces only voters that Serf shows as gone."""
 BEFORE_ZONES = "10fad8ea"
 """A release that chooses voters by name, adds a second voter next to a single one, and has no group rescue
 or log copies."""
