@@ -127,8 +127,13 @@ def cli() -> None:
     succeeds on exactly one node.
 
     \b
-      polity agent --vote &
+      polity agent --vote --expect 3 --detach
       polity elect primary
+
+    To keep the agent running, add this line with `crontab -e`:
+
+    \b
+      * * * * * ~/.local/bin/polity agent --vote --expect 3 --detach
 
     polity also runs scheduled jobs and highly available services. Add them on each node that may run them,
     and they fail over when a node dies.

@@ -182,5 +182,5 @@ def leaving_error(node: str) -> Drained:
     """Return the error for an attempt to give a role to a node that is leaving."""
     return Drained(
         f"{node} is leaving the cluster",
-        hint=f"`polity leave` was run on {node}; to undo that, restart the polity agent there",
+        hint=f"`polity leave` was run on {node}; to undo that, run `polity leave --cancel` there",
     )

@@ -137,7 +137,8 @@ def rollback_problem(nodes: Iterable[str]) -> tuple[str, str]:
         what = "their ledgers were rolled back to an older state, so their votes do not count"
     return (
         f"{', '.join(names)}: {what}",
-        "Stop `polity agent` there (or Serf, if it uses polity-hook), move the "
-        "ledger away (`polity doctor` shows the path of this file), and start the program again. Then run "
-        f"`polity voters add {shell_word(*names)}`, unless `polity agent` has already added the new voter",
+        "Disable any cron line for `polity agent` there, stop the agent (or Serf, if it uses polity-hook), "
+        "and move the ledger away (`polity doctor` there shows the path of this file). Start the program "
+        f"again, and restore the cron line. Then run `polity voters add {shell_word(*names)}`, unless "
+        "`polity agent` has already added the new voter",
     )

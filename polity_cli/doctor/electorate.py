@@ -132,7 +132,7 @@ def check_electorate(
     yield from _check_voter_count(electorate, members, max_voters)
     if any(member.name == node and member.is_leaving for member in members):
         text = f"`polity leave` was run on {node}, so it wins no elections"
-        yield Finding("enrolment", WARN, text, "to undo that, restart the polity agent")
+        yield Finding("enrolment", WARN, text, "to undo that, run `polity leave --cancel`")
     elif node in spares:
         yield Finding("enrolment", OK, f"{node} is a spare, and gets a vote when one is needed")
     elif votes and node in answers and answers[node].polity in (NO_POLITY, electorate.polity):
@@ -292,10 +292,10 @@ def _check_copies(electorate: Electorate, node: str, answers: Present) -> Iterat
             # The copy's votes do not count, so only the node with the copy loses its vote.
             FAIL if node in copies else WARN,
             text,
-            "votes from a copied ledger do not count. On the node with the copy, stop `polity agent` (or "
-            "Serf, if it uses polity-hook), move its ledger away (`polity doctor` there shows the path of "
-            "this file), and start the program again. If the node is not added automatically, run `polity "
-            "voters add NODE`",
+            "votes from a copied ledger do not count. On the node with the copy, disable any cron line for "
+            "`polity agent`, stop the agent (or Serf, if it uses polity-hook), and move its ledger away "
+            "(`polity doctor` there shows the path of this file). Start the program again, and restore the "
+            "cron line. If the node is not added automatically, run `polity voters add NODE`",
         )
 
 

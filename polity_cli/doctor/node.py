@@ -72,8 +72,9 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
             WARN,
             f"{path} is on a network or FUSE file system ({kind}). Voting stops while that is unavailable, "
             "and votes are lost if another machine opens this node's ledger",
-            "on one node at a time, stop `polity agent`, move the files with that node's name to a local "
-            "disk, and set POLITY_STATE_DIR (--state-dir) to the new directory",
+            "on one node at a time, disable any cron line for `polity agent`, stop the agent, move the "
+            "files with that node's name to a local disk, and set POLITY_STATE_DIR (--state-dir) to the new "
+            "directory",
         )
     else:
         missing = "" if os.path.isdir(path) else "does not exist yet; "
@@ -228,7 +229,10 @@ def _no_answer_finding(
     elif not has_ledger:
         advice = "it cannot vote without its ledger: see above"
     elif program == "polity agent":
-        advice = "see its log (journalctl -u polity), and restart it with `systemctl restart polity`"
+        advice = (
+            "see its log (journalctl -u polity), and restart it with `systemctl restart polity`. For an "
+            "agent without a unit, the `agent` check shows the process and its log"
+        )
     else:
         advice = state_dir_obstacle(settings, read_serf_config(settings.rpc_addr).uid) or (
             "Serf runs its event handlers one at a time, so look for `Script ... slow` in its log. For "

@@ -33,6 +33,6 @@ def drain_wording(node: str) -> EvacuationWording:
 def leave_wording(node: str) -> EvacuationWording:
     return EvacuationWording(
         f"{node} is leaving",
-        f"If {node} can stay, restart its polity agent so that the service can move back",
-        f"{WAIT_LONGER}, or stop that work. {node} takes no new work until its polity agent is restarted",
+        f"If {node} can stay, run `polity leave --cancel` so that the service can move back",
+        f"{WAIT_LONGER}, or stop that work. {node} takes no new work until the leave is cancelled",
     )

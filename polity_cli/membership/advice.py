@@ -72,9 +72,10 @@ def advice_on_voters(voter_list: VoterList) -> str:
     ]
     if copies:
         parts.append(
-            f"{', '.join(copies)}: the ledger is a copy of another node's. Stop `polity agent` there (or "
-            "Serf, if it uses polity-hook), move the ledger away (`polity doctor` shows the path of this "
-            "file), and start the program again; the node then becomes a new voter."
+            f"{', '.join(copies)}: the ledger is a copy of another node's. Disable any cron line for `polity "
+            "agent` there, stop the agent (or Serf, if it uses polity-hook), and move the ledger away "
+            "(`polity doctor` there shows the path of this file). Start the program again, and restore the "
+            "cron line; the node then becomes a new voter."
         )
     if replaced:
         remedy = "run `polity voters sync` to add the node again"

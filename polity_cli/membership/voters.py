@@ -235,7 +235,9 @@ def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList)
                 hint=f"the members are {', '.join(sorted(members))}",
             )
         if members[name].is_leaving:
-            raise Unfit(f"{name} is leaving the cluster", hint="to undo that, restart the polity agent there")
+            raise Unfit(
+                f"{name} is leaving the cluster", hint="to undo that, run `polity leave --cancel` there"
+            )
         if name in voter_list.stale:
             text, hint = describe_stale(name)
             raise Unfit(text, hint=hint)
@@ -259,9 +261,10 @@ def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList)
         if elsewhere not in (None, name):
             raise Unfit(
                 f"{name} answers with the voter id of {elsewhere}: its ledger is a copy",
-                hint=f"stop `polity agent` on {name} (or Serf, if it uses polity-hook), move its ledger "
-                "away (`polity doctor` there shows the path of this file), and start the program "
-                "again; the node then gets its own voter id",
+                hint=f"on {name}, disable any cron line for `polity agent`, stop the agent (or Serf, if it "
+                "uses polity-hook), and move its ledger away (`polity doctor` there shows the path of this "
+                "file). Start the program again, and restore the cron line; the node then gets its own "
+                "voter id",
             )
         add.append(Enrolled(present[name], name))
     return VoterChange(add=tuple(add))

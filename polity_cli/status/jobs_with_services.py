@@ -57,7 +57,7 @@ def miss_by_service(
             cause, "run the same `polity job add` command on all nodes, and set the same time zone on them"
         )
     if node in facts.view.leaving:
-        hint = f"move {service}, or restart the polity agent on {node} to undo the leave. {manual_run_hint}"
+        hint = f"move {service}, or run `polity leave --cancel` on {node}. {manual_run_hint}"
         return Miss(f"{where}, which is leaving the cluster", hint)
     if job_report.is_drained:
         return Miss(f"{where}, which is drained", f"move {service}, or undrain {node}. {manual_run_hint}")

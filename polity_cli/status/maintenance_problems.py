@@ -61,7 +61,7 @@ def long_leaves(view: View, now_s: float) -> Iterator[Problem]:
         else:
             continue
         finish = "terminate the node" if node in view.retired else "run `polity leave --drain` there"
-        hint = f"to undo the leave, restart the polity agent on {node}. To complete it, {finish}"
+        hint = f"to undo the leave, run `polity leave --cancel` on {node}. To complete it, {finish}"
         yield Problem(Level.WARNING, ProblemKind.LONG_LEAVE, None, text, hint, node)
 
 

@@ -238,7 +238,8 @@ def _how_to_replace(other: _OtherAgent, settings: Settings, node: str) -> str:
     new_dir = os.path.abspath(settings.state_dir)
     if other.state_dir and os.path.realpath(other.state_dir) == os.path.realpath(new_dir):
         return (
-            "To replace the running one, stop it first. Both use the same state directory, so no vote is lost"
+            "To replace the running one, disable any cron line for it, and stop it first. Both use the same "
+            "state directory, so no vote is lost"
         )
 
     new_prefix = file_of(new_dir, settings.namespace, node, "")

@@ -143,7 +143,7 @@ _NODES = _more("nodes", "[member]", "the voters, and the other Serf members that
 PARTS: dict[str, tuple[Key, ...]] = {
     "work": (
         Key("level", "ok|warning|error", "the level of the worst problem"),
-        _more("headline", "text", "the summary line"),
+        _more("headline", "text", "a one-line summary of the services and jobs"),
         Key("problems", "[problem]", "the problems, errors first"),
         Key("services", "[service]", "the state of each service"),
         Key("jobs", "[job]", "the state of each job"),
@@ -450,7 +450,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("warnings", "[text]", "problems that prevent `polity agent` from sending notifications"),
     ),
     "leave": (
-        Key("outcome", "left"),
+        Key("outcome", "left|cancelled", "`cancelled` with --cancel"),
+        Key("was_leaving", "yes/no", "with --cancel: whether there was a leave to undo"),
         Key("node", "text", "the node that has left"),
         Key("released", "[text]", "the elected roles that it released"),
         Key("moved", "[text]", "the services that `--drain` moved"),

@@ -63,7 +63,7 @@ def test_the_examples_in_the_elections_guide_work(site_of):
         install(host)
         start_serf_with_handlers(host)
     for name, command, _ in steps(GUIDE, "Setting up"):
-        site[name].do(as_ops(f"exec >agent.log 2>&1; {command}"))
+        site[name].do(as_ops(command))
     follow(site, "From a shell")
 
     # db1 gets the roles, so that its death makes cron and the handler take over.
@@ -71,7 +71,7 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     crontab = "".join(blocks("guides/elections", "crontab"))
     on_all(site, as_ops(f"printf %s {shlex.quote(crontab)} | crontab -"))
     db3.install("/etc/cron.d/control", "* * * * * ops echo cron can send mail\n")
-    on_all(site, "touch /run/crond.reboot; systemctl enable --now cron")  # as if cron had run since the boot
+    on_all(site, "systemctl enable --now cron")
 
     assert [host.do(as_ops("bin/runbook")) for host in (db1, db2)] == [
         "",
@@ -118,7 +118,8 @@ def test_the_examples_in_the_elections_guide_work(site_of):
 
     site.plug_in(db1)
     start_serf_with_handlers(db1, start_join=["10.0.0.2:8946"])
-    wait_for(lambda: "voting as db1" in db1.read(f"{HOME}/polity.log"), 90, "cron to start the agent")
+    log = f"{HOME}/.local/state/polity/polity@db1.log"
+    wait_for(lambda: db1.read(log).count("voting as db1") == 2, 150, "cron to start the agent")
     assert db1.run(as_ops("polity elect report --take-over --wait")).returncode == 3
 
     section = (ROOT / GUIDE).read_text().partition("## Automatic failover")[2]

@@ -18,7 +18,7 @@ def test_a_node_that_keeps_running_after_a_leave_causes_a_warning(since, warns):
     work = evaluate([], View(members=ALIVE, leaving={"n1": since}), NOW)
     assert "n1 is leaving" in work.headline
     assert [(problem.kind, problem.node) for problem in work.problems] == [("long_leave", "n1")] * warns
-    assert all("restart the polity agent on n1" in problem.hint for problem in work.problems)
+    assert all("run `polity leave --cancel` on n1" in problem.hint for problem in work.problems)
 
 
 def test_the_warning_comes_at_once_if_all_nodes_are_leaving():

@@ -262,5 +262,6 @@ def _other_rescue(node: str = "") -> _NotYet:
 def _no_answer(nodes: Collection[str]) -> _NotYet:
     return _NotYet(
         f"`polity agent` on {', '.join(sorted(nodes))} answers only some of the rescue's requests",
-        hint=f"its disk may be full or slow; check that with `polity doctor`, or stop that agent, {_AGAIN}",
+        hint="its disk may be full or slow; check that with `polity doctor`, or disable any cron line for "
+        f"that agent and stop it, {_AGAIN}",
     )
