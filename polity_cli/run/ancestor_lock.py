@@ -6,7 +6,7 @@ to the whole cluster.
 
 import os
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -19,6 +19,7 @@ from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import is_locked_by
 from polity_cli.run.seats import SeatState
 from polity_cli.system.clock import Deadline
+from polity_cli.system.process_stat import ancestors_in_session, stat_field
 
 GRACE_S = 20.0
 """How long an ancestor may keep the lock. A script may start its successor with `&`, and then exit."""
@@ -67,7 +68,7 @@ def _holding_ancestor(session: Session, job: Job, role: str) -> int | None:
     )
     lineage = [os.getpid()]
     with suppress(OSError):  # an ancestor has exited, or /proc hides it
-        for pid in _ancestors_in_session():
+        for pid in ancestors_in_session():
             if has_lock(pid, is_block=False) and _passes_through_command(lineage):
                 return pid
             if has_lock(pid, is_block=True) and not _is_python_worker(job):
@@ -80,7 +81,7 @@ def _is_python_worker(job: Job) -> bool:
     """Return whether this is a standby or a worker process, which competes with its parent as an equal."""
     multiprocessing = sys.modules.get("multiprocessing")
     is_spawned = multiprocessing is not None and multiprocessing.parent_process() is not None
-    is_forked = bool(_stat_field(os.getpid(), 9) & _FORKED_WITHOUT_EXEC)
+    is_forked = bool(stat_field(os.getpid(), 9) & _FORKED_WITHOUT_EXEC)
     return isinstance(job.work, BlockSpec) and (job.work.is_service or is_spawned or is_forked)
 
 
@@ -90,17 +91,3 @@ def _passes_through_command(lineage: Sequence[int]) -> bool:
     Of the watchdog's children, the command is the one that leads a process group.
     """
     return len(lineage) < 2 or os.getpgid(lineage[-2]) == lineage[-2]
-
-
-def _ancestors_in_session() -> Iterator[int]:
-    """Yield this process's ancestors, up to the one that has called setsid(2)."""
-    pid = os.getppid()
-    while pid and os.getsid(pid) == os.getsid(0):
-        yield pid
-        pid = _stat_field(pid, 4)
-
-
-def _stat_field(pid: int, number: int) -> int:
-    """Return a field of /proc/PID/stat, numbered as in proc(5): 4 is the parent, and 9 has the flags."""
-    with open(f"/proc/{pid}/stat", "rb") as file:
-        return int(file.read().rpartition(b")")[2].split()[number - 3])

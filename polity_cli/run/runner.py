@@ -19,6 +19,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S, KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
+from polity_cli.run.process.terminal import reclaim_terminal
 from polity_cli.run.process.watchdog import POLL_S, WatchdogEvent, WatchdogOrder, cannot_kill_message
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
@@ -320,8 +321,11 @@ class Runner:
             case WatchdogEvent.INTERRUPTED:
                 process_exit.note_signal(signal.SIGINT)
             case WatchdogEvent.TERMINAL:
-                self._stopped_by = self._stopped_by or int(rest[0])
-                process_exit.signal_own_group(int(rest[0]))
+                number = int(rest[0])
+                if number == signal.SIGINT:
+                    self._on_signal(number, None)
+                self._note_signal(number)
+                process_exit.signal_own_group(number)
             case WatchdogEvent.STOPPING:
                 self._holder.on_deadline(boottime_s())
                 self._obey()
@@ -432,6 +436,7 @@ class Runner:
         self._watchdog.wait()  # This process adopts the watchdog's children only after it has exited.
         self._lose(WATCHDOG_KILLED)
         survivors = orphans.kill()
+        reclaim_terminal(os.getpgrp())
         if survivors:
             logger.error("%s", cannot_kill_message(survivors))
         # The watchdog may have been killed before it could report the start.

@@ -16,6 +16,8 @@ STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 """The signals that ask a command to stop."""
 SERVICE_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 """The signals that ask the agent or the supervisor of a service to stop."""
+SAME_REQUEST_S = 0.25
+"""Identical signals within this time are one request: timeout(1) signals its child, and then its group."""
 _WAKE_SIGNAL = signal.SIGURG
 """Ignored by default, so it is harmless if it is still pending when the process executes another program."""
 _WAKE_AGAIN_S = 0.05
@@ -81,9 +83,13 @@ def kill_children_on_fatal_signals() -> None:
             signal.signal(number, process_exit.die_from)
 
 
-def exit_on_second_signal(number: int) -> None:
-    """Exit immediately, except for SIGHUP: when a terminal closes, both the shell and the kernel send it."""
-    if number != signal.SIGHUP:
+def exit_on_second_signal(number: int, first: int, first_s: float) -> None:
+    """Exit immediately, unless the signal belongs to the same request as `first`, which came at `first_s`.
+
+    SIGHUP always does: when a terminal closes, both the shell and the kernel send it.
+    """
+    is_repeated = number == first and SYSTEM.monotonic() < first_s + SAME_REQUEST_S
+    if number != signal.SIGHUP and not is_repeated:
         process_exit.exit(128 + number)
 
 
@@ -121,13 +127,15 @@ class StopSignal(Stop):
     def __init__(self, numbers: Iterable[int] = STOP_SIGNALS) -> None:
         super().__init__()
         self.number = 0
+        self._signalled_s = 0.0
         wake_main_thread_on_signals()
         handle_stop_signals(self._handle, numbers)
 
     def _handle(self, number: int, _: object) -> None:
         process_exit.note_signal(number)
         if self.number:
-            exit_on_second_signal(number)
+            exit_on_second_signal(number, self.number, self._signalled_s)
             return
+        self._signalled_s = SYSTEM.monotonic()
         self.number = number
         self.set()

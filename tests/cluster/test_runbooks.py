@@ -5,6 +5,7 @@ import shlex
 import signal
 import sys
 from contextlib import ExitStack, closing
+from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple
 
@@ -15,6 +16,7 @@ from polity_cli.system.processes import children, is_running, state_of
 from tests.cluster.commands import VACANT, ask, founded
 from tests.cluster.runs import pid_in
 from tests.support.commands import listener
+from tests.support.needs import demand
 from tests.support.terminals import CTRL_BACKSLASH, CTRL_C, CTRL_Z, TIMEOUT_S, LoginShell
 
 pytestmark = pytest.mark.slow
@@ -23,11 +25,24 @@ POLITY = f"{shlex.quote(sys.executable)} -m polity_cli"
 MANUAL = Path(__file__).parents[2] / "docs/reference/locks.md"
 HANG_UP = "hang-up"
 ENDS = "the script ends"
+REDIRECTED = "{shell} runbook </dev/null"
 
 WORKS = "echo $$ >step.pid; exec head -n 1 finish"
 ASKS = 'read answer; [ "$answer" = yes ] || exit 9; '
 LOOPS = "echo $$ >step.pid; while :; do sleep 0.05; done"
 HANDLES = f"trap 'exit 7' INT; {LOOPS}"
+IN_FOREGROUND = "read -r _ _ _ _ group _ _ owner _ </proc/$$/stat; echo $$ >step.pid; [ $group = $owner ]"
+TOOL = """
+import os, pathlib, signal, time
+stops = {signal.SIGHUP, signal.SIGINT, signal.SIGTERM}
+signal.pthread_sigmask(signal.SIG_BLOCK, stops)
+pathlib.Path("step.pid").write_text(f"{os.getpid()}\\n")
+received = [signal.sigwaitinfo(stops).si_signo]
+time.sleep(1.2)
+received += signal.sigpending()
+pathlib.Path("signals").write_text(" ".join(signal.Signals(number).name for number in received))
+"""
+CLEANS_UP = f"{shlex.quote(sys.executable)} -c {shlex.quote(TOOL)}; true"
 
 
 class Runbook:
@@ -52,6 +67,11 @@ class Runbook:
         elif event:
             self.terminal.type(event)
         return self.result()
+
+    def signals(self):
+        """Wait until no process is left, and return the signals that CLEANS_UP has received."""
+        self.terminal.wait_until_idle()
+        return (self._folder / "signals").read_text().split()
 
     def result(self):
         """Wait until no process is left. Return the status with which the script continued, or ENDS."""
@@ -108,8 +128,36 @@ SCENARIOS = {
     "ctrl-c with status 130": Scenario(f"trap 'exit 130' INT; {LOOPS}", CTRL_C, (ENDS, ENDS)),
     "ctrl-c handled": Scenario(HANDLES, CTRL_C, (ENDS, ENDS), (7, ENDS), "The command handles Ctrl-C"),
     "ctrl-c handled after reading": Scenario(
-        ASKS + HANDLES, CTRL_C, (ENDS, ENDS), (7, 7), "The command has the terminal, and handles"
+        ASKS + HANDLES, CTRL_C, (ENDS, ENDS), (7, ENDS), "The command handles Ctrl-C"
     ),
+    "ctrl-c with redirected input": Scenario(WORKS, CTRL_C, (ENDS, ENDS), typed=REDIRECTED),
+    "ctrl-c handled after reading /dev/tty": Scenario(
+        f"exec </dev/tty; {ASKS}{HANDLES}",
+        CTRL_C,
+        (ENDS, ENDS),
+        (7, ENDS),
+        "The command handles Ctrl-C",
+        REDIRECTED,
+    ),
+    "ctrl-backslash handled": Scenario(f"trap 'exit 131' QUIT; {LOOPS}", CTRL_BACKSLASH, (131, ENDS)),
+    "hang-up handled": Scenario(f"trap 'exit 7' HUP; {LOOPS}", HANG_UP, (ENDS, ENDS)),
+    "foreground": Scenario(IN_FOREGROUND, None, (0, 0)),
+    "foreground in an inner script": Scenario(
+        IN_FOREGROUND, None, (0, 0), typed="flock outer {shell} runbook"
+    ),
+    "background job": Scenario(IN_FOREGROUND, None, (1, 1), typed="{shell} runbook &"),
+    **{
+        f"foreground {name}": Scenario(IN_FOREGROUND, None, (0, 0), (1, 1), "is not interactive", typed)
+        for name, typed in {
+            "with redirected input": REDIRECTED,
+            "with redirected output": "{shell} runbook >log",
+            "beside another program": "{shell} runbook 3>&1 >/dev/tty | cat",
+        }.items()
+    },
+    "reading under timeout": Scenario(
+        f"exec timeout --foreground 600 sh -c '{ASKS}echo $$ >step.pid'", None, (0, 0)
+    ),
+    "sigint from timeout": Scenario("echo $$ >step.pid; exec timeout -s INT 0.1 sleep 600", None, (124, 124)),
     "ctrl-backslash": Scenario(WORKS, CTRL_BACKSLASH, (131, ENDS)),
     "ctrl-backslash after reading": Scenario(ASKS + WORKS, CTRL_BACKSLASH, (131, ENDS)),
     "hang-up": Scenario(WORKS, HANG_UP, (ENDS, ENDS)),
@@ -119,7 +167,7 @@ SCENARIOS = {
     "status 130 without a key": Scenario(ASKS + "echo $$ >step.pid; exit 130", None, (130, 130)),
     "sigint without a key": Scenario("echo $$ >step.pid; kill -INT $$", None, (130, 130)),
     "sigint without a key after reading": Scenario(
-        ASKS + "echo $$ >step.pid; kill -INT $$", None, (130, 130), (ENDS, ENDS), "dies from `kill -INT`"
+        ASKS + "echo $$ >step.pid; kill -INT $$", None, (130, 130)
     ),
 }
 SHELLS = ("bash", "dash")
@@ -141,20 +189,119 @@ def test_a_script_behaves_as_with_flock(start, node, role, scenario, shell):
         assert scenario.difference in MANUAL.read_text()
 
 
+class StopRequest(NamedTuple):
+    line: str
+    event: str | None
+    """None lets timeout(1) expire."""
+    signal: str
+    typed: str = "bash runbook"
+
+
+STOP_REQUESTS = {
+    "ctrl-c": StopRequest("{lock}", CTRL_C, "SIGINT"),
+    "ctrl-c with redirected input": StopRequest("{lock} </dev/null", CTRL_C, "SIGINT"),
+    "hang-up": StopRequest("{lock}", HANG_UP, "SIGHUP"),
+    "hang-up of the session leader": StopRequest("exec {lock}", HANG_UP, "SIGHUP", "exec bash runbook"),
+    "timeout": StopRequest("exec timeout 600 {lock}", None, "SIGTERM"),
+}
+
+
+@pytest.mark.parametrize("stop", STOP_REQUESTS.values(), ids=STOP_REQUESTS)
+def test_one_request_to_stop_arrives_as_one_signal(start, stop):
+    received = {}
+    for tool, lock in LINES.items():
+        runbook = start(stop.line.format(lock=lock), CLEANS_UP, typed=stop.typed)
+        runbook.wait_for_step()
+        if stop.event is None:
+            os.kill(runbook.pid, signal.SIGALRM)
+        runbook.after(stop.event)
+        received[tool] = runbook.signals()
+    assert received["polity"] == [stop.signal]
+    assert set(received["flock"]) == {stop.signal}  # both bash and the kernel send it a hang-up
+
+
+def test_ansible_waits_for_a_confirmation(start, tmp_path):
+    demand(None if find_spec("ansible") else "there is no Ansible here; `scripts/setup --all` installs it")
+    playbook = tmp_path / "drop.yml"
+    tasks = f"[pause: {{prompt: Proceed}}, raw: touch {tmp_path}/dropped]"
+    playbook.write_text(f"- {{hosts: localhost, gather_facts: false, tasks: {tasks}}}")
+    ansible = f"LC_ALL=C.UTF-8 ANSIBLE_HOME={tmp_path} {shlex.quote(sys.executable)} -m ansible playbook"
+    runbook = start(LINES["polity"], f"{ansible} -i localhost, -c local {playbook}")
+    runbook.terminal.see("Proceed")
+    assert not (tmp_path / "dropped").exists()
+
+    def confirm():  # Ansible discards what was typed just after it has shown the prompt.
+        runbook.terminal.type("\r")
+        return (tmp_path / "dropped").exists()
+
+    wait_for(confirm, TIMEOUT_S, "the confirmed task")
+    runbook.terminal.see("PLAY RECAP")
+    assert "Not waiting" not in runbook.terminal.screen
+    assert runbook.result() == 0
+
+
+def test_a_command_can_prompt_again_after_ctrl_c(start, tmp_path):
+    again = f"sleep 0.5; echo sure?; read answer; echo $answer >{tmp_path}/answer; exit"
+    runbook = start(LINES["polity"], f"trap '{again}' INT; {LOOPS}", "dash")
+    runbook.wait_for_step()
+    runbook.terminal.type(CTRL_C)
+    runbook.terminal.see("sure?")
+    assert runbook.after("no\n") == ENDS
+    assert (tmp_path / "answer").read_text() == "no\n"
+
+
+def test_a_hang_up_at_a_prompt_ends_the_script(start):
+    assert start(LINES["polity"], "echo $$ >step.pid; read answer", "dash").after(HANG_UP) == ENDS
+
+
+def test_nested_locks_pass_the_terminal_in_and_ctrl_c_out(start):
+    line = f"{POLITY} run $role -- {POLITY} run $role.inner -- sh step"
+    assert start(line, IN_FOREGROUND).result() == 0
+    assert start(line, HANDLES, "dash").after(CTRL_C) == ENDS
+
+
+def test_a_command_with_a_health_check_is_interactive(start):
+    assert start(f"{POLITY} run $role --health-cmd true -- sh step", IN_FOREGROUND).result() == 0
+
+
+def test_ctrl_z_does_not_leave_a_child_of_the_command_suspended(start):
+    runbook = start(LINES["polity"], f"trap '' TSTP; env --default-signal sh -c '{WORKS}'; true")
+    runbook.wait_for_step()
+    runbook.terminal.type(CTRL_Z)
+    runbook.terminal.see("^Z")
+    runbook.finish_step()
+    assert runbook.result() == 0
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        f"{POLITY} run $role -- sh -c 'kill -KILL 0'",
+        f"{POLITY} run $role -- sh -c 'kill -KILL $PPID; sleep 600'",
+        f"{POLITY} run $role -- sh -mc 'sh -c \"kill -KILL $$\"; true'",
+        f"cp /bin/true busy; {POLITY} run $role -- ./busy 3>>busy",
+    ],
+    ids=["group killed", "watchdog killed", "nested shell killed", "not started"],
+)
+def test_the_script_gets_the_terminal_back_after_a_failure(start, line):
+    assert start(f"{line} && exit; sh step", IN_FOREGROUND).result() == 0
+
+
 @pytest.mark.parametrize("shell", SHELLS)
 @pytest.mark.parametrize(
-    ("tool", "reads", "suspends_script", "suspends_command"),
+    ("tool", "reads", "redirect", "suspends_script", "suspends_command"),
     [
-        ("flock", False, True, True),
-        ("flock", True, True, True),
-        ("polity", False, True, False),
-        ("polity", True, False, False),
+        ("flock", False, "", True, True),
+        ("flock", True, "", True, True),
+        ("polity", False, " </dev/null", True, False),
+        ("polity", False, "", False, False),
+        ("polity", True, "", False, False),
     ],
 )
 def test_ctrl_z_suspends_the_command_only_with_flock(
-    start, shell, tool, reads, suspends_script, suspends_command
+    start, shell, tool, reads, redirect, suspends_script, suspends_command
 ):
-    runbook = start(LINES[tool], ASKS + WORKS if reads else WORKS, shell)
+    runbook = start(LINES[tool] + redirect, ASKS + WORKS if reads else WORKS, shell)
     step = runbook.wait_for_step()
     runbook.terminal.type(CTRL_Z)
     runbook.terminal.see("Stopped" if suspends_script else "^Z")
@@ -182,8 +329,9 @@ def test_a_nested_command_can_read_only_if_the_outer_one_has_the_terminal(start)
     step = f"echo $$ >step.pid; {ASKS}"
     inner = f"{POLITY} run $role.inner -- sh step"
     assert start("flock outer flock inner sh step", step).result() == 0
-    assert start(f"{POLITY} run $role -- sh -c 'read first; {inner}'", step).after("yes\n") == 0
-    runbook = start(f"{POLITY} run $role -- {inner}", step)
+    assert start(f"{POLITY} run $role -- {inner}", step).result() == 0
+    assert start(f"{POLITY} run $role -- sh -c 'read first; {inner}' >log", step).after("yes\n") == 0
+    runbook = start(f"{POLITY} run $role -- {inner} >log", step)
     wait_for(lambda: state_of(runbook.wait_for_step()) == "T", TIMEOUT_S, "the command to be suspended")
     assert runbook.after(CTRL_C) == ENDS
 

@@ -95,3 +95,22 @@ main.main()
 def test_a_signal_that_another_thread_receives_wakes_the_main_thread(process):
     done = subprocess.run([sys.executable, "-c", SIGNAL_TO_ANOTHER_THREAD + SLEEPERS[process]], timeout=60)
     assert done.returncode == 0
+
+
+@pytest.mark.parametrize("create", ["StopSignal()", "Interruption(); stop.listen(int); stop.defer_signals()"])
+def test_a_repeated_signal_ends_the_process_only_after_a_pause(create):
+    program = f"""
+import signal, types
+from polity_cli.cli.common import interruption
+from polity_cli.cli.common.interruption import Interruption
+from polity_cli.system import signals
+from polity_cli.system.signals import StopSignal
+clock = types.SimpleNamespace(monotonic=lambda: now_s, sleep=signals.SYSTEM.sleep)
+signals.SYSTEM = interruption.SYSTEM = clock
+stop = {create}
+for now_s in (100, 100.1, 101):
+    signal.raise_signal(signal.SIGTERM)
+    print(now_s, flush=True)
+"""
+    done = subprocess.run([sys.executable, "-c", program], timeout=60, capture_output=True, text=True)
+    assert (done.returncode, done.stdout.split()) == (128 + signal.SIGTERM, ["100", "100.1"])

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable
 from functools import partial
 
+from polity_cli.system.clock import SYSTEM
 from polity_cli.system.process_exit import process_exit
 from polity_cli.system.signals import exit_on_second_signal, handle_stop_signals
 from polity_cli.system.stop import Stop
@@ -36,6 +37,7 @@ class Interruption(Stop):
     def __init__(self, *harmless: int) -> None:
         super().__init__()
         self.signal = 0
+        self._signalled_s = 0.0
         self.has_heard = False
         """Whether a signal has arrived, even one that `listen` ignores."""
         self._harmless = harmless
@@ -92,8 +94,9 @@ class Interruption(Stop):
         if self._ignores_signals:
             return
         if self.signal:
-            exit_on_second_signal(number)
+            exit_on_second_signal(number, self.signal, self._signalled_s)
             return
+        self._signalled_s = SYSTEM.monotonic()
         self.signal = number
         self.set()
         if self._is_repeatable or not self._has_sent_request:

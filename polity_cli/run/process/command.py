@@ -7,9 +7,9 @@ from contextlib import suppress
 from math import inf
 
 from polity_cli.run.process.parent_death import ParentDeathSignal
-from polity_cli.system import processes
+from polity_cli.system import processes, signals
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.signals import STOP_SIGNALS
+from polity_cli.system.process_stat import ignores_signal
 
 KILL_TAKES_S = 1.0
 """How long to wait after SIGKILL.
@@ -28,7 +28,7 @@ class RunningCommand:
 
     This process must be a subreaper (`processes.adopt_orphans`). Descendants of the command that lose their
     parent, as daemons do, then become its children, which is how they are found. So this process must start
-    no other children.
+    no other children, except for `listener_pid`.
 
     The command gets `stop_signal` in place of every TERM.
     """
@@ -42,7 +42,9 @@ class RunningCommand:
         with suppress(OSError, AttributeError):  # some builds of Python, like conda's, lack it
             self.exit_pidfd = os.pidfd_open(pid)
         self.sent_s: dict[int, float] = {}
-        """When each signal was last forwarded to the group."""
+        """When each signal was last sent to the group, by `signal` or by the terminal."""
+        self.listener_pid: int | None = None
+        """A process of polity in the group (`key_listener.py`), which is neither awaited nor reaped here."""
         self.got_stop_signal = False
 
     def has_ended(self) -> bool:
@@ -81,21 +83,55 @@ class RunningCommand:
                 pids.update(processes.family(child))
             if self.has_ended():
                 pids.discard(self.pid)  # /proc may hide from this user that it is a zombie
-            running = [pid for pid in pids if processes.is_running(pid)]
+            running = [pid for pid in pids if pid != self.listener_pid and processes.is_running(pid)]
             # If there are new children, a process may have started one and ended during the search.
             if running or children.issuperset(processes.children(os.getpid())):
                 return running
 
     def signal(self, number: int) -> bool:
-        """Send a signal to the process group. Return False if all its processes belong to other users."""
+        """Send a signal to the process group. Return False if all its processes belong to other users.
+
+        A request to stop that is repeated immediately is sent only once.
+        """
         if number == signal.SIGTERM:
             number = self._stop_signal
-        self.sent_s[number] = boottime_s()
+        if self._is_stop_request(number) and self.has_received(number, within_s=signals.SAME_REQUEST_S):
+            return True
+        self.note_signal(number)
         is_allowed = processes.signal_group(self.pid, number)
-        if number in (*STOP_SIGNALS, self._stop_signal):
-            self.got_stop_signal = True
+        if self.listener_pid is not None:  # killpg(2) succeeds even if it reaches only the listener
+            is_allowed = any(map(_may_signal, {self.pid, *processes.members(self.pid)} - {self.listener_pid}))
+        if self._is_stop_request(number):
             processes.signal_group(self.pid, signal.SIGCONT)  # a stopped process would not handle it
         return is_allowed
+
+    def note_signal(self, number: int) -> None:
+        """Record that the group has received a signal."""
+        self.sent_s[number] = boottime_s()
+        if self._is_stop_request(number):
+            self.got_stop_signal = True
+
+    def has_received(self, number: int, *, within_s: float) -> bool:
+        return boottime_s() < self.sent_s.get(number, -inf) + within_s
+
+    def may_be_cleaning_up(self, grace_s: float) -> bool:
+        """Return whether the remaining processes may still be reacting to a hang-up or a key.
+
+        A shell script dies from such a signal at once, while the tool that it has started cleans up.
+        """
+        recent_s = max(grace_s, EXIT_AFTER_SIGNAL_S)
+        if self.has_received(signal.SIGHUP, within_s=recent_s):
+            return True
+        for number in (signal.SIGINT, signal.SIGQUIT):
+            if self.has_received(number, within_s=recent_s):
+                # The user is waiting, and a script's background jobs never react to the keys.
+                in_group = set(self.running()).intersection(processes.members(self.pid))
+                if not all(ignores_signal(pid, number) for pid in in_group):
+                    return True
+        return False
+
+    def _is_stop_request(self, number: int) -> bool:
+        return number in (*signals.STOP_SIGNALS, self._stop_signal)
 
     def send_stop_signal(self, grace_s: float) -> None:
         """Send the stop signal to all processes, except those that got it within the last `grace_s`.
@@ -105,7 +141,7 @@ class RunningCommand:
         self.got_stop_signal = True
         running = self.running()
         outside = set(running) - set(processes.members(self.pid))
-        if boottime_s() >= self.sent_s.get(self._stop_signal, -inf) + grace_s:
+        if not self.has_received(self._stop_signal, within_s=grace_s):
             # Signal the group in one call: a shell whose child exited first would not run its trap.
             processes.signal_group(self.pid, self._stop_signal)
         processes.signal_all(sorted(outside), self._stop_signal)  # parents mostly have the lower IDs
@@ -122,7 +158,7 @@ class RunningCommand:
             if os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
                 return  # much cheaper than reading /proc, which an idle watchdog would do at each wake-up
         for pid in processes.children(os.getpid()):
-            if pid != self.pid:
+            if pid not in (self.pid, self.listener_pid):
                 reap(pid)
 
     def reap(self) -> int:
@@ -136,6 +172,14 @@ class RunningCommand:
             os.close(self.exit_pidfd)
             self.exit_pidfd = None
         return status if pid else signal.SIGKILL
+
+
+def _may_signal(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except OSError:
+        return False
+    return True
 
 
 def exit_code_of(status: int) -> int:

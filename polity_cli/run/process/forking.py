@@ -14,8 +14,10 @@ Mask = Collection[int]
 warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning, __name__)
 
 
-def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int) -> int:
-    """Call `serve` in a child with its own process group, and return the child's ID. Raises OSError.
+def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int, group: int = 0) -> int:
+    """Call `serve` in a child, and return the child's ID. Raises OSError.
+
+    By then the child is in the process `group`, or by default in a new one.
 
     Starting a new interpreter would take ten times as long. `serve` must not acquire a lock that another
     thread may hold, such as the logging lock, because nothing in the child would release it.
@@ -27,13 +29,15 @@ def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int) -> i
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
         if pid := os.fork():
+            with suppress(OSError):  # the child may have exited
+                os.setpgid(pid, group)
             return pid
         try:
             signal.set_wakeup_fd(-1)
             gc.freeze()  # collecting the runner's garbage could close descriptor numbers that are reused here
             os.close(drop)
             _close_other_fds(keep)
-            os.setpgid(0, 0)
+            os.setpgid(0, group)
             serve(mask)
         except BaseException:  # noqa: BLE001 - the frames below belong to the runner
             sys.excepthook(*sys.exc_info())

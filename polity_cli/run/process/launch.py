@@ -3,24 +3,25 @@
 import ctypes
 import os
 import signal
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NoReturn
 
 from polity_cli.run.process.command import RunningCommand
-from polity_cli.run.process.parent_death import ParentDeathSignal
+from polity_cli.run.process.parent_death import ParentDeathSignal, die_with_parent
 from polity_cli.system import precedence
 from polity_cli.system.signals import STOP_SIGNALS
 
-_PR_SET_PDEATHSIG = 1
-
 
 def launch(
-    argv: Sequence[str], ignored: Collection[int], stop_signal: int = signal.SIGTERM
+    argv: Sequence[str],
+    ignored: Collection[int],
+    stop_signal: int = signal.SIGTERM,
+    prepare: Callable[[int], object] | None = None,
 ) -> RunningCommand:
     """Start a command in a process group of its own.
 
     The command ignores the signals that were `ignored` when polity started, except a `stop_signal` other than
-    TERM.
+    TERM. `prepare` is called with the ID of the new group, before the program is executed.
 
     Raises OSError if it cannot be started. `subprocess` is not suitable: it neither runs a script without a
     #! line, nor leaves the child unreaped (`RunningCommand.has_ended`).
@@ -32,11 +33,18 @@ def launch(
     parent = os.getpid()
     parent_death = ParentDeathSignal()
     failure_r, failure_w = os.pipe()
+    gate = os.pipe() if prepare else None
     pid = os.fork()
     if pid == 0:
-        _exec(c_argv, parent, parent_death, ignored, failure_w)
+        _exec(c_argv, parent, parent_death, ignored, failure_w, gate[0] if gate else None)
     parent_death.close_parents_copy()
     os.close(failure_w)
+    if prepare and gate:
+        os.setpgid(pid, pid)  # the child may not have run yet
+        prepare(pid)
+        os.write(gate[1], b".")
+        for fd in gate:
+            os.close(fd)
     failure = os.read(failure_r, 16)
     os.close(failure_r)
     if failure:
@@ -51,19 +59,23 @@ def _exec(
     parent_death: ParentDeathSignal,
     ignored: Collection[int],
     failure: int,
+    gate: int | None,
 ) -> NoReturn:
-    """Execute the command in the forked child. On error, write the errno to the descriptor `failure`."""
+    """Execute the command in the forked child, once `gate` is readable.
+
+    On error, write the errno to the descriptor `failure`.
+    """
     libc = ctypes.CDLL(None, use_errno=True)
     try:
-        # prctl covers the time until `arm` is called. It is the only protection in a service that may not use
+        # This covers the time until `arm` is called. It is the only protection in a service that may not use
         # unix sockets.
-        libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-        if os.getppid() != parent:
-            os._exit(1)  # the parent was killed before prctl took effect
+        die_with_parent(parent)
         os.setpgid(0, 0)
         parent_death.arm()
         restore_signals(ignored)
         precedence.give_up()
+        if gate is not None:
+            os.read(gate, 1)
         # Like env(1), execvp has /bin/sh run a script that has no #! line.
         libc.execvp(c_argv[0], c_argv)
         os.write(failure, str(ctypes.get_errno()).encode())

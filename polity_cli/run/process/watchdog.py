@@ -11,7 +11,7 @@
     signal NUMBER    ────►                         sends the signal to the whole process group
                      ◄────      refused NUMBER     not sent: all processes of the group belong to other users
                      ◄────      interrupted        SIGINT came too late for the command to handle it
-                     ◄────      terminal NUMBER    the command had the terminal, and died from its signal
+                     ◄────      terminal NUMBER    the terminal has sent this signal to the command only
     stop             ────►                         stops the command: TERM to all of its processes, and KILL
                                                    to any that still run after the kill grace
     end              ────►                         like `stop`, but the role is still held
@@ -39,12 +39,12 @@ import signal
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import StrEnum
-from math import ceil
+from math import ceil, inf
 from typing import NamedTuple, NoReturn
 
 from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand
 from polity_cli.run.process.launch import launch, restore_signals
-from polity_cli.run.process.terminal import continue_if_stopped, fatal_terminal_signal, pass_terminal
+from polity_cli.run.process.terminal import LISTENER_REPLY_S, CommandTerminal
 from polity_cli.run.run_locks import showing_command
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
@@ -61,6 +61,11 @@ _LEFTOVER_EXIT_WAIT_S = 0.3
 """How long processes that outlive the command, such as a `tee`, may take to end by themselves.
 
 They get half of the kill grace at most, so that the stop signal reaches them before KILL.
+"""
+_HANG_UP_WAIT_S = 0.5
+"""How long to wait for the kernel's SIGHUP before forwarding one, if the command's terminal has been closed.
+
+The login shell sends SIGHUP to polity, and the kernel sends it to the command once that shell has exited.
 """
 
 
@@ -161,12 +166,15 @@ class _CommandWatchdog:
         self._orders = orders
         self._events = events
         self._ignored = ignored
-        self._runner_group = os.getpgid(os.getppid())
+        self._terminal = CommandTerminal(os.getpgid(os.getppid()), ignored)
         self._buffer = b""
         self._deadline_s = 0.0
         self._must_stop = False
         self._is_done = False
-        self._has_lent_terminal = False
+        self._is_exit_seen = False
+        """Whether the first process had exited before any key that is reported from now on."""
+        self._hang_up_s = inf
+        """When the runner received a SIGHUP that has not been forwarded yet."""
         self.term = ""
         """The term in which the runner holds the role; empty until `go`."""
         self.is_runner_dead = False
@@ -190,18 +198,22 @@ class _CommandWatchdog:
         if command is None:
             return None
         self._wait_while_running(command)
+        if command.has_ended():  # possibly from a key that the listener has yet to report
+            limit_s = 0.0 if self._must_stop else min(LISTENER_REPLY_S, self._deadline_s - boottime_s())
+            self._on_terminal_signals(command, self._terminal.new_signals(limit_s))
+            self._is_exit_seen = True
         ended_by_itself = command.has_ended() and not command.got_stop_signal
-        if number := fatal_terminal_signal(command, got_terminal=self._has_lent_terminal):
-            self._report(WatchdogEvent.TERMINAL, number)
-            self._end(command, report_leftovers=False)
-        elif self._assignment.leaves_running and not self._must_stop and command.has_exited_by_itself():
+        if self._assignment.leaves_running and not self._must_stop and command.has_exited_by_itself():
             command.disown()
         elif ended_by_itself and self._assignment.linger_s:
             self._let_children_finish(command)
             self._end(command, report_leftovers=False)
         else:
             self._end(command, report_leftovers=ended_by_itself)
-        pass_terminal(command.pid, self._runner_group)
+        self._on_terminal_signals(command, self._terminal.close())
+        # At a hang-up, a prompt fails at once, so the command can exit before the kernel sends the signal.
+        if self._terminal.has_hung_up() and signal.SIGHUP not in (*command.sent_s, *self._ignored):
+            self._report(WatchdogEvent.TERMINAL, signal.SIGHUP)
         return command.reap()
 
     def _may_start(self) -> bool:
@@ -227,10 +239,13 @@ class _CommandWatchdog:
 
     def _start(self) -> RunningCommand | None:
         try:
-            command = launch(self._assignment.argv, self._ignored, self._assignment.stop_signal)
+            prepare = self._terminal.lend if self._terminal.is_interactive() else None
+            command = launch(self._assignment.argv, self._ignored, self._assignment.stop_signal, prepare)
         except OSError as error:
+            self._terminal.close()
             self._report(WatchdogEvent.FAILED, error.errno)
             return None
+        command.listener_pid = self._terminal.listener_pid
         self._report(WatchdogEvent.STARTED, command.pid)
         return command
 
@@ -242,8 +257,8 @@ class _CommandWatchdog:
                 self._report(WatchdogEvent.STOPPING)
                 return
             command.reap_orphans()
-            if continue_if_stopped(command.pid, self._runner_group):
-                self._has_lent_terminal = True
+            self._terminal.continue_if_stopped(command.pid)
+            command.listener_pid = self._terminal.listener_pid
             delay_s = POLL_S if command.exit_pidfd is None else _CHECK_STOPPED_S
             self._follow_orders(command, min(left_s, delay_s), command.exit_pidfd)
 
@@ -270,7 +285,8 @@ class _CommandWatchdog:
     def _end(self, command: RunningCommand, *, report_leftovers: bool) -> None:
         """Stop all processes of the command, because the role is about to be released.
 
-        With `report_leftovers`, they first get a moment to exit, and those that remain are reported.
+        With `report_leftovers`, they first get a moment to exit, and those that remain are reported. After a
+        hang-up or a key, they get up to half of the kill grace, unless polity itself must stop them.
         """
         # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
@@ -281,6 +297,7 @@ class _CommandWatchdog:
             if report_leftovers
             else 0.0
         )
+        cleaned_up_at_s = started_s + self._assignment.kill_grace_s / 2
         was_signalled = False
         while not self._is_done:
             running, search_s = _find_processes(command)
@@ -293,12 +310,20 @@ class _CommandWatchdog:
             delay_s = min(_poll_interval_s(now_s - started_s, search_s), kill_at_s - now_s)
             if now_s < signal_at_s:
                 delay_s = min(delay_s, signal_at_s - now_s)
+            elif not was_signalled and now_s < cleaned_up_at_s and self._lets_clean_up(command):
+                delay_s = min(delay_s, cleaned_up_at_s - now_s, self._deadline_s - now_s)
             elif not was_signalled:
                 if report_leftovers:
                     self._report(WatchdogEvent.LEFT, processes.describe(running[:_MAX_LISTED_PROCESSES]))
                 command.send_stop_signal(self._assignment.kill_grace_s)
                 was_signalled = True
             self._wait_for_end(command, delay_s)
+
+    def _lets_clean_up(self, command: RunningCommand) -> bool:
+        """Return whether the stop signal can wait, because it would repeat the user's request to stop."""
+        if self._must_stop or boottime_s() >= self._deadline_s:
+            return False
+        return self._hang_up_s < inf or command.may_be_cleaning_up(self._assignment.kill_grace_s)
 
     def _kill(self, command: RunningCommand, running: list[int], search_s: float) -> None:
         """Send SIGKILL until none of the command's processes are left, and report any that survive."""
@@ -326,7 +351,11 @@ class _CommandWatchdog:
         exit_pidfd: int | None = None,
     ) -> None:
         """Carry out the next orders. Waits for `limit_s` at most, or until `exit_pidfd` is readable."""
-        for order, *rest in self._next_orders(limit_s, exit_pidfd):
+        orders = list(self._next_orders(limit_s, exit_pidfd))
+        if command is not None:
+            self._on_terminal_signals(command, self._terminal.new_signals())
+            self._forward_hang_up(command)
+        for order, *rest in orders:
             if order == WatchdogOrder.STOP:
                 self._must_stop = True
             elif order == WatchdogOrder.END and command is not None:
@@ -334,11 +363,33 @@ class _CommandWatchdog:
                 if not command.has_ended():
                     self._report(WatchdogEvent.ENDING)
             elif order == WatchdogOrder.SIGNAL and command is not None:
-                if int(rest[0]) == signal.SIGINT and command.has_ended():
-                    self._report(WatchdogEvent.INTERRUPTED)
-                is_allowed = command.signal(int(rest[0]))
-                if not is_allowed:
-                    self._report(WatchdogEvent.REFUSED, rest[0])
+                number = int(rest[0])
+                if number == signal.SIGHUP and self._terminal.has_hung_up():
+                    self._hang_up_s = min(self._hang_up_s, boottime_s())
+                else:
+                    self._forward(command, number)
+
+    def _forward(self, command: RunningCommand, number: int) -> None:
+        if number == signal.SIGINT and command.has_ended():
+            self._report(WatchdogEvent.INTERRUPTED)
+        if not command.signal(number):
+            self._report(WatchdogEvent.REFUSED, number)
+
+    def _forward_hang_up(self, command: RunningCommand) -> None:
+        """Forward a delayed SIGHUP once it is due, unless the kernel has sent one at about the same time."""
+        waited_s = boottime_s() - self._hang_up_s
+        if waited_s >= _HANG_UP_WAIT_S:
+            self._hang_up_s = inf
+            if not command.has_received(signal.SIGHUP, within_s=waited_s + _HANG_UP_WAIT_S):
+                self._forward(command, signal.SIGHUP)
+
+    def _on_terminal_signals(self, command: RunningCommand, numbers: Iterable[int]) -> None:
+        for number in numbers:
+            command.note_signal(number)
+            processes.signal_group(command.pid, signal.SIGCONT)  # a stopped process would not handle it
+            self._report(WatchdogEvent.TERMINAL, number)
+            if number == signal.SIGINT and self._is_exit_seen:
+                self._report(WatchdogEvent.INTERRUPTED)
 
     def _next_orders(
         self, limit_s: float | None = None, exit_pidfd: int | None = None
@@ -348,8 +399,7 @@ class _CommandWatchdog:
         This method also handles `until`, `done` and the death of the runner.
         """
         wake = [] if self.is_runner_dead else [self._orders]
-        if exit_pidfd is not None:
-            wake.append(exit_pidfd)
+        wake += [fd for fd in (exit_pidfd, self._terminal.listener_fd) if fd is not None]
         if self._orders not in _wait_for(wake, limit_s):
             return
         data = os.read(self._orders, 4096)

@@ -22,7 +22,7 @@ from tests.support.needs import demand
 class Terminal:
     """A terminal with a shell, which has started a runner in a process group of its own."""
 
-    def __init__(self, folder: Path, *argv: str) -> None:
+    def __init__(self, folder: Path, *argv: str, redirect: str = "") -> None:
         program = (
             "import sys; from pathlib import Path; from tests.run.jobs import make_runner, run; "
             "runner = make_runner(Path(sys.argv[1]), *sys.argv[2:]); "
@@ -31,7 +31,7 @@ class Terminal:
         runner = [sys.executable, "-c", program, str(folder), *argv]
         self._ours, theirs = pty.openpty()
         self._shell = subprocess.Popen(
-            ["setsid", "--ctty", "sh", "-mc", '"$@"; echo and back', "-", *runner],
+            ["setsid", "--ctty", "sh", "-mc", f'"$@" {redirect}; echo and back', "-", *runner],
             stdin=theirs,
             stdout=theirs,
             stderr=theirs,
@@ -63,12 +63,15 @@ class Terminal:
         os.close(self._ours)
 
 
+@pytest.mark.parametrize("redirect", ["", "</dev/null"], ids=["interactive", "redirected"])
 @pytest.mark.parametrize("by", [(), ("runuser", "-u", "root", "--")], ids=["itself", "another user"])
-def test_a_command_that_reads_from_the_terminal_gets_it(tmp_path: Path, by: tuple[str, ...]) -> None:
+def test_a_command_that_reads_from_the_terminal_gets_it(
+    tmp_path: Path, by: tuple[str, ...], redirect: str
+) -> None:
     """This holds for /dev/tty too, which programs open to ask for a password."""
     demand("only root is let by runuser(1)" if by and os.geteuid() else None)
     text = "echo name?; read name </dev/tty && echo hello, $name"
-    terminal = Terminal(tmp_path, *by, "/bin/sh", "-c", text)
+    terminal = Terminal(tmp_path, *by, "/bin/sh", "-c", text, redirect=redirect)
     terminal.see("name?")
     wait_for(lambda: terminal.is_lent, 20.0, "the command has the terminal")
     terminal.type("\x1a")  # Ctrl-Z: the command is continued
@@ -93,7 +96,7 @@ def test_with_stty_tostop_the_runner_can_still_write_messages(tmp_path: Path) ->
 def test_the_terminal_stays_with_polity_and_ctrl_c_reaches_the_command(tmp_path: Path) -> None:
     """In `polity run report -- make-report | less`, `less` has to read from the terminal."""
     trap = "trap 'echo interrupted; exit 4' INT; echo up; while :; do sleep 0.05; done"
-    terminal = Terminal(tmp_path, "/bin/sh", "-c", trap)
+    terminal = Terminal(tmp_path, "/bin/sh", "-c", trap, redirect="</dev/null")
     terminal.see("up")
     assert not terminal.is_lent
     terminal.type("\x1a")  # Ctrl-Z does nothing

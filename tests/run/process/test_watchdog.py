@@ -142,8 +142,7 @@ def test_each_signal_is_sent_on_time(monkeypatch, order, wakes_s, expected) -> N
     replace_source(monkeypatch, boottime_s=lambda: now_s)
     monkeypatch.setattr(watchdog, "_wait_for", wait)
     monkeypatch.setattr(watchdog, "launch", lambda *_: command)
-    for name in ("continue_if_stopped", "pass_terminal"):
-        monkeypatch.setattr(watchdog, name, Mock())
+    monkeypatch.setattr(watchdog.CommandTerminal, "continue_if_stopped", Mock())
     with ours, theirs:
         ours.sendall(b"until 10\ngo 7\n")
         assignment = watchdog.Assignment("job", (), {}, 3.0, (), [])
@@ -195,7 +194,7 @@ def test_a_command_that_ends_just_before_the_wait_is_noticed_at_once(monkeypatch
     """Otherwise a run of `true` would often take half a second longer."""
     waited: list[Sequence[int]] = []
     monkeypatch.setattr(watchdog, "_wait_for", lambda fds, _: waited.append(fds) or [])
-    monkeypatch.setattr(watchdog, "continue_if_stopped", lambda *_: None)
+    monkeypatch.setattr(watchdog.CommandTerminal, "continue_if_stopped", lambda *_: None)
     has_ended = iter((False, True))
     command: Any = SimpleNamespace(
         pid=0, exit_pidfd=77, has_ended=lambda: next(has_ended, True), reap_orphans=lambda: None

@@ -1,0 +1,38 @@
+"""Reads a process's ancestry, name and ignored signals from /proc."""
+
+import os
+from collections.abc import Iterator
+
+
+def stat_field(pid: int, number: int) -> int:
+    """Return a field of /proc/PID/stat, numbered as in proc(5). Raises OSError.
+
+    Field 4 is the parent, 9 has the flags, and 33 the ignored signals.
+    """
+    with open(f"/proc/{pid}/stat", "rb") as file:
+        return int(file.read().rpartition(b")")[2].split()[number - 3])
+
+
+def ancestors_in_session() -> Iterator[int]:
+    """Yield this process's ancestors, up to the one that has called setsid(2). Raises OSError."""
+    pid = os.getppid()
+    while pid and os.getsid(pid) == os.getsid(0):
+        yield pid
+        pid = stat_field(pid, 4)
+
+
+def ignores_signal(pid: int, number: int) -> bool:
+    """Return whether a process is known to ignore a signal."""
+    try:
+        return bool(stat_field(pid, 33) & (1 << (number - 1)))
+    except OSError:
+        return False
+
+
+def has_name(pid: int, name: bytes) -> bool:
+    """Return whether a process is known to have this name, as ps(1) shows it."""
+    try:
+        with open(f"/proc/{pid}/comm", "rb") as file:
+            return file.read() == name + b"\n"
+    except OSError:
+        return False
