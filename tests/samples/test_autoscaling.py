@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.hosts.hosts import KEY, wait_for
+from tests.hosts.page import installation
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 LIMIT_S = 120
@@ -37,11 +38,7 @@ class Instance:
         config = {"encrypt_key": KEY, "retry_join": ["10.0.0.1"], "retry_interval": "1s"}
         host.install("/etc/serf/node.json", json.dumps(config))
         host.install("/etc/default/polity", "".join(f"{variable}\n" for variable in variables))
-        host.do(
-            "cp /usr/share/polity/docs/samples/polity-instance.service /etc/systemd/system/polity.service\n"
-            "systemctl daemon-reload; systemctl enable --now polity",
-            timeout_s=LIMIT_S,
-        )
+        host.do(installation("Containers and instances"), timeout_s=LIMIT_S)
 
     @staticmethod
     def stop(host):
@@ -134,7 +131,7 @@ def test_a_container_gives_up_its_vote_although_its_service_has_no_standby(site_
     wait_for_voters(db4, hosts)
     wait_for(lambda: db4.read("/run/web"), LIMIT_S, "the service to start")
     Container.stop(db4)
-    assert "web has no standby" in db4.log()
+    assert "the leave is incomplete" not in db4.log()
     assert ask(others[0], "voters")["population"] == 3
 
 
@@ -170,3 +167,39 @@ def test_an_instance_tries_again_after_a_refusal(site_of):
     wait_for(lambda: "web has no standby" in db4.log(), LIMIT_S, "the refusal")
     db4.do("systemctl stop web polity", timeout_s=LIMIT_S)
     assert ask(db1, "voters")["population"] == 3
+
+
+def start_serf_as_debian_does(host):
+    host.do("systemctl start serf; until serf info; do sleep 0.2; done")
+
+
+def test_an_instance_restarts_serf_only_at_its_first_setup(site_of):
+    (host,) = site_of(1).hosts
+    start_serf_as_debian_does(host)
+    Instance.start(host)
+    assert "encrypted = true" in host.do("serf info")
+    assert "unencrypted" not in host.log()
+    serf = host.property("serf", "MainPID")
+    Instance.start(host)
+    assert host.property("serf", "MainPID") == serf
+
+
+def test_an_instance_does_not_start_with_a_timeout_that_would_break_its_leave(site_of):
+    (host,) = site_of(1).hosts
+    host.install("/etc/default/polity", "LEAVE_TIMEOUT=30s\n")
+    assert host.run(installation("Containers and instances")).returncode != 0
+    assert "LEAVE_TIMEOUT must be a whole number without a unit, not 30s" in host.log()
+
+
+def test_the_agent_warns_about_an_unused_key_and_a_zone_that_is_an_option(site_of):
+    (host,) = site_of(1).hosts
+    start_serf_as_debian_does(host)
+    host.do("systemd-run -u first -p Type=notify polity agent --zone eu-1; systemctl stop first")
+    assert "unencrypted" not in host.log()
+    assert "looks like an option" not in host.log()
+
+    host.install("/etc/serf/node.json", json.dumps({"encrypt_key": KEY}))
+    host.do("systemd-run -p Type=notify polity agent --zone $EMPTY --vote")
+    assert "Serf runs unencrypted although /etc/serf/node.json configures a key" in host.log()
+    assert "the zone is --vote, which looks like an option" in host.log()
+    assert KEY not in host.log()
