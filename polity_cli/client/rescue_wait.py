@@ -36,7 +36,7 @@ def recognising_rescues(session: Session, *, was_waiting: bool) -> Iterator[None
         behind = {node for polity, nodes in error.clusters.items() if polity != newest for node in nodes}
         names = ", ".join(sorted(behind)) or session.node
         raise RescueUnderWay(
-            f"the cluster was rescued, and nothing can start until these nodes have joined it: {names}",
+            f"the cluster was rescued, but these nodes have not joined the new cluster yet: {names}",
             hint="`polity agent --vote` joins once its node's work has stopped, and logs any other obstacle. "
             "With permanent voters, follow the steps in `polity voters rescue --help`",
         ) from error

@@ -5,8 +5,10 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
-from polity_cli.consensus import rescue, succession
+from polity_cli.client import rescue_wait
+from polity_cli.consensus import history, rescue, succession
 from polity_cli.consensus.succession import Census
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.term_floor import floor_of
 from polity_cli.membership.recovery import coordinator, notes
 from polity_cli.membership.recovery.coordinator import RescueCoordinator
@@ -165,3 +167,43 @@ def the_old_quorum_rule_is_restored_again_and_again(patch):
 @bug(Rescues("Q7", rescues.permanent_voter))
 def a_forgotten_voter_counts_as_replaceable(patch):
     patch.setattr(Census, "permanent_voters", lambda *_: [])
+
+
+@bug(Rescues("Q8", rescues.job_results))
+def a_rescue_drops_the_logs_of_other_survivors(patch):
+    patch.setattr(Surveyor, "logs", lambda *_: {})
+
+
+@bug(Rescues("Q8", rescues.job_results))
+def a_rescue_keeps_vacancies_without_a_reason(patch):
+    patch.setattr(rescue, "job_log", lambda logs, register: history.merged(logs))
+
+
+@bug(Rescues("Q8", rescues.job_results))
+def a_rescue_drops_exit_codes(patch):
+    patch.setattr(rescue, "exited_claim", lambda claim, code: claim)
+
+
+@bug(Rescues("Q9", rescues.failed_releases))
+def a_release_misses_its_rescued_tenure(patch):
+    patch.setattr(Tenure, "is_rescued_from", lambda *_: False)
+
+
+@bug(Rescues("Q9", rescues.failed_releases))
+def a_release_ends_any_rescued_tenure(patch):
+    patch.setattr(Tenure, "is_rescued_from", lambda tenure, term: tenure.is_rescued)
+
+
+@bug(Rescues("Q10", rescues.waiters))
+def a_rescue_ends_the_waiters(patch):
+    patch.setattr(rescue_wait, "_is_due_to_rescue", lambda *_, **__: False)
+
+
+@bug(Rescues("Q10", rescues.waiter_between_clusters))
+def a_waiter_takes_any_second_cluster_for_a_rescue(patch):
+    patch.setattr(rescue_wait, "_is_due_to_rescue", lambda *_, **__: True)
+
+
+@bug(Rescues("Q10", rescues.waiter_without_ledger))
+def a_waiter_starts_before_its_node_has_joined(patch):
+    patch.setattr(rescue_wait, "first_pages", lambda *_: ())

@@ -2,12 +2,16 @@
 
 import asyncio
 import threading
+from unittest.mock import Mock
 
 import pytest
 
 from polity_cli.transport.exchange.dispatcher import TopicDispatcher
 from polity_cli.transport.questions import Topic, decode, encode, question
+from polity_cli.units.supervisor.publisher import _has_stopped
+from polity_cli.units.supervisor.record import Mode
 from polity_cli.wire.affiliation import AFFILIATION, Affiliation
+from polity_cli.wire.report import Phase, WorkReport
 
 ANSWER = Affiliation(b"polity-1", 3, is_replaceable=True, has_quorum=False, has_work=False, has_pin=False)
 
@@ -41,3 +45,20 @@ def test_a_slow_answer_reaches_a_hundred_nodes():
 
     asyncio.run(ask())
     assert replies == [encode(ANSWER.data())] * 100
+
+
+@pytest.mark.parametrize(
+    ("mode", "stray", "has_pin", "is_work"),
+    [
+        (Mode.RELEASING, "", False, False),
+        (Mode.RELEASING, "web.service is active", False, True),
+        (Mode.RELEASING, "", True, True),
+        (Mode.STOPPING, "", False, True),
+        (Mode.HANDING_OVER, "", False, True),
+        (Mode.LET_GO, "", False, True),
+    ],
+)
+def test_a_stopping_service_counts_as_work_until_its_stop_is_verified(mode, stray, has_pin, is_work):
+    facts = Mock(stray=stray, lock=Mock(is_kept_for_pin=has_pin))
+    sent = WorkReport(phase=Phase.STOPPING, has_stopped=_has_stopped(mode, facts))
+    assert WorkReport.of(decode(encode(sent.data()))).may_be_active == is_work

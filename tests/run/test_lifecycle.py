@@ -22,6 +22,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, CommandSpec, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import lock_run
+from polity_cli.run.running_work import RunningWork
 from polity_cli.system.clock import Deadline
 from tests.simulator.faults import Slow
 from tests.simulator.source import replace_source
@@ -211,3 +212,16 @@ def test_the_end_of_a_command_on_one_seat_says_nothing_about_another_seat(cluste
     run.close()
     assert (run.held.job.role, run.held.tenure.term) == (second, 3)
     assert not run.is_free
+
+
+def test_a_winner_that_waits_for_a_quorum_does_not_count_as_running_work(cluster):
+    """Otherwise it would wait for a rescue that waits for it."""
+    work = RunningWork(cluster.settings("n1"), "n1")
+    seen = []
+    cluster.before("renew", lose_the_quorum, cluster)
+    for delay_s in range(20, 40):
+        cluster.at(cluster.now_s + delay_s, lambda: seen.append(work.exists()))
+    cluster.at(cluster.now_s + 40, cluster.down.clear)
+    with closing(Run(JOB._replace(wait=True), Mock(), cluster.client("n1"), Frontend())) as run:
+        assert run.acquire().tenure.term == 1
+        assert (seen, work.roles()) == ([False] * 20, {"job"})

@@ -10,16 +10,21 @@ and repeated much later. Only the agents' reports on their quorum and their work
     Q5  otherwise all nodes end up in one cluster, with the old quorum rule and without the non-voter's vote
     Q6  a rule that the operator sets afterwards stays
     Q7  with a permanent voter on the list, only a voter can be rescued, and no node follows by itself
+    Q8  a job keeps any result that a survivor knows, and counts as interrupted only if it was seen running
+    Q9  a release that failed in the outage takes effect in the new cluster, but never on a later tenure
+    Q10 a waiter outlasts a rescue and starts once its node has joined, but exits if two clusters stay apart
 """
 
 import random
 import tempfile
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import combinations
+from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.client import rescue_wait
 from polity_cli.client.client import Client
 from polity_cli.client.local import entered_record
 from polity_cli.client.reconfigure import reconfigure
@@ -30,17 +35,26 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.rescue import RESCUE_RULE
 from polity_cli.consensus.tenure import ELECTORATE
-from polity_cli.errors import Unfit
+from polity_cli.errors import TwoPolities, Unfit
+from polity_cli.membership.log_copier import LogCopier
 from polity_cli.membership.recovery import coordinator, notes
 from polity_cli.membership.recovery.follower import RescueFollower
 from polity_cli.membership.recovery.survey import Surveyor
+from polity_cli.run import reasons
+from polity_cli.run.abandoned_roles import release_abandoned
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.job import Bounds, CommandSpec, Job
+from polity_cli.run.lifecycle import Run
+from polity_cli.run.run_locks import lock_run
+from polity_cli.run.slots.runs import read_runs
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import questions
 from polity_cli.transport.sightings import CONTACTS
 from polity_cli.transport.spares import cluster_label
-from polity_cli.voter import handler
+from polity_cli.voter import handler, log_store
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire.affiliation import AFFILIATION, Affiliation
+from polity_cli.wire.log_pages import LOG_PAGE
 from polity_cli.wire.rescue_notes import RESCUE
 from tests.checkers.operation import Violation
 from tests.simulation.runs.process import Process, current
@@ -84,6 +98,7 @@ class _Group(SessionCluster):
         patch.setattr(Client.dialer, "send_to_agents", self._send_directly)
         patch.setattr(Client.dialer, "ask_agents", self._ask_agents)
         patch.setattr(coordinator, "carry_out", partial(self._checked_commit, coordinator.carry_out))
+        patch.setattr(log_store, "PAGE_ENTRIES", 3)
         self.enter(self.found(len(VOTERS), RULE))
 
     def add(self, node, ledger=None):
@@ -154,8 +169,11 @@ class _Group(SessionCluster):
         request = questions.decode(message.removeprefix(questions.QUESTION))
         if request["topic"] == CONTACTS:
             return questions.encode({"heard": self.moved})
-        if node in self.old_agents or request["topic"] not in (AFFILIATION, RESCUE):
+        if node in self.old_agents or request["topic"] not in (AFFILIATION, RESCUE, LOG_PAGE):
             return None
+        if request["topic"] == LOG_PAGE:
+            copier = LogCopier(self.client(node), node, ProcessStop())
+            return questions.encode(copier.topics[LOG_PAGE].answer(request))
         if request["topic"] == AFFILIATION:
             return questions.encode(self.affiliation(node).data())
         return questions.encode(self.followers[node].topics[RESCUE].answer(request))
@@ -434,7 +452,153 @@ def permanent_voter(group):
         raise Violation(f"Q7: {rescued} have left the cluster")
 
 
+def _run_job(role, slot, session, **ending):
+    session.elect(role, slot=slot, leased=True)
+    if ending:
+        session.recall(role, **ending)
+
+
+def job_results(group):
+    """The spares have heard of most runs, but only voters log the reasons."""
+    for slot, code in (("1", 7), ("2", 0)):
+        group.do("n2", partial(_run_job, "ended", slot, exit_code=code, reason=reasons.ended_with(code)))
+    group.do("n2", partial(_run_job, "killed", "1", reason=reasons.KILLED))
+    group.do("n2", partial(_run_job, "running", "1"))
+    group.run(group.now_s + 5)
+    for spare in (*SPARES, NON_VOTER):  # unlike real agents, this network sends them the proposals too
+        group.ledger(spare)._db.execute("UPDATE seen SET reason = ''")
+    _lose_majority(group)
+    node = group.chance.choice(SPARES)
+    group.do(node, group.rescue)
+    expected = {
+        "ended": [("ended", 0), ("ended", 7)],
+        "killed": [("unknown" if "n1" in group.down else "cut_off", None)],
+        "running": [("cut_off", None)],
+    }
+
+    def check(session):
+        for role, results in expected.items():
+            runs = read_runs(session, role, 5, deadline=Deadline(15))
+            if [(run.fate.value, run.exit_code) for run in runs] != results:
+                raise Violation(f"Q8: {role} has the runs {runs}")
+        if session.tenure_of("ended").exit_code != 0:
+            raise Violation("Q8: the register has lost the exit code")
+
+    group.do(node, check)
+
+
+def failed_releases(group):
+    """n1 has yet to release term 1 of three roles. It wins two again, before or after one or two rescues."""
+    for role in ("owed", "won-before", "won-after"):
+        group.do("n1", partial(group.win, role))
+        with closing(lock_run(group.folder, "polity", "n1", role, agent=group.folder)) as lock:
+            lock.write(role, 1)
+            lock.note_idle(exit_code=7)
+    group.do("n1", partial(group.win, "won-before"))
+    group.kill("n2", "n3")
+    group.do("n4", group.rescue)
+    group.let_agents_check()
+    if group.chance.random() < 0.5:
+        group.change_list("n4", ["n5"])
+        group.kill("n4")
+        group.do("n5", group.rescue)
+        group.let_agents_check()
+    group.do("n1", partial(group.win, "won-after"))
+
+    def check(session):
+        release_abandoned(session, group.settings("n1"))
+        owed, *later = map(session.tenure_of, ("owed", "won-before", "won-after"))
+        if owed.exit_code != 7 or owed.released or any(tenure.is_vacant for tenure in later):
+            raise Violation(f"Q9: the releases have left {owed!r} and {later}")
+
+    group.do("n1", check)
+
+
+def _start_waiter(group, node, results):
+    """Wait for a role named after the node. The result is the cluster that granted it, or the error."""
+
+    def wait(session):
+        frontend = Frontend()
+        frontend.stop = session.stop
+        job = Job(node, CommandSpec(("true",)), Bounds(check_s=5.0), wait=True, wait_for_s=600)
+        with closing(Run(job, Mock(), group.client(node), frontend)) as run:
+            try:
+                results[node] = run.acquire().electorate.polity
+            except TwoPolities as error:
+                results[node] = error
+
+    return group.start(node, wait)
+
+
+def waiters(group):
+    """n1 wins its role just before the outage, and joins late. The others begin to wait during the outage."""
+    results = {}
+    is_manual = group.chance.random() < 0.5
+    group.permanent = {"n1", "n3"} if is_manual else set()
+    rescuer = "n1" if is_manual else "n4"
+    group.before("renew", group.kill, "n2", "n3")
+    processes = []
+    for node in ("n1", "n4", "n5"):
+        processes.append(_start_waiter(group, node, results))
+        group.run(group.now_s + 20)
+    group.do(rescuer, group.rescue)
+    group.working = {"n5"}
+    group.run(group.now_s + 90)
+    if results.keys() - {rescuer}:
+        raise Violation(f"Q10: before their nodes have joined, the waiters have ended with {results}")
+    group.working = set()
+    group.let_agents_check()
+    for node in (*SPARES, NON_VOTER) if is_manual else ():
+        _empty(group.ledger(node), group.rng.id())
+    group.finish(*processes)
+    if set(results.values()) != {group.cluster_of(rescuer)}:
+        raise Violation(f"Q10: the waiters have ended with {results}")
+
+
+def waiter_without_ledger(group):
+    """A process in a container on n7 has got the new voter list, although n7 is still in the old cluster."""
+    group.kill(*VOTERS)
+    group.do("n4", group.rescue)
+
+    def check(session, *, has_joined):
+        borrowed = Mock(node=session.node, ledger=None, connections=session.connections)
+        borrowed.records.current = group.list_of("n4")
+        may_start = False
+        with suppress(TwoPolities):
+            rescue_wait.check_has_joined(borrowed)
+            may_start = True
+        if may_start != has_joined:
+            raise Violation(f"Q10: {may_start=}, but {has_joined=}")
+
+    group.do(NON_VOTER, partial(check, has_joined=False))
+    group.let_agents_check()
+    group.do(NON_VOTER, partial(check, has_joined=True))
+
+
+def waiter_between_clusters(group):
+    """After a rescue, the old voters return, or a node starts with the ledger of an unrelated cluster."""
+    group.kill(*VOTERS)
+    group.do("n4", group.rescue)
+    group.let_agents_check()
+    if group.chance.random() < 0.5:
+        group.revive(*VOTERS)
+    else:
+        _empty(group.ledger("n1"), b"stranger")
+        group.enter(group.record_of(VOTERS, b"stranger", RULE), "n1")
+        group.revive("n1")
+    results = {}
+    _start_waiter(group, "n1", results)
+    group.run(group.now_s + 60)
+    if not isinstance(results.get("n1"), TwoPolities):
+        raise Violation(f"Q10: two clusters stay apart, but the waiter has not failed: {results}")
+
+
 SEEDS = {
+    job_results: 2,
+    failed_releases: 2,
+    waiters: 2,
+    waiter_without_ledger: 1,
+    waiter_between_clusters: 2,
     permanent_voter: 2,
     concurrent: 8,
     stalled: 10,

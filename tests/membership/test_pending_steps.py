@@ -1,0 +1,45 @@
+"""A rescue lists what it leaves open."""
+
+from unittest.mock import Mock
+
+from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.consensus.tenure import LEASED, PAUSED, Tenure
+from polity_cli.consensus.work_locks import PREFIX, lock_of
+from polity_cli.membership.recovery.pending import pending_steps
+
+
+def steps_after(tenures, inheritance=None, leased_s=0):
+    done = Mock(tenures=tenures, inheritance=inheritance, leased_s=leased_s, sources=["n1"])
+    return [(step.kind, step.node, step.command or step.wait_s) for step in pending_steps(done, {"n2"})]
+
+
+def test_what_resumes_by_itself_is_not_listed():
+    tenures = {
+        "vacant": Tenure(2, None, b""),
+        "paused": Tenure(1, PAUSED, b""),
+        "elected": Tenure(1, "n1", b""),
+        "lock": Tenure(1, "lost", LEASED),
+        lock_of("web"): Tenure(1, "n2", b""),
+        mark_of("lost"): Tenure(1, "lost", b""),
+        f"{PREFIX} mirror r0": Tenure(1, "(both)", b""),
+    }
+    assert steps_after(tenures) == []
+
+
+def test_each_step_has_its_command_or_its_time():
+    tenures = {
+        "-report": Tenure(5, "lost", b""),
+        "büro db": Tenure(1, "lost", LEASED),
+        lock_of("büro db"): Tenure(1, "lost", b""),
+        "backup": Tenure(1, "lost", LEASED, slot="7"),
+    }
+    inheritance = Mock(pinned=["n2"], busy=["n3"], left_out=["n4"], leased_s=50)
+    assert steps_after(tenures, inheritance, 60) == [
+        ("pinned_node", "n2", "polity dissolve --yes"),
+        ("busy_node", "n3", 50),
+        ("left_out", "n4", "polity dissolve --yes"),
+        ("blocked", "lost", "polity service unblock 'büro db'"),
+        ("lost_holder", "lost", "polity recall --holder lost --term 5 -- -report"),
+        ("interrupted", "lost", None),
+        ("leases", None, 60),
+    ]
