@@ -6,7 +6,7 @@ F3  a role's terms rise, also through a rescue, and each has one holder
 F4  elections resume by themselves or, after the loss of most voters, with the command that the error names
 F5  no error recommends a rescue while most voters are running
 F6  a job's failure stays in `polity status` until the job succeeds or is forgotten
-F7  jobs and locks can run, and the commands of a lock never overlap
+F7  jobs and locks can run, the commands of a lock never overlap, and waiters outlast a rescue
 F8  the group regains its quorum rule, and can lose a node again, or a zone if the nodes allow that
 F9  `polity leave` succeeds if the vote can move, but not before the node's work has finished
 F10 no command hangs or reports an internal error, and neither Serf nor an agent exits by itself

@@ -10,7 +10,7 @@ from polity_cli.devcluster.children import alive
 from tests.cloud import checkers
 from tests.cloud.checkers import FOUND_ALONE, RESCUE, Violation
 from tests.cloud.fleet import ZONES
-from tests.cloud.work import JOBS, LOCK, LongCommand, compete_for_lock, run_job
+from tests.cloud.work import JOBS, LOCK, LongCommand, compete_for_lock, run_job, work_through_rescue
 
 STEPS = {}
 WEIGHTS = {}
@@ -81,8 +81,10 @@ def scale_to_one(group):
     if group.first_size == 1:
         group.retire(*leaving, timeout_s=20)  # the list shrinks only after most of this time
     else:
-        group.retire(*leaving, timeout_s=4, may_fail=True)
-        group.resume_elections(RESCUE)
+        staying = [instance for instance in group.members if instance not in leaving]
+        with work_through_rescue(group, staying, staying):
+            group.retire(*leaving, timeout_s=4, may_fail=True)
+            group.resume_elections(RESCUE)
 
 
 @step()
@@ -112,10 +114,11 @@ def blue_green_without_hook(group):
     group.launch(max(0, _MAX_VOTERS - len(group.members)))
     group.wait_until(lambda: len(group.voters()) >= _MAX_VOTERS, "F8: the spares get no votes")
     blue = group.members
-    group.launch(3)
+    green = group.launch(3)
     group.settle()
-    group.fleet.terminate(*blue, is_orderly=True)
-    group.resume_elections(RESCUE)
+    with work_through_rescue(group, green, group.members):
+        group.fleet.terminate(*blue, is_orderly=True)
+        group.resume_elections(RESCUE)
 
 
 # Failures
@@ -200,16 +203,14 @@ def majority_loss(group):
     """Most voters lose power during a job. New instances may start before the rescue."""
     voters = group.voters()
     first, *others = group.rng.sample(voters, len(voters) // 2 + 1)
-    role = group.rng.choice(JOBS)
-    command = LongCommand(group, group.rng.choice(voters), role)
-    group.park(first)
-    group.fleet.terminate(*others)
-    group.launch(group.rng.randint(0, 2))
-    group.resume_elections(RESCUE)
-    # A spare may have got a vote just before, so that the quorum has survived with dead voters on the list.
-    group.launch(max(0, group.voter_list()["population"] - len(group.members)))
-    command.let_exit()
-    run_job(group, role, fails=True)
+    survivors = [instance for instance in group.members if instance not in (first, *others)]
+    with work_through_rescue(group, survivors, voters):
+        group.park(first)
+        group.fleet.terminate(*others)
+        group.launch(group.rng.randint(0, 2))
+        group.resume_elections(RESCUE)
+        # A spare may have just got a vote, so that the quorum has survived with dead voters on the list.
+        group.launch(max(0, group.voter_list()["population"] - len(group.members)))
 
 
 @step()
@@ -218,9 +219,10 @@ def only_a_non_voter(group):
     old = group.members
     [survivor] = group.launch(votes=False)
     group.settle()
-    group.fleet.terminate(*old)
-    group.launch(max(3, group.first_size))
-    group.resume_elections(RESCUE)
+    with work_through_rescue(group, [survivor], group.members):
+        group.fleet.terminate(*old)
+        group.launch(max(3, group.first_size))
+        group.resume_elections(RESCUE)
     group.settle()
     group.fleet.terminate(survivor, is_orderly=True)
 

@@ -1,10 +1,11 @@
 """The jobs and locks of a group. Files show which commands really ran, whatever polity reports."""
 
 import shlex
+from contextlib import contextmanager
 
 from polity_cli.devcluster.children import alive
 from tests.cloud import checkers
-from tests.cloud.checkers import OVERLAP, successes
+from tests.cloud.checkers import OVERLAP, Violation, successes
 
 JOBS = ("backup", "export")
 LOCK = "migration"
@@ -12,12 +13,13 @@ _FAILURE = 42
 _LEASE = "--lease 10"
 
 
-def _line(group, role, script):
+def _line(group, role, script, *, waits=1):
     command = f"sh -c {shlex.quote(script)}"
     if role in JOBS:
         return f"run {role} {_LEASE} --slot-id {next(group.slots)} -- {command}"
+    wait_s = waits * group.limit_s
     witness = shlex.quote(str(group.fleet.folder / "lock"))
-    return f"run {role} {_LEASE} --wait-for {group.limit_s} -- flock -n -E {OVERLAP} {witness} {command}"
+    return f"run {role} {_LEASE} --wait-for {wait_s} -- flock -n -E {OVERLAP} {witness} {command}"
 
 
 def run_job(group, job, *, fails):
@@ -89,3 +91,30 @@ class LongCommand:
             _record_result(self._group, self._role, has_failed=True)
         else:
             compete_for_lock(self._group)
+
+
+@contextmanager
+def work_through_rescue(group, survivors, holders):
+    """Keep a job and a lock running on some of `holders`, and waiters on survivors, during the block."""
+    fleet = group.fleet
+    role = group.rng.choice(JOBS)
+    job = LongCommand(group, group.rng.choice(holders), role)
+    lock = LongCommand(group, group.rng.choice(holders), LOCK)
+    # The outage, the rescue and the old leases may each take up to the limit.
+    waiters = {
+        each.name: fleet.spawn(each, _line(group, LOCK, "sleep 0.2", waits=3)) for each in survivors[:2]
+    }
+    group.repeat(
+        survivors[0],
+        f"who {LOCK} --json",
+        "F7: no waiter joins the queue",
+        lambda answer: waiters.keys() <= {answer.json.get("holder"), *(answer.json.get("waiting") or ())},
+    )
+    yield
+    job.let_exit()
+    lock.let_exit()
+    group.wait_until(lambda: not any(map(alive, waiters.values())), "F7: a waiter does not get the lock")
+    for name, waiter in waiters.items():
+        if code := waiter.wait():
+            raise Violation(f"F7: the waiter on {name} exits with {code}")
+    run_job(group, role, fails=True)

@@ -19,7 +19,7 @@ from tests.cluster.autoscaling import (
 )
 from tests.cluster.commands import OK, UNFIT, ask, ask_all, describe, ok
 from tests.cluster.runs import pid_in, running
-from tests.support.releases import BEFORE_ZONES, exported, replace_agent
+from tests.support.releases import BEFORE_ZONES, LATEST, exported, replace_agent
 
 pytestmark = pytest.mark.slow
 RESCUE = "voters", "rescue", "--i-know-that-decisions-may-be-lost"
@@ -223,3 +223,24 @@ def test_the_ledger_of_an_older_agent_is_used_and_that_node_is_dissolved_by_hand
     wait_until_restored(n4)
     lose(made, "n4")
     assert won_term(n1, "unknown") > TERM_JUMP
+
+
+@pytest.mark.release
+def test_a_result_and_a_waiter_survive_beside_an_agent_of_the_latest_release(group, tmp_path):
+    made = group(1)
+    n1, _, _, n4 = made.nodes
+    n1.kill_voter()
+    replace_agent(n1, exported(LATEST, tmp_path))
+    wait_for(lambda: n1.voter_log.read_text().count("voting as n1") == 2, TIMEOUT_S, "the older agent")
+    lose(made, "n3")
+    assert n1.polity("run", "backup", "--slot-id", "1", "--", "sh", "-c", "exit 42").returncode == 42
+    wait_for_voters(n1, "n1 n2 n4")
+    n5 = made.add_node()
+    wait_for(lambda: record_of(n5), TIMEOUT_S, "n5 to join")
+    for node in (made["n2"], n4):
+        node.kill()
+    with running(n1, "web", "--wait", "--", "touch", f"{tmp_path}/started"):
+        ok(ask(n5, *RESCUE))
+        wait_for((tmp_path / "started").exists, TIMEOUT_S, "the waiter to start")
+    assert record_of(n1).polity == record_of(n5).polity
+    assert "the command ended with 42" in n5.polity("log", "backup").stdout
