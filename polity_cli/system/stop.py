@@ -2,12 +2,10 @@
 
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from math import inf
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from concurrent.futures import Future
+from typing import Any
 
 
 class Wakeup:
@@ -62,7 +60,7 @@ class Stop:
             for stop in self._self_and_ancestors:
                 stop._wakers.discard(wake)
 
-    def wait(self, timeout_s: float = inf, *, until: "Future[Any] | None" = None) -> bool:
+    def wait(self, timeout_s: float = inf, *, until: Future[Any] | None = None) -> bool:
         """Sleep until the flag is set, the timeout expires, or `until` is done. Return `is_set()`."""
         wakeup = Wakeup()
         if until is not None:

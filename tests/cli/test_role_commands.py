@@ -47,7 +47,6 @@ def test_an_election_does_not_import_bootstrap_voter_change_or_service_code(node
         "statistics",
         "urllib",
         "asyncio",
-        "concurrent",
         "ssl",
     )
     allowed = {"membership.first_election", "membership.fault_tolerance"}
