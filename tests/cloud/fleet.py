@@ -3,13 +3,14 @@
 import base64
 import itertools
 import os
+import resource
 import shlex
 import shutil
 import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 from polity_cli.devcluster import DevNode
 from polity_cli.devcluster.children import Children
@@ -17,11 +18,13 @@ from polity_cli.devcluster.loopback import MAX_NODES, claim_network
 from polity_cli.devcluster.settings import Settings
 from polity_cli.errors import SerfError
 from tests.cloud.checkers import Answer, Violation, check_no_crash
+from tests.support import disks
 from tests.support.forked_commands import ROOT, ForkServer
 
 ZONES = ("a", "b", "c")
 POLITY = (sys.executable, "-P", "-m", "polity_cli")
 _SUBNET_SIZE = 64
+_MAY_MOUNT = os.geteuid() == 0
 _HANG_S = 240
 """Longer than the --timeout of any command here."""
 
@@ -36,6 +39,7 @@ class Instance:
         self.options = options
         self.node = None
         self.processes = []
+        self.is_agent_killed = False
 
 
 class Fleet(ExitStack):
@@ -135,9 +139,55 @@ class Fleet(ExitStack):
 
     def check_processes(self):
         for instance in self.running:
-            for program, pid in (("Serf", instance.node.serf_pid), ("the agent", instance.node.voter_pid)):
-                if pid is None:
-                    raise Violation(f"F10: {program} has exited on {instance.name}")
+            if instance.node.serf_pid is None:
+                raise Violation(f"F10: Serf has exited on {instance.name}")
+            if instance.node.voter_pid is None and not instance.is_agent_killed:
+                raise Violation(f"F10: the agent has exited on {instance.name}")
+
+    # Faults that leave Serf running, and last for a block
+
+    @contextmanager
+    def killed_agent(self, instance):
+        self.note(f"kill the agent of {instance.name}")
+        instance.is_agent_killed = True
+        instance.node.kill_voter()
+        yield
+        instance.node.start_voter()
+        instance.is_agent_killed = False
+
+    @contextmanager
+    def frozen_agent(self, instance):
+        self.note(f"freeze the agent of {instance.name}")
+        instance.node.pause_voter()
+        yield
+        instance.node.resume()
+
+    @contextmanager
+    def small_disk(self, instance):
+        """Move the instance's state to a disk that can be filled, and terminate the instance at the end."""
+        folder, saved = instance.node.state_dir, instance.node.folder / "first disk"
+        with ExitStack() as mounts:
+            if _MAY_MOUNT:
+                with self.killed_agent(instance):
+                    folder.rename(saved)
+                    mounts.enter_context(disks.mounted(folder, "-t", "tmpfs", "-o", "size=16m", "tmpfs"))
+                    subprocess.run(["cp", "-a", f"{saved}/.", folder], check=True)
+            yield
+            self.terminate(instance, is_orderly=True)
+
+    @contextmanager
+    def full_disk(self, instance):
+        """Fill a `small_disk`. Without root, a resource limit makes the agent's writes fail instead."""
+        self.note(f"fill the disk of {instance.name}")
+        if _MAY_MOUNT:
+            disks.fill(instance.node.state_dir)
+            yield
+            disks.make_room(instance.node.state_dir)
+        else:
+            soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
+            resource.prlimit(instance.node.voter_pid, resource.RLIMIT_FSIZE, (0, hard))
+            yield
+            resource.prlimit(instance.node.voter_pid, resource.RLIMIT_FSIZE, (soft, hard))
 
     # Serf
 

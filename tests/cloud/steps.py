@@ -16,6 +16,7 @@ STEPS = {}
 WEIGHTS = {}
 BIRTHS = ("first-failure", "scale-to-zero", "single")
 _MAX_VOTERS = 5
+_UNABLE_GRACE_S = 120
 
 
 def step(weight=1):
@@ -253,6 +254,57 @@ def returning_disk(group):
         group.wait_until(is_reported_or_has_joined, "F2: the status does not warn of the stale node")
         group.fleet.terminate(instance)
     group.stale = None
+
+
+# Voters that cannot vote, although Serf shows them as alive
+
+
+def _voter_with_a_spare(group):
+    group.launch(max(0, _MAX_VOTERS + 1 - len(group.members)))
+    group.wait_until(lambda: len(group.voters()) >= _MAX_VOTERS, "F8: the spares get no votes")
+    if len(group.voters()) == len(group.members):
+        group.launch()
+    group.settle()
+    return group.rng.choice(group.voters())
+
+
+def _wait_for_swap(group, instance):
+    """The cron line keeps working on all nodes, and a spare gets the vote."""
+    size = len(group.voters())
+    due_s = time.monotonic() + _UNABLE_GRACE_S
+    while time.monotonic() < due_s:
+        group.resume_elections()
+        time.sleep(20)
+    group.wait_until(lambda: instance not in group.voters(), f"F8: no spare replaces {instance.name}")
+    if len(group.voters()) < size:
+        raise Violation(f"F8: {instance.name} has lost its vote without a successor")
+
+
+@step()
+def killed_agent(group):
+    """A voter's agent is killed, and restarts only after a spare has replaced it."""
+    instance = _voter_with_a_spare(group)
+    with group.fleet.killed_agent(instance):
+        _wait_for_swap(group, instance)
+
+
+@step()
+def frozen_agent(group):
+    """A voter's agent is suspended until a spare has replaced it."""
+    instance = _voter_with_a_spare(group)
+    with group.fleet.frozen_agent(instance):
+        _wait_for_swap(group, instance)
+
+
+@step()
+def full_disk(group):
+    """A voter's disk is full until a spare has replaced it. The instance is terminated later."""
+    instance = _voter_with_a_spare(group)
+    with group.fleet.small_disk(instance):
+        group.settle()
+        with group.fleet.full_disk(instance):
+            _wait_for_swap(group, instance)
+        group.settle()
 
 
 # Jobs, locks and termination hooks
