@@ -37,7 +37,7 @@ from tests.bench.consul import measure_beside_consul
 from tests.bench.etcd import measure_beside_etcd, three_voters
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
-from tests.bench.fleet import FEWEST_NODES, PARTS, measure_fleet
+from tests.bench.fleet import DEFAULT_PART, FEWEST_NODES, PARTS, measure_fleet
 from tests.bench.hold import measure_holds, measure_waiting_tasks
 from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.idle import measure_idle_services
@@ -80,7 +80,7 @@ _BENCHMARKS = {
     "links": "slow networks, busy agents and partitions (needs root)",
     "jobs": "many cron jobs that start in the same second",
     "recipes": "failover time of the samples after a power failure (needs root)",
-    "fleet": "a cluster of 100 nodes with five voters, and the README's setup as it grows",
+    "fleet": "up to 48 agents that start together, compared with Consul (needs consul in PATH); see --part",
     "swaps": "unwanted stops while voters are replaced",
     "swap-time": "the duration of a voter swap with 500 roles, compared with the latest release",
     "status": "`polity status` with 500 roles",
@@ -114,7 +114,7 @@ def main() -> None:
         "--only-writer", action="store_true", help="for busy: load the disk, but not the cores"
     )
     parser.add_argument("--nodes", type=int, default=100, metavar="N", help="for fleet and status [100]")
-    parser.add_argument("--part", action="append", choices=PARTS, help="for fleet: only this part")
+    parser.add_argument("--part", action="append", choices=PARTS, help=f"for fleet [{DEFAULT_PART}]")
     parser.add_argument("--spinners", type=int, metavar="N", help="for crowded [50] and swaps [0]")
     options = parser.parse_args()
     if not FEWEST_NODES <= options.nodes <= MAX_NODES:
@@ -130,7 +130,7 @@ def main() -> None:
     elif options.what == "recipes":
         measure_recipes(report, 2 if options.quick else 10)
     elif options.what == "fleet":
-        measure_fleet(report, options.nodes, options.part or PARTS, options.quick)
+        measure_fleet(report, options.nodes, options.part or [DEFAULT_PART], options.quick)
     elif options.what == "swaps":
         measure_swaps(report, 6 if options.quick else 20, options.spinners or 0)
     elif options.what == "swap-time":

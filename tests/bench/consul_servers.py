@@ -1,4 +1,4 @@
-"""Three Consul servers on loopback, with data directories and default timing."""
+"""Consul agents on loopback, with data directories and default timing."""
 
 import http.client
 import json
@@ -19,17 +19,17 @@ _LISTENERS = ("server", "serf_lan", "serf_wan", "http", "dns")
 
 
 class ConsulServer:
-    """One `consul agent -server`. Commands reach it through `env`."""
+    """One `consul agent`, which is a server if it is among `peers`. Commands reach it through `env`."""
 
-    def __init__(self, children, folder, address, ports, peers):
+    def __init__(self, children, folder, address, ports, peers, settings):
         self._children = children
         self._http_addr = f"{address}:{ports['http']}"
         self._log = folder / "consul.log"
         # Inherited variables could point to a proxy, or to the developer's own cluster.
         self.env = {"PATH": os.environ["PATH"], "CONSUL_HTTP_ADDR": self._http_addr}
         config = {
-            "server": True,
-            "bootstrap_expect": len(peers),
+            "server": address in peers,
+            "bootstrap_expect": len(peers) if address in peers else 0,
             "node_name": folder.name,
             "data_dir": str(folder / "data"),
             "bind_addr": address,
@@ -37,6 +37,7 @@ class ConsulServer:
             "ports": ports,
             "retry_join": [f"{peer}:{ports['serf_lan']}" for peer in peers if peer != address],
             "disable_update_check": True,
+            **settings,
         }
         folder.mkdir()
         (folder / "consul.json").write_text(json.dumps(config))
@@ -84,19 +85,25 @@ def consul_version():
 
 
 @contextmanager
-def consul_servers():
+def consul_agents(servers, clients, **settings):
+    """Start the agents, servers first, and yield them without waiting."""
     with ExitStack() as stack:
-        network = claim_network(3)
+        network = claim_network(servers + clients)
         stack.callback(network.release)
         folder = Path(mkdtemp(prefix="polity-consul-"))
         children = stack.enter_context(closing(Children(cleanup=folder)))
-        addresses = [network.address(number) for number in (1, 2, 3)]
+        addresses = [network.address(number) for number in range(1, servers + clients + 1)]
         # An installed Consul may listen on the standard ports of all addresses.
         ports = dict(zip(_LISTENERS, free_ports(len(_LISTENERS)), strict=True))
-        servers = [
-            ConsulServer(children, folder / f"c{number}", address, ports, addresses)
+        yield [
+            ConsulServer(children, folder / f"c{number}", address, ports, addresses[:servers], settings)
             for number, address in enumerate(addresses, 1)
         ]
+
+
+@contextmanager
+def consul_servers():
+    with consul_agents(3, 0) as servers:
         for server in servers:
             wait_for(server.is_ready, 90, "Consul to elect its leader", seen=server.log_tail)
         yield servers

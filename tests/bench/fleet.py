@@ -10,9 +10,11 @@ from itertools import accumulate, chain, zip_longest
 from statistics import mean
 
 from tests.bench.autoscaling import measure_growth, measure_joins, measure_scale_out
+from tests.bench.group_start import SIZES, measure_group_start
 from tests.bench.nodes import VOTERS, fleet, wait
 
-_README_PARTS = ("readme", "joins", "scale-out")
+DEFAULT_PART = "together"
+_README_PARTS = (DEFAULT_PART, "readme", "joins", "scale-out")
 PARTS = ("cost", "takeover", "cron", "seats", "start", *_README_PARTS)
 FEWEST_NODES = 10
 _SIZES = (FEWEST_NODES, 50, 100)
@@ -30,6 +32,8 @@ _SERVICE = (
 
 def measure_fleet(report, size, parts, is_quick):
     """A count of costs spans one round of the agents' checks, unless it `is_quick`."""
+    if DEFAULT_PART in parts:
+        measure_group_start(report, SIZES[:1] if is_quick else SIZES)
     if "readme" in parts:
         measure_growth(report, 3 if is_quick else 10)
     if "joins" in parts:

@@ -56,6 +56,7 @@ def all_bugs() -> dict[str, Bug]:
         "heartbeats",
         "holder",
         "other_clusters",
+        "group_start",
         "take_over",
         "new_address",
         "log_copies",
