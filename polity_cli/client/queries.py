@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from polity_cli.client.broadcast import Broadcaster, Replied
 from polity_cli.client.setup_hints import missing_voters_hint
-from polity_cli.consensus import history, listing, survey, tally
+from polity_cli.consensus import active_roles, history, listing, survey, tally
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.electorate import Electorate
@@ -164,6 +164,27 @@ def list_holders(
             return tenures, unsettled
         after = page.cut
         is_first_page = False
+
+
+def list_active(voters: Broadcaster, electorate: Electorate, *, deadline: Deadline) -> Listing | None:
+    """Return the roles of `consensus/active_roles.py`, or None if they do not fit. Raises NoQuorum."""
+    voters.start()
+    voters.electorate = electorate
+    answers = _ask_quorum(
+        voters,
+        lambda head: m.ListRegisters(*head, active_roles.ACTIVE_ONLY),
+        m.RegisterList,
+        deadline.within(_OLD_VERSION_S),
+        "try again",
+    )
+    if any(answer.more for answer in answers):
+        return None
+    listed = active_roles.read(answers, voters.electorate)
+    if len(listed.unsettled) > _FEW_UNSETTLED:
+        answers = _with_late_replies(voters, answers, voters.electorate, deadline, voters.ask_again_s())
+        listed = active_roles.read([answer for answer in answers if not answer.more], voters.electorate)
+    voters.check_cluster_ids(electorate.polity)
+    return listed
 
 
 def _merge_register_lists(

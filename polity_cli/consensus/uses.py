@@ -53,6 +53,11 @@ def stem_of(role: str) -> str:
     return f"{PREFIX}{hashlib.sha256(role.encode()).hexdigest()[:_HASH_LENGTH]} "
 
 
+def stem_in(name: str) -> str:
+    """Return the prefix of a record's name that identifies its role."""
+    return name[: len(PREFIX) + _HASH_LENGTH + 1]
+
+
 def is_in_force(record: Tenure) -> bool:
     return _toggle_count(record) % 2 == 1
 

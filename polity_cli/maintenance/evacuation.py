@@ -83,7 +83,7 @@ class Evacuation:
         obstacle = self._departures.poll_departures(session)
         if obstacle or self.services.failure:
             return obstacle
-        tenures = session.holders(deadline=operation_deadline())
+        tenures = self._read_tenures(session)
         held = self._update_held_roles(session, tenures)
         if not held and (obstacle := self._blocked_service_obstacle(session, tenures)):
             return obstacle
@@ -98,6 +98,9 @@ class Evacuation:
         if not is_second_pass:
             return self.step(session, is_second_pass=True)
         return self._obstacle_to_shutdown(session, tenures)
+
+    def _read_tenures(self, session: Session) -> dict[str, Tenure]:
+        return session.holders(deadline=operation_deadline())
 
     def _obstacle_to_shutdown(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         return self._checks.obstacle_to_shutdown(session, tenures)

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import NoReturn
 
 from polity_cli.client import leave_tags
+from polity_cli.client.active_roles import ActiveRoleReader
 from polity_cli.client.electorate import reread_electorate
 from polity_cli.client.log_copy import wait_for_log_copies
 from polity_cli.client.session import Session
@@ -67,6 +68,7 @@ class NodeRetirement:
         """Whether the latest step found a job or a lock running on the node."""
         self.evacuation: LeaveEvacuation | None = None
         self._drain = drain
+        self._roles = ActiveRoleReader()
         self._was_leaving = False
         self._settings = settings
         self._deadline = deadline
@@ -107,7 +109,7 @@ class NodeRetirement:
 
     def _check_work(self, session: Session, local_node: Node) -> None:
         """Raise StillWorking if the node runs something that this command would not get rid of."""
-        tenures = session.holders(deadline=operation_deadline())
+        tenures = self._roles.read(session, operation_deadline())
         if self.evacuation is not None:
             self.evacuation.check_movable(session, tenures)
             if local_node.is_leaving and not local_node.is_retired:
@@ -163,7 +165,7 @@ class NodeRetirement:
         """Release the roles and the vote. Returns None once a quorum shows that the node has neither."""
         leave_tags.keep_announced(session)
         try:
-            tenures = session.holders(deadline=operation_deadline())
+            tenures = self._roles.read(session, operation_deadline())
         except NotFounded:
             return None
         electorate = session.electorate()

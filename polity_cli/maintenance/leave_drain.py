@@ -6,6 +6,7 @@ a node that is terminated halfway, and would also apply to a successor with the 
 
 from collections.abc import Mapping
 
+from polity_cli.client.active_roles import ActiveRoleReader
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind
@@ -30,6 +31,7 @@ class LeaveEvacuation(Evacuation):
         request = DrainRequest(node, "it is leaving the cluster", force=False, kept=enclosing_run())
         services = MovedServices(node, leave_wording(node))
         super().__init__(request, NodeChecks(node, dead_runs), services, dead_runs)
+        self._roles = ActiveRoleReader()
 
     def check_movable(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         """Raise StillWorking if a service on the node is pinned or has no standby."""
@@ -58,6 +60,9 @@ class LeaveEvacuation(Evacuation):
             return None  # The service has stopped already.
         causes = [f"{standby.node} cannot take over, because {standby.why}" for standby in others]
         return "; ".join([f"{seat} has no standby", *causes])
+
+    def _read_tenures(self, session: Session) -> dict[str, Tenure]:
+        return self._roles.read(session, operation_deadline())
 
     def _check_not_undone(self, tenures: Mapping[str, Tenure]) -> None:
         """Do nothing, because there is no mark. `leave.py` checks the tag before each step."""

@@ -20,6 +20,11 @@ _AGENT_RETRY_DELAYS_S = 0.1, 1.0
 """The initial and the maximum retry delay if the voters are agents."""
 _HOOK_RETRY_DELAYS_S = 0.5, 3.0
 """The delays if the voters run as hooks, where each query slows down the runs that are taking over."""
+_MAX_REST_FACTOR = 3
+"""After a slow attempt, the voters get a rest of up to this many maximum delays.
+
+A longer attempt has waited for something, such as a change of the voters, which may now be complete.
+"""
 
 
 class Obstacle(NamedTuple):
@@ -106,9 +111,10 @@ class RetryLoop:
         ) from failure
 
     def _sleep_before_retry(self, obstacle: Obstacle, tries: int, attempt_duration_s: float) -> None:
-        """Wait about as long as the attempt took, or longer. Raises ElectionAborted if interrupted."""
+        """Back off, and wait longer after a slow attempt. Raises ElectionAborted if interrupted."""
+        rest_s = min(attempt_duration_s, _MAX_REST_FACTOR * max(self._delays_s))
         # The jitter keeps two drains that have both backed off from retrying at the same moment.
-        delay_s = max(backoff_s(tries, *self._delays_s), attempt_duration_s) * uniform(0.5, 1.5)
+        delay_s = max(backoff_s(tries, *self._delays_s), rest_s) * uniform(0.5, 1.5)
         if self._stop.wait(min(delay_s, self._deadline.left_s())):
             raise ElectionAborted(
                 "interrupted; " + obstacle.text,

@@ -21,8 +21,11 @@ from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.session import Session
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import ReconcileSettings
+from polity_cli.consensus.ballot import round_of_time
+from polity_cli.consensus.carry_over import ROLES_AT_ONCE
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
+from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.consensus.voter_change import VoterChange, can_remove_any
 from polity_cli.errors import NoQuorum
 from polity_cli.membership.absences import VoterMemory
@@ -84,6 +87,8 @@ def reconcile(
             return is_changed
         if not may_shrink_to_one and not _wait_for_turn(session, electorate, facts, limits, wait):
             return is_changed
+        if not may_shrink_to_one and _are_roles_being_copied(session):
+            return is_changed  # the change stays due, so the caller checks again
         # A plan is valid for one list only, so start again whenever another node has changed it.
         if (newest := reread_electorate(session)).epoch != electorate.epoch:
             electorate = newest
@@ -104,6 +109,19 @@ def reconcile(
 def is_due(electorate: Electorate, facts: VoterFacts, limits: ReconcileSettings) -> bool:
     """Return whether a change has to be made or completed."""
     return electorate.is_joint or next_change(facts, limits) is not None
+
+
+def _are_roles_being_copied(session: Session) -> bool:
+    """Return whether this node's voter has just accepted a full batch of roles for an unfinished change.
+
+    Copying thousands of roles outlasts all turns, and the voter list does not show it. Each node that joined
+    in would copy them all again. A ballot's round is its time, so a wrong clock only brings that waste back.
+    """
+    if session.ledger is None:
+        return False
+    after_last_change = session.ledger.register(ELECTORATE).accepted.round + 1
+    earliest = max(after_last_change, round_of_time(time() - _TURN_S))
+    return session.ledger.has_batch(range(earliest, round_of_time(time() + _TURN_S)), ROLES_AT_ONCE)
 
 
 def _log_absences(facts: VoterFacts) -> None:

@@ -7,7 +7,7 @@ simulator all call these functions. No other code of a voter both changes the le
 
 from collections.abc import Sequence
 
-from polity_cli.consensus import acceptor, history, horizon, lease_list
+from polity_cli.consensus import acceptor, active_roles, history, horizon, lease_list
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.tenure import ELECTORATE
@@ -25,6 +25,8 @@ _MIN_BYTES_PER_ROLE = {m.ListRegisters: 50, m.ListBallots: 28}
 """The fewest bytes that a role takes in an answer if it ever had a holder. Other roles may take less."""
 _MAX_LISTED_ROLES = 4000
 """Limits how long one list occupies a voter: some tens of milliseconds."""
+_MAX_ACTIVE_ROLES = 1000
+"""The same limit for a list whose registers are read one by one."""
 
 
 def answer(ledger: Ledger, data: bytes, reply_bytes: int = codec.RESPONSE_BYTES) -> bytes | None:
@@ -44,6 +46,8 @@ def respond(
     """Handle a decoded message and the serial numbers that came with it; see `answer`."""
     if ledger.is_rolled_back(serial_entries):
         reply = _rolled_back_refusal(ledger, message)
+    elif isinstance(message, m.ListRegisters) and message.after == active_roles.ACTIVE_ONLY:
+        reply = _list_active(ledger, message, reply_bytes)
     elif isinstance(message, m.ListRegisters):
         return _list_registers(ledger, message, reply_bytes)
     elif isinstance(message, m.ListLeases):
@@ -200,6 +204,19 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
         more = len(roles) == limit
         leased_s = ledger.leased_s()
         reply = m.BallotList(*head, roles, more, electorate.promised, leased_s, me.serial)
+    return _epoch_refusal(ledger.me(), query) or reply
+
+
+def _list_active(ledger: Ledger, query: m.ListRegisters, reply_bytes: int) -> m.Reply:
+    """Like `_list`, without the idle roles. It depends on the leases, so it cannot be cached."""
+    me = ledger.me()
+    if refusal := _epoch_refusal(me, query):
+        return refusal
+    leased = {lease.role for lease in ledger.running_leases()}
+    names = active_roles.select(ledger.roles(limit=-1), ledger.idle_roles(), leased)
+    is_too_long = len(names) > min(reply_bytes // _MIN_BYTES_PER_ROLE[m.ListRegisters], _MAX_ACTIVE_ROLES)
+    registers = () if is_too_long else tuple((name, ledger.register(name)) for name in names)
+    reply = m.RegisterList(query.attempt, *me[:3], registers, is_too_long, me.serial)
     return _epoch_refusal(ledger.me(), query) or reply
 
 

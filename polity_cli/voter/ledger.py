@@ -204,6 +204,14 @@ class Ledger:
                 for role, log in logs.items():
                     register_table.add_history(self._db, role, log)
 
+    def idle_roles(self) -> set[str]:
+        """Return the roles that this voter knows to be vacant (`consensus/active_roles.py`)."""
+        return register_table.idle(self._db)
+
+    def has_batch(self, rounds: range, size: int) -> bool:
+        """Return whether `size` roles were last accepted at one classic ballot, in one of these rounds."""
+        return register_table.has_batch(self._db, rounds, size)
+
     def has_promised(self, ballot: Ballot) -> bool:
         """Return whether some role has accepted less than `ballot`, and promised `ballot` or more."""
         return register_table.has_open_promise(self._db, ballot)

@@ -37,6 +37,17 @@ SELECT role, promised_round, promised_by, promised_kind, accepted_round, accepte
     term, holder, claim
 FROM register WHERE role > ? ORDER BY role LIMIT ?
 """
+_SELECT_IDLE = """
+SELECT role FROM register WHERE role != '' AND holder IS NULL AND (
+    confirmed_term = term
+    OR EXISTS (SELECT 1 FROM seen WHERE seen.role = register.role AND seen.term = register.term AND is_chosen)
+    OR NOT EXISTS (SELECT 1 FROM seen WHERE seen.role = register.role AND seen.holder IS NOT NULL)
+)
+"""
+_HAS_BATCH = f"""
+SELECT 1 FROM register WHERE accepted_round >= ? AND accepted_round < ? AND accepted_kind != {FAST}
+GROUP BY accepted_round, accepted_by HAVING count(*) >= ? LIMIT 1
+"""
 _ACCEPTED = "(accepted_round, accepted_by, accepted_kind)"
 _PROMISED = "(promised_round, promised_by, promised_kind)"
 _HAS_BETWEEN = f"""
@@ -188,6 +199,16 @@ def add_history(db: LedgerDb, role: str, copied: Sequence[HistoryEntry]) -> None
 def has_open_promise(db: LedgerDb, ballot: Ballot) -> bool:
     """Return whether some role has accepted less than `ballot`, and promised `ballot` or more."""
     return bool(db.execute(_HAS_BETWEEN, (*ballot, *ballot)))
+
+
+def idle(db: LedgerDb) -> set[str]:
+    """Return the idle roles (`consensus/active_roles.py`). A new voter has confirmations only in its log."""
+    return {role for (role,) in db.execute(_SELECT_IDLE)}
+
+
+def has_batch(db: LedgerDb, rounds: range, size: int) -> bool:
+    """Return whether `size` roles were last accepted at the same classic ballot, in one of these rounds."""
+    return bool(db.execute(_HAS_BATCH, (rounds.start, rounds.stop, size)))
 
 
 def forget_below(db: LedgerDb, ballot: Ballot) -> None:

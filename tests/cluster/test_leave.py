@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from polity_cli.client.active_roles import ActiveRoleReader
 from polity_cli.client.retirement import other_users
 from polity_cli.devcluster import wait_for
 from polity_cli.serf.tags import tags_of
@@ -12,7 +13,7 @@ from tests.cluster.autoscaling import OPTIONS, TIMEOUT_S, wait_for_agents, wait_
 from tests.cluster.commands import NO, ask, ok
 from tests.cluster.maintenance import Workload, line_of
 from tests.cluster.runs import end, running
-from tests.support.releases import BEFORE_ZONES, exported, replace_agent
+from tests.support.releases import BEFORE_ZONES, LATEST, exported, replace_agent
 from tests.support.sessions import session_on
 
 pytestmark = pytest.mark.slow
@@ -92,3 +93,21 @@ def test_a_node_leaves_beside_an_older_release_and_returns_when_its_agent_restar
     wait_for_voters(n2, "n1 n2 n3 n4")
     with n1.serf() as serf:
         assert "polity-leave" not in tags_of(serf, "n1")
+
+
+def test_old_locks_are_not_listed_and_older_voters_still_allow_a_leave(nodes, tmp_path):
+    n1, n2, *_ = nodes
+    with session_on(n1) as session:
+        for number in range(20):
+            session.elect(f"invoice-{number}")
+            session.recall(f"invoice-{number}")
+        wait_for(
+            lambda: list(ActiveRoleReader().read(session, Deadline(TIMEOUT_S))) == ["report"],
+            TIMEOUT_S,
+            "a list without the old locks",
+        )
+    source = exported(LATEST, tmp_path)
+    for node in nodes[2:]:
+        replace_agent(node, source)
+    assert ask(n1, "leave", "--drain", "--wait").data["released"] == ["report"]
+    wait_for_voters(n2, "n2 n3 n4")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from contextlib import nullcontext
 from math import ceil
 
@@ -53,6 +54,20 @@ class MemoryLedger(Ledger):
     def has_promised(self, ballot):
         roles = [register for role, register in self._registers.items() if role != ELECTORATE]
         return any(register.accepted < ballot <= register.promised for register in roles)
+
+    def idle_roles(self):
+        held = {role for (role, _, _), entry in self._history.items() if entry.holder}
+        chosen = {(role, term) for (role, term, _), entry in self._history.items() if entry.is_chosen}
+        return {
+            role
+            for role, (_, _, tenure, _, confirmed) in self.registers(limit=-1)
+            if tenure.is_vacant
+            and (confirmed.term == tenure.term or (role, tenure.term) in chosen or role not in held)
+        }
+
+    def has_batch(self, rounds, size):
+        counts = Counter(register.accepted for register in self._registers.values())
+        return any(b.round in rounds and not b.is_fast and count >= size for b, count in counts.items())
 
     def me(self):
         return self._me
