@@ -231,7 +231,7 @@ class NodeRetirement:
 
     def _why_still_listed(self, electorate: Electorate) -> Obstacle:
         voters = electorate.current
-        state = f"{self.node} wins no elections until its polity agent is restarted"
+        state = f"{self.node} wins no elections until you run `polity leave --cancel`"
         if electorate.is_joint or can_shrink(voters):
             hint = f"`polity voters` shows which voters are down or drained; {WAIT_LONGER}. {state}"
             return Obstacle(f"{self.node} has not been removed from the voter list yet", hint)

@@ -44,7 +44,7 @@ from polity_cli.wire.electorate_codec import MAX_VOTERS
     "--detach",
     is_flag=True,
     help="Start the agent in the background, unless the node has a running agent or an enabled systemd unit "
-    "for one. Run it from cron every minute. `polity doctor` shows the process ID and the log file.",
+    "for one.",
 )
 @click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
 @click.option(
@@ -69,7 +69,8 @@ def agent(
     restarts or reloads. Without it, the node votes only if it already has that tag or is already a voter.
     Always start the agent as the same user, because it stores its votes in that user's state directory. If
     the node already has an agent for this namespace, the command exits with status 8, or with 0 if you use
-    --detach. Neither changes that agent.
+    --detach. Neither changes that agent. Run --detach from cron every minute to restart an agent that has
+    died. `polity doctor` shows the process ID and the log file.
 
     Up to five such nodes vote. The others are spares, which replace voters that fail or leave.
 
