@@ -60,7 +60,7 @@ PURE = {
 }
 
 # Above `client/`, code uses the operations of a session, and not the parts that the session is made of.
-SESSION_PARTS = {"connections", "ledger", "names", "records", "serf", "voters"}
+SESSION_PARTS = {"connections", "ledger", "ledger_reader", "names", "records", "serf", "voters"}
 CLIENT_INTERNALS = {"Broadcaster", "Connections", "ignores_other_polities", "new_serials", "remember"}
 
 

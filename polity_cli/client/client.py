@@ -7,7 +7,7 @@ numbers and the voter list.
 
 import os
 import threading
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from functools import partial
 from math import inf
@@ -19,6 +19,7 @@ from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.connections import Connections, HolderTerms
 from polity_cli.client.follow import Follower, Sources
 from polity_cli.client.heartbeats import HeartbeatSender
+from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.session import Session, save_end
 from polity_cli.client.silent_voter import explain_missing_votes
 from polity_cli.config.settings import Settings
@@ -28,10 +29,12 @@ from polity_cli.consensus.rollback import ROLLED_BACK, Source
 from polity_cli.errors import LedgerError, NoQuorum, PolityError, SerfError, TwoPolities
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import monotonic
+from polity_cli.system.disks import hung_disk
 from polity_cli.system.greenlets import refuse_eventlet
+from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.transport.serf_fallback import is_lost
-from polity_cli.voter.ledger import Ledger
+from polity_cli.voter.schema import UnreadableLedger
 
 _SAVE_EVERY_S = 10.0
 """The interval between saves of serial numbers.
@@ -57,6 +60,8 @@ class Client:
     `settings` may be replaced at any time. If `serf` is given, all sessions except those of a holder use that
     connection. Serial numbers are saved on `close`, and with `is_service` also periodically in a thread. If
     `uses_ledger` is False, sessions never wait for the disk.
+
+    If the ledger is unreadable, sessions ask the other voters, and `warn` is called once.
     """
 
     dialer = Dialer()
@@ -68,11 +73,16 @@ class Client:
         serf: SerfClient | None = None,
         is_service: bool = False,
         uses_ledger: bool = True,
+        warn: Callable[[str], None] = logger.warning,
     ) -> None:
         self.settings = settings
         self._given_serf = self._serf = serf
         self._is_service = is_service
         self._uses_ledger = uses_ledger
+        self._warn = warn
+        self._has_warned = False
+        self._is_ledger_unreadable = False
+        """Whether the latest session found it so. Each session tries again, since the fault may be fixed."""
         self._is_closed = self._is_disk_hung = False
         self._electorate: Electorate | None = None
         self._electorate_seen_at_s = self._saved_s = self._refreshed_s = -inf
@@ -183,6 +193,7 @@ class Client:
                     explain_missing_votes(session, error)
                 raise
             finally:
+                self._note_ledger_fault(session.ledger_reader)
                 self._cache_session_state(session, is_holder=holding is not None)
             is_healthy = True
         except PolityError as error:
@@ -231,7 +242,10 @@ class Client:
     def note_end(self, node: str, role: str, term: int, polity: bytes) -> None:
         """Record with the local voter that all commands up to this term have exited. Needs no Serf agent."""
         with suppress(LedgerError), closing(self.dialer.ledger(self.settings, node)) as ledger:
-            save_end(self.dialer.agent(self.settings, node), ledger.current(), role, term, polity)
+            own = None
+            with suppress(UnreadableLedger):  # the agent may have another state directory
+                own = ledger.current()
+            save_end(self.dialer.agent(self.settings, node), own, role, term, polity)
 
     def read_disk(self, node: str) -> None:
         """Load the initial serial numbers for a client that does not use the ledger.
@@ -281,10 +295,10 @@ class Client:
     def _make_session(
         self, connections: Connections, stop: Stop, watch: Watch, holding: HolderTerms | None
     ) -> Session:
-        ledger = connections.ledger.current() if self._uses_ledger else None
+        ledger = self._open_ledger(connections)
         if monotonic() >= self._refreshed_s + _CACHE_S:
-            if ledger is not None:
-                self._add_serials(ledger.known_serials())  # other processes may have found a rollback
+            # Other processes may have found a rollback.
+            self._add_serials(ledger.read(lambda own: own.known_serials(), {}))
             self._spellings = {}
             self._refreshed_s = monotonic()
         voters = Broadcaster(
@@ -303,10 +317,25 @@ class Client:
             session.names.spellings = self._spellings
         return session
 
-    def _is_current(self, learned: Electorate, ledger: Ledger | None) -> bool:
-        if ledger is None:
+    def _open_ledger(self, connections: Connections) -> LedgerReader:
+        if self._is_disk_hung:
+            return LedgerReader(None, hung_disk(self.settings.state_dir))
+        try:
+            return LedgerReader(connections.ledger.current() if self._uses_ledger else None)
+        except UnreadableLedger as error:
+            return LedgerReader(None, error)
+
+    def _note_ledger_fault(self, reader: LedgerReader) -> None:
+        fault = reader.fault
+        self._is_ledger_unreadable = fault is not None
+        if isinstance(fault, UnreadableLedger) and not self._has_warned:
+            self._has_warned = True
+            self._warn(f"asking the other voters, because {fault}; {fault.hint}")
+
+    def _is_current(self, learned: Electorate, ledger: LedgerReader) -> bool:
+        me = ledger.read(lambda own: own.me(), None)  # much quicker than reading the record
+        if me is None:
             return monotonic() < self._electorate_seen_at_s + _CACHE_S
-        me = ledger.me()  # much quicker than reading the record
         return (me.polity, me.epoch) == (learned.polity, learned.epoch)
 
     def _cache_session_state(self, session: Session, *, is_holder: bool) -> None:
@@ -338,7 +367,7 @@ class Client:
     def _sync_serials(self, node: str) -> None:
         """Exchange serial numbers with the ledger. After a failure, only some rollbacks go undetected."""
         self._node_with_unsaved_serials = ""
-        if self._is_disk_hung:
+        if self._is_disk_hung or self._is_ledger_unreadable:
             return
         with suppress(LedgerError), closing(self.dialer.ledger(self.settings, node, _SAVE_TIMEOUT_S)) as own:
             if ledger := own.current():

@@ -1,5 +1,6 @@
 """Opens a client's external resources: the Serf agent, the local `polity agent`, and the local ledger."""
 
+import errno
 import os
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
@@ -18,7 +19,7 @@ from polity_cli.transport.access import AgentAddress, token_of
 from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.news import News
 from polity_cli.voter.ledger import BUSY_TIMEOUT_S, Ledger, ledger_path
-from polity_cli.voter.schema import DiskFull
+from polity_cli.voter.schema import ledger_error
 
 C = TypeVar("C", bound=SerfClient)
 
@@ -92,8 +93,10 @@ class OwnLedger:
         """Return the open ledger, or None if there is none that this user can write. Raises LedgerError."""
         try:
             file_stat = os.stat(self._path)
-        except OSError:
+        except OSError as error:
             self.close()
+            if error.errno in (errno.EIO, errno.EBADMSG):
+                raise ledger_error(error, self._path) from error
             return None
         if self._ledger is None or self._file_id != (file_stat.st_dev, file_stat.st_ino):
             self.close()
@@ -110,12 +113,9 @@ class OwnLedger:
     def _open(self) -> Ledger | None:
         if not os.access(self._path, os.R_OK | os.W_OK, effective_ids=True):
             return None
-        try:
-            return Ledger.open_existing(
-                self._path, self._node, busy_timeout_s=self._busy_timeout_s, one_thread=False
-            )
-        except DiskFull:  # operations also work without a ledger, with more round trips
-            return None
+        return Ledger.open_existing(
+            self._path, self._node, busy_timeout_s=self._busy_timeout_s, one_thread=False
+        )
 
 
 class Dialer:

@@ -10,6 +10,7 @@ from polity_cli.client import own_voter, queries
 from polity_cli.client.explain import leaving_error
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus import drain_marks
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.tenure import VACANT, Tenure
@@ -43,15 +44,28 @@ def is_drained(
 
 
 def seems_drained(session: Session, node: str = "") -> bool:
-    """Return whether the local ledger shows a drain. It may have missed one while its voter was down."""
+    """Return whether the local ledger shows a drain, or is unreadable and so cannot rule one out.
+
+    The ledger may have missed a drain while its voter was down.
+    """
     node = node or session.node
-    return own_voter.confirmed(session, mark_of(node)).holder == node
+    return own_voter.confirmed(session, mark_of(node)).holder == node or own_voter.is_unreadable(session)
 
 
 def seemingly_drained(session: Session, nodes: Collection[str]) -> frozenset[str]:
-    """Return the nodes for which `seems_drained` holds, without reading the ledger for each of them."""
-    marks = session.ledger.roles_with_prefix(drain_marks.PREFIX) if session.ledger and nodes else set()
-    return frozenset(node for node in nodes if mark_of(node) in marks and seems_drained(session, node))
+    """Return those of `nodes` that the local ledger shows as drained.
+
+    If the ledger is unreadable, this asks a quorum and may raise NoQuorum.
+    """
+    if not nodes:
+        return frozenset()
+    marks = session.ledger_reader.read(
+        lambda ledger: ledger.roles_with_prefix(drain_marks.PREFIX), set[str]()
+    )
+    shown = frozenset(node for node in nodes if mark_of(node) in marks and seems_drained(session, node))
+    if own_voter.is_unreadable(session):
+        return frozenset(nodes).intersection(list_drained(session, Deadline(DEFAULT_TIMEOUT_S)))
+    return shown
 
 
 def drained(node: str) -> Drained:
@@ -116,7 +130,8 @@ class DrainWatch:
             self.check_not_leaving(session)
         hint = own_voter.confirmed(session, mark_of(node))
         is_outdated = hint != self._local_mark or monotonic() >= self._ask_at_s
-        if must_ask or (is_outdated and (self._is_drained or hint.holder == node)):
+        may_be_drained = self._is_drained or hint.holder == node or own_voter.is_unreadable(session)
+        if must_ask or (is_outdated and may_be_drained):
             self._is_drained = is_drained(session, node, deadline, role=role)
             self._local_mark = hint
             self._ask_at_s = monotonic() + (_CACHE_WITH_AGENT_S if session.has_agent else _CACHE_WITH_HOOKS_S)

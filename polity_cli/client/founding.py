@@ -25,8 +25,12 @@ from polity_cli.wire import codec
 
 
 def known_record(session: Session) -> Electorate | None:
-    """Return the locally known voter list, or None if there is none."""
-    return session.records.stored()
+    """Return the locally known voter list, or None if there is none. Raises Unfit if that is unknown."""
+    record = session.records.stored()
+    if record is None:
+        with suppress(AttributeError):  # a process of 0.6.0 has failed at the read instead
+            session.ledger_reader.check_readable()
+    return record
 
 
 def found_with(

@@ -18,6 +18,7 @@ from polity_cli.errors import BadInput, LedgerError, SerfProtocolError, Unfit
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.access import AgentAddress, token_of
 from polity_cli.voter.ledger import Ledger, ledger_path
+from polity_cli.voter.schema import Damaged, ledger_error
 from polity_cli.wire import electorate_codec
 
 
@@ -56,10 +57,14 @@ def open_ledger(state_dir: str, namespace: str, node: str) -> Ledger:
 def entered_record(ledger: Ledger) -> Electorate | None:
     """Return the voter list that the local voter uses, or None if it belongs to no cluster."""
     me = ledger.me()
-    data = ledger.record(me.digest) if me.polity != NO_POLITY else None
-    if data is None and me.polity != NO_POLITY and ledger.me().digest != me.digest:
+    if me.polity == NO_POLITY:
+        return None
+    data = ledger.record(me.digest)
+    if data is None and ledger.me().digest != me.digest:
         return entered_record(ledger)  # the node has followed a rescue between the two reads
-    return electorate_codec.decode_record(data) if data else None
+    if data is None or electorate_codec.digest(data) != me.digest:
+        raise ledger_error(Damaged("its voter list is missing or altered"), ledger.path)
+    return electorate_codec.decode_record(data)
 
 
 def stored_electorate(path: str, node: str) -> Electorate | None:

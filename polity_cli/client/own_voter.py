@@ -1,6 +1,6 @@
 """Reads the local voter's state, which may be out of date, without contacting other nodes.
 
-If this user cannot write to the ledger, the functions return empty results. All may raise LedgerError.
+Without a readable ledger, the functions return empty results (see `LedgerReader`). All may raise LedgerError.
 """
 
 from polity_cli.client.local import entered_record, known_roles, stored_name, tenure_in
@@ -12,49 +12,53 @@ from polity_cli.consensus.messages import Leased, Register
 from polity_cli.consensus.tenure import MAX_TERM, VACANT, Tenure
 
 
+def is_unreadable(session: Session) -> bool:
+    """Return whether the empty results so far may be due to a fault of the ledger."""
+    return session.ledger_reader.fault is not None
+
+
 def identity(session: Session) -> VoterIdentity | None:
-    return session.ledger.me() if session.ledger else None
+    return session.ledger_reader.read(lambda ledger: ledger.me(), None)
 
 
 def electorate(session: Session) -> Electorate | None:
-    return entered_record(session.ledger) if session.ledger else None
+    return session.ledger_reader.read(entered_record, None)
 
 
 def name_of(session: Session, role: str) -> str:
     """Return the voter's spelling of a role's name, which the functions below need."""
-    return stored_name(session.ledger, role) if session.ledger else role
+    return session.ledger_reader.read(lambda ledger: stored_name(ledger, role), role)
 
 
 def view(session: Session, name: str) -> tuple[VoterIdentity, Register] | None:
     """Return the voter's identity and its register of a role, as of one instant."""
-    return session.ledger.view(name) if session.ledger else None
+    return session.ledger_reader.read(lambda ledger: ledger.view(name), None)
 
 
 def confirmed(session: Session, name: str) -> Tenure:
     """Return the latest tenure that the voter knows to be chosen."""
-    return session.ledger.register(name).confirmed if session.ledger else VACANT
+    return session.ledger_reader.read(lambda ledger: ledger.register(name).confirmed, VACANT)
 
 
 def latest(session: Session, name: str) -> Tenure:
     """Return the newest tenure that the voter has seen, whether it was chosen or only proposed."""
-    if session.ledger is None:
-        return VACANT
-    register = session.ledger.register(name)
+    register = session.ledger_reader.read(lambda ledger: ledger.register(name), Register())
     return register.confirmed if register.confirmed.term > register.tenure.term else register.tenure
 
 
 def tenures(session: Session) -> dict[str, Tenure]:
     """Return the latest tenure of every role."""
-    ledger = session.ledger
-    return {name: tenure_in(ledger, name) for name in known_roles(ledger)} if ledger else {}
+    return session.ledger_reader.read(
+        lambda ledger: {name: tenure_in(ledger, name) for name in known_roles(ledger)}, {}
+    )
 
 
 def history(session: Session, name: str, limit: int, before: int = MAX_TERM) -> list[HistoryEntry]:
     """Return up to `limit` log entries of a role with terms below `before`, newest first."""
-    return session.ledger.history(name, before, limit) if session.ledger else []
+    return session.ledger_reader.read(lambda ledger: ledger.history(name, before, limit), [])
 
 
 def running_lease(session: Session, name: str) -> Leased | None:
     """Return the latest lease of a role, or None if it has expired."""
-    lease = session.ledger.lease(name) if session.ledger else None
+    lease = session.ledger_reader.read(lambda ledger: ledger.lease(name), None)
     return lease if lease and lease.left_s else None

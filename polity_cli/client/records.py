@@ -12,6 +12,7 @@ from polity_cli.client.agent_records import SendToAgents
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.cluster_choice import choose_cluster, may_be_from_stale_node
 from polity_cli.client.large_groups import NoList, awaits_cluster, sample_voter_list, skipped_newcomers
+from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.local import entered_record
 from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.consensus import epochs
@@ -23,7 +24,6 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.transport.spares import spares_in
 from polity_cli.voter.handler import handle
-from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import electorate_codec
 
 
@@ -58,7 +58,7 @@ class ElectorateRecords:
     def __init__(
         self,
         voters: Broadcaster,
-        ledger: Ledger | None,
+        ledger: LedgerReader,
         pinned: Electorate | None = None,
         *,
         node: str,
@@ -89,7 +89,7 @@ class ElectorateRecords:
         return self.current
 
     def _read_ledger(self) -> Electorate | None:
-        return None if self._ledger is None else entered_record(self._ledger)
+        return self._ledger.read(entered_record, None)
 
     def choose_nodes(self, members: Collection[Node]) -> set[str]:
         """Return the recipients of the current operation's messages, or none if the agent may choose.
@@ -125,6 +125,8 @@ class ElectorateRecords:
         found = self.stored() or self._fetch(deadline)
         if isinstance(found, Electorate):
             return found
+        if isinstance(found, NotFounded):
+            self._ledger.check_readable()  # this node may be the only one that knows the cluster
         raise found
 
     def _fetch(self, deadline: Deadline) -> Electorate | NotFounded | NoQuorum:
@@ -132,7 +134,7 @@ class ElectorateRecords:
         members = self._voters.network.members()
         sampled: Electorate | NoList = NoList.ASK_ALL
         # Otherwise this is another user's command, which the agent passes only to the voters on its list.
-        if self._ledger is not None or any(map(awaits_cluster, members)):
+        if self._ledger.ledger is not None or any(map(awaits_cluster, members)):
             sampled = sample_voter_list(self._voters, self._send_to_agents, deadline)
         if sampled is NoList.NOT_BOOTSTRAPPED:
             return _not_bootstrapped_yet(members)
@@ -146,7 +148,7 @@ class ElectorateRecords:
         fetched = queries.learn_electorate(self._voters, deadline=deadline, unfounded=without_record)
         if fetched is None:
             return self._missing_record_error(without_record)
-        would_join = self._ledger is not None and self._ledger.me().polity == NO_POLITY
+        would_join = self._ledger.read(lambda ledger: ledger.me().polity == NO_POLITY, False)
         if would_join or may_be_from_stale_node(self._voters, fetched):
             return choose_cluster(self._voters, fetched)
         return fetched
@@ -210,9 +212,10 @@ class ElectorateRecords:
             return  # the local voter may have left that cluster on purpose
         offers = epochs.offers(self._voters.rng.id(), electorate, electorate_codec, chosen=True)
         with suppress(LedgerError):  # the operation does not depend on the ledger
-            if self._ledger is not None and self._ledger.me().epoch < electorate.epoch:
+            ledger = self._ledger.ledger
+            if ledger is not None and ledger.me().epoch < electorate.epoch:
                 for offer in offers:
-                    handle(self._ledger, offer)
+                    handle(ledger, offer)
 
     def follow(self, asked: Electorate) -> None:
         """Adopt any newer voter list that the last operation saw. `asked` is the list it started with.

@@ -13,6 +13,7 @@ from contextlib import suppress
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.explain import error_of, shell_word
+from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.resolver import Resolver, current_form
@@ -23,14 +24,13 @@ from polity_cli.consensus.tenure import Tenure, check_visible
 from polity_cli.errors import BadInput, LedgerError, NoQuorum
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.voter.ledger import Ledger
 
 
 class RoleNames:
     """Maps the names that people type to the names that the voters know. `node` is this node's name."""
 
     def __init__(
-        self, voters: Broadcaster, records: ElectorateRecords, ledger: Ledger | None, node: str
+        self, voters: Broadcaster, records: ElectorateRecords, ledger: LedgerReader, node: str
     ) -> None:
         self._voters = voters
         self._records = records
@@ -93,8 +93,9 @@ class RoleNames:
 
     def _non_ascii_names(self, deadline: Deadline) -> Sequence[str]:
         """Return the non-ASCII role names, as far as this node can find them quickly."""
-        if self._ledger is not None:
-            return self._ledger.roles_beyond_ascii()
+        stored = self._ledger.read(lambda ledger: ledger.roles_beyond_ascii(), None)
+        if stored is not None:
+            return stored
         with suppress(NoQuorum):  # with hooks alone, a long list takes many seconds
             return self.all(deadline.within(ANSWER_S))
         return ()
@@ -129,10 +130,11 @@ class RoleNames:
         The voters are asked only if the name is in quotes, or if this node's own ledger has a role that looks
         like it. Otherwise the first election for each role would take longer.
         """
-        ledger = self._ledger
-        if ledger is not None and not ledger.register(role).tenure.is_unused:
+        if self._ledger.read(lambda ledger: not ledger.register(role).tenure.is_unused, False):
             return
-        has_look_alike = ledger is not None and bool(look_alikes(role, ledger.roles_beyond_ascii()))
+        has_look_alike = self._ledger.read(
+            lambda ledger: look_alikes(role, ledger.roles_beyond_ascii()), None
+        )
         if not (is_quoted(role) or has_look_alike):
             return
         is_bootstrapped = self._records.find(deadline) is not None
@@ -159,11 +161,11 @@ class RoleNames:
 
         Such a name is valid, so an election does not fail for it.
         """
-        if self._ledger is None or not won.vacancy_before().is_initial:
+        if not won.vacancy_before().is_initial:
             return ""
         name = composed(role)
         with suppress(LedgerError):  # the note is optional, and the election is already won
-            for other in map(composed, self._ledger.roles(limit=-1)):
+            for other in map(composed, self._ledger.read(lambda ledger: ledger.roles(limit=-1), list[str]())):
                 if other != name and other.lower() == name.lower():
                     return (
                         f"{role} is a new role, separate from {other}, because role names are case-sensitive"

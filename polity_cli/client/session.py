@@ -14,6 +14,7 @@ from polity_cli.client import addresses, queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.connections import Connections, HolderTerms
 from polity_cli.client.explain import leaving_error
+from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.local import entered_record
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
@@ -96,15 +97,14 @@ class Session:
     too few voters reply. Without a `deadline`, the timeout is DEFAULT_TIMEOUT_S.
 
     If this session bootstrapped the cluster, `founded` is the first voter list. `connections`, `serf`,
-    `voters`, `records`, `names` and `ledger` are internal to this package. `ledger` is None if this node has
-    no ledger that this user can write.
+    `voters`, `records`, `names`, `ledger` and `ledger_reader` are internal to this package.
     """
 
     def __init__(
         self,
         connections: Connections,
         voters: Broadcaster,
-        ledger: Ledger | None,
+        ledger: LedgerReader,
         holding: HolderTerms | None,
     ) -> None:
         self.connections = connections
@@ -113,7 +113,7 @@ class Session:
         self.node = connections.node
         self.stop = voters.stop
         self.founded: Electorate | None = None
-        self.ledger = ledger
+        self.ledger_reader = ledger
         self.voters = voters
         self.records = ElectorateRecords(
             voters,
@@ -135,6 +135,11 @@ class Session:
             voters.base_pace = holding.pace
             if holding.role:
                 self.names.remember_name(holding.role, holding.role)
+
+    @property
+    def ledger(self) -> Ledger | None:
+        """The ledger for writes, unless it is known to be unusable. Read it through `ledger_reader`."""
+        return self.ledger_reader.ledger
 
     @property
     def has_agent(self) -> bool:
@@ -168,7 +173,7 @@ class Session:
 
     def electorate_of_ledger(self) -> Electorate | None:
         """Return the local voter's list of voters. A holder's session may be using another cluster's."""
-        return entered_record(self.ledger) if self.ledger else None
+        return self.ledger_reader.read(entered_record, None)
 
     def members(self) -> tuple[Node, ...]:
         """Return the nodes that Serf knows now. Spares are shown without the voter tag, like non-voters."""
@@ -212,7 +217,7 @@ class Session:
 
     def ignore_ledger(self) -> None:
         """Ask the other voters in place of this node's ledger, which is out of date."""
-        self.ledger = None
+        self.ledger_reader = LedgerReader(None, self.ledger_reader.fault)
 
     def agent_files(self) -> RunFiles:
         """Return access to run files through the agent, for users who cannot write the state directory."""
@@ -243,7 +248,8 @@ class Session:
 
     def keep_to_own_polity(self) -> None:
         """Ignore voters of other polity clusters, provided that this node belongs to one."""
-        self.voters.ignores_other_polities = self.ledger is not None and self.ledger.me().polity != NO_POLITY
+        polity = self.ledger_reader.read(lambda ledger: ledger.me().polity, NO_POLITY)
+        self.voters.ignores_other_polities = polity != NO_POLITY
 
     @contextmanager
     def ignoring_other_polities(self) -> Iterator[None]:
@@ -505,7 +511,9 @@ class Session:
     def is_listing_quicker(self, count: int) -> bool:
         """Return whether listing all roles is probably faster than querying `count` of them."""
         limit = _ROLES_PER_QUERY * count
-        return count > 1 and self.ledger is not None and len(self.ledger.roles(limit=limit + 1)) <= limit
+        return count > 1 and self.ledger_reader.read(
+            lambda ledger: len(ledger.roles(limit=limit + 1)) <= limit, False
+        )
 
     def tenures(
         self,
@@ -674,9 +682,10 @@ class Session:
         Returns None unless this node's voter is listed in `electorate` and is in the same epoch. An election
         based on a register of another epoch would be refused by all voters, and end as UNKNOWN.
         """
-        if self.ledger is None:
+        view = self.ledger_reader.read(lambda ledger: ledger.view(role), None)
+        if view is None:
             return None
-        me, register = self.ledger.view(role)
+        me, register = view
         # A change does not copy settled roles to a new voter, so it may lack a role that has long been held.
         may_be_new = electorate.epoch > 1 and any(node.auto for node in self.last_members)
         if may_be_new and register == Register():

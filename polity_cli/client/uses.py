@@ -85,10 +85,11 @@ def _toggle(session: Session, records: Mapping[str, Tenure], deadline: Deadline)
 
 def _may_have_record(session: Session, role: str, deadline: Deadline) -> bool:
     """Return False if this node's ledger shows that the role has no record, so that no query is needed."""
-    if session.ledger is None or not has_voting_ledger(session, deadline):
+    if not has_voting_ledger(session, deadline):
         return True
     stem = uses.stem_of(role)
-    return any(name.startswith(stem) for name in session.ledger.roles(stem, limit=1))
+    following = session.ledger_reader.read(lambda ledger: ledger.roles(stem, limit=1), None)
+    return following is None or any(name.startswith(stem) for name in following)
 
 
 def active_records(session: Session, role: str, deadline: Deadline) -> dict[str, Tenure]:

@@ -1,7 +1,8 @@
 """Reads the queue of standbys for a role from one voter. To act on it, use `merged_queues.py`."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from typing import TypeVar
 
 from polity_cli.client.session import Session
 from polity_cli.consensus import messages as m
@@ -12,6 +13,8 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger
 
+T = TypeVar("T")
+
 
 def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | None:
     """Return the queue of a role, by the name that the voters know.
@@ -19,8 +22,8 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     If this node's ledger cannot tell, its voter is asked, or else all voters. Returns None if none of them
     answers; voters of earlier versions never do. Raises SerfError, LedgerError.
     """
-    if ledger := _voting_ledger(session, deadline):
-        return ledger.queue(role)
+    if queue := _read_as_voter(session, lambda ledger: ledger.queue(role), deadline):
+        return queue
     electorate = session.electorate(deadline=deadline)
     sends = 2 if session.has_own_voter(deadline) else 1  # the second one goes to all voters
     session.voters.start()
@@ -101,8 +104,8 @@ def places_by_role(
     Without a ledger each role costs a query, so the voters are asked only about the roles that `polity run`
     holds, and about those in `also`.
     """
-    if ledger := _voting_ledger(session, deadline):
-        stored = ledger.waiters()
+    stored = _read_as_voter(session, lambda ledger: ledger.waiters(), deadline)
+    if stored is not None:
         return {role: stored.get(key_of(role), ()) for role in tenures}
     places: dict[str, Sequence[Place]] = {}
     for role, tenure in tenures.items():
@@ -117,11 +120,10 @@ def places_by_role(
 
 def unfit_by_role(session: Session, roles: Collection[str], deadline: Deadline) -> dict[str, dict[str, str]]:
     """Return for each role why `only_if` fails on its standbys. Without a ledger, each role costs a query."""
-    ledger = _voting_ledger(session, deadline) if roles else None
-    stored = ledger.waiters() if ledger else {}
+    stored = _read_as_voter(session, lambda ledger: ledger.waiters(), deadline) if roles else None
     unfit = {}
     for role in roles:
-        if ledger:
+        if stored is not None:
             places = stored.get(key_of(unfit_queue(role)), ())
         elif queue := queue_of(session, unfit_queue(role), deadline=deadline):
             places = queue.places
@@ -145,12 +147,12 @@ def tenures_in_ledger(session: Session, deadline: Deadline) -> dict[str, Tenure]
 
     Returns None unless `has_voting_ledger` is true.
     """
-    ledger = _voting_ledger(session, deadline)
-    if ledger is None:
+    registers = _read_as_voter(session, lambda ledger: ledger.registers(limit=-1), deadline)
+    if registers is None:
         return None
     return {
         name: register.confirmed if register.confirmed_ballot > register.accepted else register.tenure
-        for name, register in ledger.registers(limit=-1)
+        for name, register in registers
     }
 
 
@@ -161,17 +163,15 @@ def has_local_queues(session: Session, deadline: Deadline) -> bool:
 
 def has_heartbeats_here(session: Session, role: str, deadline: Deadline) -> bool:
     """Return whether the local agent receives the role's heartbeats, and so will announce its expiry."""
-    ledger = _voting_ledger(session, deadline)
-    return ledger is not None and ledger.has_heartbeats(role)
+    return bool(_read_as_voter(session, lambda ledger: ledger.has_heartbeats(role), deadline))
 
 
 def has_voting_ledger(session: Session, deadline: Deadline) -> bool:
     """Return whether this user can read the local ledger, and its voter receives messages about roles."""
-    return _voting_ledger(session, deadline) is not None
+    me = session.ledger_reader.read(lambda ledger: ledger.me(), None)
+    return me is not None and session.electorate(deadline=deadline).node_of(me.voter) == session.node
 
 
-def _voting_ledger(session: Session, deadline: Deadline) -> Ledger | None:
-    ledger = session.ledger
-    if ledger is None or session.electorate(deadline=deadline).node_of(ledger.me().voter) != session.node:
-        return None
-    return ledger
+def _read_as_voter(session: Session, read: Callable[[Ledger], T], deadline: Deadline) -> T | None:
+    """Return `read(ledger)`, or None unless the ledger is readable and belongs to a listed voter."""
+    return session.ledger_reader.read(read, None) if has_voting_ledger(session, deadline) else None

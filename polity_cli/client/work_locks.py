@@ -16,7 +16,8 @@ def blocking_node(session: Session, seat: str, holder: str | None, deadline: Dea
     Most roles have no such lock, so the voters are asked only if this node's ledger suggests a block.
     """
     with suppress(PolityError):
-        if own_voter.confirmed(session, lock_of(seat)).holder not in (None, holder):
+        seems_blocked = own_voter.confirmed(session, lock_of(seat)).holder not in (None, holder)
+        if seems_blocked or own_voter.is_unreadable(session):
             node = session.tenure_of(lock_of(seat), deadline=deadline.within(ANSWER_S)).holder
             return None if node == holder else node
     return None

@@ -57,7 +57,8 @@ def _elected_tenure(session: Session, seat: str) -> Tenure | None:
     tenure = own_voter.latest(session, seat)
     if tenure.is_vacant or tenure.is_paused or tenure.is_leased or tenure.is_pinned:
         return None
-    return tenure if own_voter.latest(session, lock_of(seat)).is_unused else None
+    lock = own_voter.latest(session, lock_of(seat))
+    return tenure if lock.is_unused and not own_voter.is_unreadable(session) else None
 
 
 def _check_no_late_pin(session: Session, seat: str, node: str, deadline: Deadline) -> None:

@@ -10,6 +10,7 @@ from typing import Any, cast
 from polity_cli.client.addresses import Contact
 from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.explain import error_of
+from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.session import TENURES, Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus import verdicts
@@ -92,7 +93,8 @@ class FakeSession(Session):
         self.voters = cast(Any, SimpleNamespace(rng=SystemRandomness()))
         # This ledger belongs to no listed voter, so queries about queues go to `self.voters`.
         identity = SimpleNamespace(voter=b"")
-        self.ledger = cast(Any, SimpleNamespace(register=self._register, me=lambda: identity))
+        ledger = SimpleNamespace(register=self._register, me=lambda: identity)
+        self.ledger_reader = LedgerReader(cast(Any, ledger))
 
     @property
     def has_agent(self) -> bool:

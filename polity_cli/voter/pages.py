@@ -6,7 +6,7 @@ from polity_cli.wire import electorate_codec
 
 def load(db: LedgerDb, digest: bytes) -> bytes | None:
     """Return the encoded record with this digest, or None unless the ledger holds all its pages."""
-    rows = db.execute("SELECT pages, data FROM page WHERE digest = ? ORDER BY page", (digest,))
+    rows = db.execute("SELECT pages, data FROM page WHERE digest = ? ORDER BY page", (digest,), (int, bytes))
     if not rows or rows[0][0] != len(rows):
         return None
     return b"".join(data for _, data in rows)

@@ -102,7 +102,11 @@ class Damaged(sqlite3.DatabaseError):
     """SQLite can read the file, but it is not a ledger."""
 
 
-class DiskFull(LedgerError):
+class UnreadableLedger(LedgerError):
+    """The file or its disk is at fault. The voter cannot answer, but commands can ask the other voters."""
+
+
+class DiskFull(UnreadableLedger):
     """The disk is full: the voter cannot answer now, but its ledger is intact."""
 
 
@@ -137,7 +141,7 @@ def file_exists(path: str, node: str) -> bool:
         log = f"{path}-wal"
         # The size is read again, since another process may have created both files meanwhile.
         if not size and os.path.exists(log) and not _size(path):
-            raise LedgerError(
+            raise UnreadableLedger(
                 f"the ledger {path} is missing, but its write-ahead log still exists: {log}",
                 hint="if the ledger was moved, put it back. Otherwise move the log away too; this node "
                 "then becomes a new voter",
@@ -192,7 +196,7 @@ def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float
     db.execute("PRAGMA wal_autocheckpoint=0")  # see LedgerDb._shorten_log
     (version,) = db.execute("PRAGMA user_version").fetchone()
     if version > SCHEMA_VERSION:
-        raise LedgerError(
+        raise UnreadableLedger(
             f"the ledger {path} has schema version {version}, but this version of polity supports only up "
             f"to {SCHEMA_VERSION}",
             hint="reinstall the newer version of polity on this node, and do not modify the file",
@@ -317,7 +321,7 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
         or is_bad_utf8
         or (name == "SQLITE_ERROR" and "no such" in str(error))
     ):
-        return LedgerError(
+        return UnreadableLedger(
             f"{where} is damaged: {error}",
             hint="this node cannot vote, because the ledger stores its votes. Stop the processes that have "
             "the file open, then move the file away with its -wal and -shm files, and keep them. The "
@@ -338,7 +342,7 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
     if missing is not None:
         return LedgerError(f"{where} cannot be used: {missing}", hint=missing.hint)
     if name.startswith(("SQLITE_READONLY", "SQLITE_CANTOPEN", "SQLITE_PERM")) or isinstance(error, OSError):
-        return LedgerError(
+        return UnreadableLedger(
             f"{where} cannot be opened for writing: {error}",
             hint=Hint(
                 "check the permissions of its directory, or choose another one with --state-dir or "
@@ -352,7 +356,7 @@ def ledger_error(error: Exception, path: str) -> LedgerError:
             f"{where} is locked by another process",
             hint=f"to find that process, run: fuser -v {shell_line([path, f'{path}-shm'])}",
         )
-    return LedgerError(
+    return UnreadableLedger(
         f"{where} cannot be accessed: {error}", hint="check the disk (dmesg) and run `polity doctor`"
     )
 

@@ -104,8 +104,8 @@ def test_a_damaged_ledger_leaks_no_descriptors(
     gc.collect()  # close what earlier tests left open
     before = len(os.listdir("/proc/self/fd"))
     for _ in range(3):
-        with pytest.raises(LedgerError), own_session(tmp_path):
-            pass
+        with pytest.raises(LedgerError), own_session(tmp_path) as session:
+            session.ledger_reader.check_readable()
     assert len(os.listdir("/proc/self/fd")) == before
 
 

@@ -446,7 +446,7 @@ def test_the_ledger_of_another_user_cannot_be_written(public_folder, left_by):
         return promise(open_ledger(path), "leader", 9)
 
     kind, text, hint = as_user(NOBODY, use)
-    assert kind == "LedgerError"
+    assert kind == "UnreadableLedger"
     assert "cannot be opened for writing" in text
     assert "permissions" in hint
 
@@ -464,7 +464,7 @@ def test_the_folder_of_another_user_cannot_be_written(public_folder):
     ]
     for name, opener in attempts:
         kind, text, hint = as_user(NOBODY, functools.partial(opener, f"{public_folder}/{name}", NODE))
-        assert kind == "LedgerError", name
+        assert kind == "UnreadableLedger", name
         assert "cannot be opened for writing" in text
         assert "permissions" in hint
 

@@ -74,15 +74,16 @@ class Invocation:
     def client(self) -> Client:
         """Return the command's client, which bypasses the local ledger if this node's disk hangs."""
         if self._client is None:
-            self._client = Client(self.settings)
+            self._client = Client(self.settings, warn=self._warn)
             if self.command not in _COMMANDS_NEEDING_LEDGER and self._client.avoid_hung_disk(
                 self._disk_limit_s
             ):
-                self._progress.clear()
-                terminal.say(
-                    f"polity: {hung_disk(self.settings.state_dir)}; continuing without this node's ledger"
-                )
+                self._warn(f"{hung_disk(self.settings.state_dir)}; continuing without this node's ledger")
         return self._client
+
+    def _warn(self, text: str) -> None:
+        self._progress.clear()
+        terminal.say(f"polity: {text}")
 
     @property
     def _disk_limit_s(self) -> float:

@@ -1,19 +1,24 @@
 """Opens the agent's listening sockets: TCP for other agents and HTTP, and unix sockets for local use."""
 
 import asyncio
+import errno
 import os
 import secrets
 import socket
+from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
 from polity_cli.errors import Unfit
 from polity_cli.serf.process import ALL_ADDRESSES
+from polity_cli.system.log import logger, occurrence
 from polity_cli.transport.access import shared_name
 from polity_cli.transport.endpoint import socket_address
 
 _ACCEPT_RETRY_S = 0.1
 """Prevents a busy loop when file descriptors run out, without delaying clients much."""
+_DISK_RETRY_S = 1.0
+"""An attempt costs only a few system calls."""
 
 
 def listen(host: str, port: int, address: str, bound: str = "") -> socket.socket:
@@ -66,6 +71,25 @@ def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
         listener.close()
         raise
     return listener
+
+
+async def listen_when_disk_has_room(path: str, on_wait: Callable[[], None]) -> socket.socket:
+    """Like `listen_locally`, but wait while the disk has no room for the socket's file."""
+    failures = 0
+    while True:
+        try:
+            return listen_locally(path)
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                raise
+        failures += 1
+        logger.warning(
+            "cannot create %s, because the disk is full; messages are sent through Serf until there is room",
+            path,
+            extra=occurrence(failures),
+        )
+        on_wait()
+        await asyncio.sleep(_DISK_RETRY_S)
 
 
 def listen_shared(token: str) -> socket.socket:

@@ -45,7 +45,7 @@ from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Dir
 from polity_cli.transport.exchange.dispatcher import TopicDispatcher
 from polity_cli.transport.exchange.greetings import Greeter
 from polity_cli.transport.exchange.link import Link
-from polity_cli.transport.exchange.listener import listen_locally, listen_shared
+from polity_cli.transport.exchange.listener import listen_shared, listen_when_disk_has_room
 from polity_cli.transport.exchange.local_port import LocalPort
 from polity_cli.transport.exchange.peer_port import PeerPort
 from polity_cli.transport.exchange.reachability import Reachability, probe_node
@@ -250,7 +250,8 @@ class Exchange:
         port = PeerPort(self._listen_on, self.answer, self._tasks, token)
         while is_served(self._path):  # by another agent of this node; take over when that agent stops
             await asyncio.sleep(_POLL_EVERY_S)
-        with listen_locally(self._path) as listener, listen_shared(token) as shared:
+        listener = await listen_when_disk_has_room(self._path, on_wait=partial(self._publish, None))
+        with listener, listen_shared(token) as shared:
             local = LocalPort(self._serve_process, self._answer_call, self._tasks)
             async with self._tasks:
                 self._tasks.create_task(self._replace_tokens(port, local, shared, token))

@@ -1,5 +1,6 @@
 """Where an agent listens if its port is taken or its address is foreign, and who may reach its socket."""
 
+import asyncio
 import socket
 from contextlib import ExitStack, chdir, closing
 
@@ -10,7 +11,8 @@ from polity_cli.devcluster import wait_for
 from polity_cli.errors import Unfit
 from polity_cli.transport.direct import AgentLink, is_served
 from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.exchange.listener import listen, listen_locally
+from polity_cli.transport.exchange.listener import listen, listen_locally, listen_when_disk_has_room
+from tests.support.disks import mounted
 from tests.transport.agents import TAG, FakeSerf, agents, answers
 
 FOREIGN = "192.0.2.1"  # reserved for documentation, so never of this machine
@@ -85,3 +87,12 @@ def test_the_socket_path_can_be_reused_with_a_long_node_name(tmp_path, node):
 def test_earlier_versions_find_the_socket_by_its_name(tmp_path):
     with listen_locally(str(tmp_path / "socket")), socket.socket(socket.AF_UNIX) as earlier, chdir(tmp_path):
         earlier.connect("socket")
+
+
+@pytest.mark.slow
+def test_the_local_socket_is_created_once_the_disk_has_a_free_inode(tmp_path):
+    filler, path = tmp_path / "filler", tmp_path / "socket"
+    with mounted(tmp_path, "-t", "tmpfs", "-o", "nr_inodes=2", "tmpfs"):
+        filler.touch()
+        with asyncio.run(listen_when_disk_has_room(str(path), on_wait=filler.unlink)):
+            assert (path.is_socket(), filler.exists()) == (True, False)
