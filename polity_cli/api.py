@@ -21,6 +21,7 @@ from polity_cli.client.explain import error_of
 from polity_cli.client.library_errors import library_errors, rewords_errors
 from polity_cli.client.seats import check_seats
 from polity_cli.client.session import TENURES, Session
+from polity_cli.client.user_reasons import user_reason
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S, TAKE_OVER_TIMEOUT_S
 from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.history import HistoryEntry
@@ -47,7 +48,6 @@ from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.retry_loop import TIMEOUT_S, RetryLoop
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.run.job import BlockSpec, Bounds, Job, Slot
-from polity_cli.run.user_reasons import user_reason
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
 from polity_cli.status.work import Work

@@ -45,6 +45,12 @@ ROOMS = [
     "definition",
 ]
 
+# The election core is everything that these modules import, directly or not, and even inside a function.
+CORE_ENTRY_POINTS = ["cli.main", "cli.roles.elect", "voter.hook_event", "agent.daemon"]
+CORE_PACKAGES = {"cli", "agent", "failover"} | {
+    name for name, layer in LAYER_OF.items() if layer <= LAYER_OF["membership"]
+}
+
 # The consensus package may not use the clock, random numbers, files or the network.
 PURE = {
     "collections",
@@ -99,6 +105,31 @@ def test_a_package_imports_only_from_packages_below_it(path):
     if package == "run" and path.name in ("hold.py", "standby.py"):
         package = "edges"
     assert violations("cli" if package == "__main__" else package, path.read_text()) == []
+
+
+def imports_leaving_the_core(entry_point):
+    found, seen, pending = [], {entry_point}, [entry_point]
+    while pending:
+        module = pending.pop()
+        for name in imports(ast.parse((PACKAGE / f"{module.replace('.', '/')}.py").read_text())):
+            top, _, other = name.partition(".")
+            if top != "polity_cli" or other in seen:
+                continue
+            seen.add(other)
+            if other.partition(".")[0] in CORE_PACKAGES:
+                pending.append(other)
+            else:
+                found.append(f"{module} imports {other}")
+    return found
+
+
+@pytest.mark.parametrize("entry_point", CORE_ENTRY_POINTS)
+def test_the_election_core_imports_nothing_from_locks_jobs_services_or_monitoring(entry_point):
+    assert imports_leaving_the_core(entry_point) == []
+
+
+def test_an_indirect_and_late_import_from_outside_the_core_is_found():
+    assert "agent.jobs imports jobs.inventory" in imports_leaving_the_core("agent.components")
 
 
 def room_of(module):

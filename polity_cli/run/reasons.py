@@ -2,7 +2,7 @@
 
 These texts are stored in ledgers and parsed by other versions of polity, so they must never change. Older
 versions understand `ended_with` and NOT_STARTED. They display any other reason verbatim, as the cause of an
-interruption.
+interruption. Add a new text to `client/user_reasons.py` too, so that a user's comment cannot imitate it.
 """
 
 import re
@@ -10,7 +10,7 @@ import signal
 from enum import Enum, Flag, auto
 from typing import NamedTuple
 
-from polity_cli.consensus.history import ELECTED_BY_AGENT, ENDED_WITH, HOLDER_GONE, UNHEALTHY, HistoryEntry
+from polity_cli.consensus.history import ENDED_WITH, HOLDER_GONE, UNHEALTHY, HistoryEntry
 from polity_cli.run.holder import UNCONFIRMED
 
 TIMED_OUT_CODE = 124
@@ -216,34 +216,11 @@ _PATTERNS = {
     Cause.DRAINED: f"{DRAINED}.*",
 }
 
-RESERVED_PREFIXES = (
-    ENDED_WITH,
-    "stopped by SIG",
-    "the lease of ",
-    BY_OPERATOR,
-    CHANGED,
-    CLOSED,
-    DETACHED,
-    DRAINED,
-    ELECTED_BY_AGENT,
-    FORMER_RUN_STARTS,
-    HOLDER_GONE,
-    KILLED,
-    LEFT_HELD,
-    LOCK_LOST,
-    NOT_STARTED,
-    REMOVED,
-    RUN_STARTS,
-    SHUTDOWN,
-    UNCONFIRMED,
-    UNHEALTHY,
-    WATCHDOG_KILLED,
-)
-"""The start of each text that any version recognises in a role's log. `user_reasons.py` quotes them."""
-
 
 def ending_of(reason: str) -> Ending:
     """Parse a reason from the log. No other code may use that text to decide whether a run failed."""
+    if not reason:  # the usual case, which then needs no pattern to be compiled
+        return Ending(Cause.OTHER)
     if reason.startswith((SHUTDOWN, BY_OPERATOR, CHANGED, REMOVED)):
         return Ending(Cause.STOPPED, 0)
     for cause, pattern in _PATTERNS.items():

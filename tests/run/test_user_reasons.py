@@ -4,12 +4,13 @@ import click
 import pytest
 
 from polity_cli.cli.group import cli
+from polity_cli.client.user_reasons import user_reason
+from polity_cli.consensus.history import ELECTED_BY_AGENT
 from polity_cli.consensus.tenure import MAX_REASON_BYTES
 from polity_cli.run import reasons
 from polity_cli.run.job import CommandSpec, Job, Slot
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.slots.slot_user import noted, split_note
-from polity_cli.run.user_reasons import user_reason
 from polity_cli.testing import FakeCluster
 
 COMMENT = "unhealthy: bad input data"
@@ -32,6 +33,13 @@ def test_a_user_reason_is_never_parsed_as_a_built_in_cause():
             assert ending_of(stored).cause is ending_of(noted(job, stored)).cause is Cause.OTHER, text
             assert len(stored.encode()) <= MAX_REASON_BYTES
             assert user_reason(stored) == stored
+
+
+@pytest.mark.parametrize(
+    "text", [reasons.RUN_STARTS, reasons.FORMER_RUN_STARTS, reasons.CLOSED, ELECTED_BY_AGENT]
+)
+def test_a_built_in_reason_without_a_cause_is_quoted_too(text):
+    assert user_reason(text) == f'"{text}"'
 
 
 def test_a_user_reason_is_never_parsed_as_a_job_identifier():

@@ -10,7 +10,7 @@ A command uses it like this:
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
-from functools import cached_property, partial
+from functools import cached_property
 from math import inf
 from typing import TypeVar
 
@@ -29,7 +29,6 @@ from polity_cli.client.session import Session
 from polity_cli.client.silent_voter import explain_missing_votes, explain_stopped_agent
 from polity_cli.config.settings import Settings
 from polity_cli.errors import ElectionAborted, FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
-from polity_cli.maintenance.retry_loop import RetryLoop
 from polity_cli.membership.first_election import RETRY_S
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.disks import HUNG_S, hung_disk
@@ -47,7 +46,7 @@ class Invocation:
         self.options = options
         self.interruption = Interruption()
         self.restart_clock()
-        self._progress = ProgressLine(verbose=options.verbose, started=self._started)
+        self.progress = ProgressLine(verbose=options.verbose, started=self._started)
         self._resources = ExitStack()
         self._client: Client | None = None
         self._session: Session | None = None
@@ -82,7 +81,7 @@ class Invocation:
         return self._client
 
     def _warn(self, text: str) -> None:
-        self._progress.clear()
+        self.progress.clear()
         terminal.say(f"polity: {text}")
 
     @property
@@ -96,7 +95,7 @@ class Invocation:
         report its outcome.
         """
         self._begin_serf_wait()
-        progress = self._progress
+        progress = self.progress
         session = self._session = self._resources.enter_context(
             self.client().session(self.interruption, self.options.timeout, watch=progress)
         )
@@ -109,22 +108,11 @@ class Invocation:
         self.interruption.defer_signals()
         return session
 
-    def retry_loop(self) -> RetryLoop:
-        """Return a retry loop for waiting on other nodes. It prints each reason for waiting to stderr."""
+    def check_connection(self) -> None:
+        """Like `connect`, for a command that then opens its own sessions."""
         self.connect()
         self.close()
-        client = self._client
-        progress = self._progress
-        assert client is not None
-        self._resources.callback(progress.clear)
-
-        def report(text: str) -> None:
-            progress.clear()
-            terminal.say(f"polity: waiting: {text}")
-
-        watch = progress if self.options.verbose else lambda event: None
-        open_session = partial(client.session, self.interruption, watch=watch)
-        return RetryLoop(open_session, self.deadline, self.interruption, report, retry=self.options.wait)
+        self._resources.callback(self.progress.clear)
 
     def open_ledger(self) -> tuple[str, Ledger]:
         """Return this node's name and ledger, for --cached.
@@ -134,7 +122,7 @@ class Invocation:
         self._begin_serf_wait()
         with connect_to_serf(self.settings, self.options.timeout) as serf:
             node = node_name(serf)
-        self._progress.clear()
+        self.progress.clear()
         self.interruption.defer_signals()
         if Client.dialer.is_disk_hung(self.settings, self.options.timeout):
             raise hung_disk(self.settings.state_dir)
@@ -156,7 +144,7 @@ class Invocation:
             self.options.timeout,
             wait_s=self.deadline.left_s() / 2 if is_fixed else inf,
             is_fixed=is_fixed,
-            on_wait=self._progress.note,
+            on_wait=self.progress.note,
         ):
             if not is_fixed:
                 self.deadline.at_s += monotonic() - started_s
@@ -170,7 +158,7 @@ class Invocation:
             except (NoQuorum, FoundingRefused) as error:
                 if not self.options.wait or self.deadline.left_s() <= RETRY_S or self.interruption.signal:
                     raise
-                self._progress.note(str(error))
+                self.progress.note(str(error))
                 self.interruption.wait(RETRY_S)
 
     def report(self, answer: Answer, *, is_error_shown: bool = False) -> int:
@@ -205,8 +193,8 @@ class Invocation:
     def _begin_serf_wait(self) -> None:
         """Handle signals from now on, and show a progress line if the Serf agent is slow to answer."""
         line = f"waiting for the Serf agent at {self.settings.rpc_addr}"
-        self._resources.callback(self._progress.clear)
-        self.interruption.listen(lambda: self._progress.draw(line))
+        self._resources.callback(self.progress.clear)
+        self.interruption.listen(lambda: self.progress.draw(line))
 
 
 @contextmanager

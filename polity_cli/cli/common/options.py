@@ -8,6 +8,7 @@ import click
 
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.terminal import say
+from polity_cli.client.user_reasons import user_reason
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S, seconds
 from polity_cli.config.paths import expanded
 from polity_cli.config.settings import Settings, load
@@ -175,8 +176,6 @@ def _usable_reason(context: click.Context, _: click.Parameter, value: str) -> st
         say(f"polity: the reason is shortened to one line of 100 bytes: {usable}")
     if not usable or context.params.get("released"):  # `resign --released` carries a cause from polity itself
         return usable
-    from polity_cli.run.user_reasons import user_reason  # noqa: PLC0415 - most elections have no reason
-
     return user_reason(usable)
 
 

@@ -6,6 +6,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, reason_option, with_options
 from polity_cli.cli.common.terminal import printable
+from polity_cli.cli.maintenance.waiting import retry_loop_for
 from polity_cli.maintenance.drain import Drain
 from polity_cli.maintenance.retry_loop import TIMEOUT_S
 
@@ -42,7 +43,7 @@ def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
     """
     operation = Drain(node, reason, force=force)
     with open_invocation("drain", options) as invocation:
-        operation.run(invocation.retry_loop())
+        operation.run(retry_loop_for(invocation))
         data = {
             "outcome": "drained",
             "node": operation.node,

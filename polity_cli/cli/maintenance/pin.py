@@ -8,6 +8,7 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, reason_option, with_options
+from polity_cli.cli.maintenance.waiting import retry_loop_for
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput
 from polity_cli.maintenance.pin import Pinning
@@ -78,7 +79,7 @@ def pin(
     node_name = None if on is None else check_name(on, "node name", MAX_NODE_BYTES)
     operation = Pinning(roles, reason, node_name, no_start=no_start)
     with open_invocation("pin", options) as invocation:
-        operation.run(invocation.retry_loop())
+        operation.run(retry_loop_for(invocation))
         for warning in operation.warnings:
             terminal.say(f"warning: {warning}")
         lines = [

@@ -5,6 +5,7 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
+from polity_cli.cli.maintenance.waiting import retry_loop_for
 from polity_cli.errors import StillWorking
 from polity_cli.maintenance.rebalance import Rebalance, SeatMove
 from polity_cli.maintenance.retry_loop import TIMEOUT_S
@@ -38,9 +39,9 @@ def rebalance(dry_run: bool, options: Options) -> int:
         failure = None
         try:
             if dry_run:
-                invocation.retry_loop().until(operation.preview)
+                retry_loop_for(invocation).until(operation.preview)
             else:
-                operation.run(invocation.retry_loop())
+                operation.run(retry_loop_for(invocation))
         except StillWorking as error:
             failure = error
         lines = [_describe_move(move, "would move" if dry_run else "moved") for move in operation.moves]

@@ -7,6 +7,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.maintenance.pin import TIMEOUT_S, check_roles_or_all, pins_data
+from polity_cli.cli.maintenance.waiting import retry_loop_for
 from polity_cli.maintenance.pin import Unpinning
 
 
@@ -41,7 +42,7 @@ def unpin(roles: tuple[str, ...], is_all: bool, options: Options) -> int:
     check_roles_or_all(roles, is_all=is_all)
     operation = Unpinning(roles)
     with open_invocation("unpin", options) as invocation:
-        operation.run(invocation.retry_loop())
+        operation.run(retry_loop_for(invocation))
         for warning in operation.warnings:
             terminal.say(f"warning: {warning}")
         lines = [

@@ -6,6 +6,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.terminal import printable
+from polity_cli.cli.maintenance.waiting import retry_loop_for
 from polity_cli.client import leave_tags
 from polity_cli.errors import BadInput, PolityError, Unfit
 from polity_cli.maintenance.leave import NodeRetirement
@@ -53,7 +54,7 @@ def leave(drain: bool, cancel: bool, options: Options) -> int:
             return _cancel(invocation)
         retirement = NodeRetirement(invocation.settings, invocation.deadline, drain=drain)
         try:
-            retirement.run(invocation.retry_loop())
+            retirement.run(retry_loop_for(invocation))
         except PolityError as error:
             if not (drain and retirement.has_jobs):
                 raise

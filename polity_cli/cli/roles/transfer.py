@@ -15,6 +15,7 @@ from polity_cli.cli.common.options import (
 )
 from polity_cli.cli.common.results import holder_and_term
 from polity_cli.cli.common.terminal import printable, say
+from polity_cli.cli.maintenance.waiting import retry_loop_for
 from polity_cli.cli.roles.decision import RoleOutcome, decide
 from polity_cli.client.drains import check_unreserved
 from polity_cli.client.explain import error_of
@@ -129,4 +130,4 @@ def _retry_loop(invocation: Invocation) -> RetryLoop:
     """Return the retry loop for a wait, which has a longer default time limit than the transfer itself."""
     if not invocation.options.has_timeout:
         invocation.deadline = Deadline(TIMEOUT_S)
-    return invocation.retry_loop()
+    return retry_loop_for(invocation)

@@ -6,15 +6,14 @@ store: `nightly [cron 0 3 * * *; command 5f1c]`. Older versions append nothing.
 
 import hashlib
 import os
-import re
 from typing import NamedTuple
 
+from polity_cli.client.user_reasons import JOB_NOTE
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, usable_reason
 from polity_cli.errors import BadInput
 from polity_cli.run.job import BlockSpec, CommandSpec, Job, ServiceSpec, Slot
 from polity_cli.run.slots.cron import times_of
 
-_NOTE = re.compile(r" ?\[(?:cron ([^;\[]+); )?command ([0-9a-f]{4})\]$")
 _MAX_SCHEDULE_LENGTH = 28
 """A longer schedule is recorded as `#` and a digest, which leaves room for the reason."""
 
@@ -62,7 +61,7 @@ def noted(job: Job, reason: str) -> str:
 
 def split_note(reason: str) -> tuple[str, SlotUser | None]:
     """Split a logged reason into its text and the job that its note identifies."""
-    note = _NOTE.search(reason)
+    note = JOB_NOTE.search(reason)
     if note is None:
         return reason, None
     return reason[: note.start()], SlotUser(note[1] or "", note[2])

@@ -1,0 +1,22 @@
+"""Lets a maintenance command wait for other nodes."""
+
+from functools import partial
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.invocation import Invocation
+from polity_cli.maintenance.retry_loop import RetryLoop
+
+
+def retry_loop_for(invocation: Invocation) -> RetryLoop:
+    """Return a retry loop that prints each reason for waiting to stderr."""
+    invocation.check_connection()
+    progress = invocation.progress
+    options = invocation.options
+
+    def report(text: str) -> None:
+        progress.clear()
+        terminal.say(f"polity: waiting: {text}")
+
+    watch = progress if options.verbose else lambda event: None
+    open_session = partial(invocation.client().session, invocation.interruption, watch=watch)
+    return RetryLoop(open_session, invocation.deadline, invocation.interruption, report, retry=options.wait)
