@@ -1,20 +1,23 @@
-"""Contains the compatibility rules for commit 290e780, which deleted the registers of forgotten roles.
+"""Defines the *horizon*, which keeps the terms of unknown roles from starting again at 1.
 
-A forgotten role is a *tombstone*: a vacancy that lists omit (`Tenure.forgotten`), and that membership
-changes carry over. A coordinator of 290e780 leaves tombstones behind instead, and raises the *horizon*: a
-ballot that it sends with the last record of its change, in the `after` field of that record's tenure. The
-horizon stands for one common vacancy, in a term above the terms of all those roles. A voter that enters the
-record deletes the registers below the horizon.
+A horizon is a ballot that stands for one common vacancy, in a term above all terms that such roles have had.
+A voter keeps it in its membership register. A membership change sends it with its last record, in the `after`
+field of that record's tenure. A voter that enters the record deletes the registers below the horizon.
 
-Today's coordinators never raise a horizon. But they cannot rule one out: an old coordinator may have died
-when only one voter had accepted its horizon, and that voter may be absent. So for every horizon that was ever
-*sent*, this must stay true:
+For every horizon that was ever created or *sent*, this must stay true:
 
     Each role in use is decided above the horizon, and a quorum of each later voter set has promised at
     least the horizon for each unused role.
 
-The old coordinator made that true before it sent the horizon. Voters and readers maintain this invariant as
-follows:
+Horizons have two sources, each of which establishes that invariant:
+
+- Every group rescue creates one, for the roles that no survivor knows (`rescue.py`). The only voter has that
+  horizon from the start, and has decided all known roles above it. Each later rescue raises its term.
+- A coordinator of commit 290e780 raises one to delete *tombstones*, the vacancies of forgotten roles, after
+  it has carried over all other roles. It may have died when only one voter had accepted the horizon, so no
+  later coordinator can rule one out. Today's coordinators carry tombstones over, and raise no horizon.
+
+Voters and readers maintain the invariant as follows:
 
 - A role that a voter lacks, or for which it has promised less than its horizon, reads as the horizon's
   vacancy (`applied`). That also outbids an old holder that a returning voter remembers.
@@ -34,11 +37,8 @@ Coordinators maintain it as follows:
   role. Therefore a tombstone is settled only if every new voter has sent its list of roles
   (`may_skip_tombstones`). Otherwise it is decided again, above all horizons. Without this rule two nodes can
   win one term.
-- The only trace of a deleted role may be the horizon of the voter that deleted it. So a change passes the
-  horizon on to a quorum of the new voters (`NextHorizon`), and the role's terms continue above it.
-
-A rescue also creates a horizon, for the roles that no survivor knows (`rescue.py`). The invariant holds from
-the start, because the only voter has that horizon, and has decided all other roles above it.
+- The horizon may be the only trace of a lost or deleted role. So a change passes it on to a quorum of the new
+  voters (`NextHorizon`), and the role's terms continue above it.
 
 What users can notice:
 

@@ -3,6 +3,7 @@ each.
 
     operations/       operations in one electorate
     reconfiguration/  operations while the electorate changes
+    rescues/          terms across two rescues, with voter changes and `forget` in between
     takeover/         a timed model of the take-over by lease, which `scripts/prove` runs
     retries/          a model of `polity run --retries`
     drains/           a model of simultaneous drains beside a run

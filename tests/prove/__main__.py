@@ -23,6 +23,8 @@ from tests.model.drains.space import check as check_drains
 from tests.model.heartbeats import cases as heartbeat_cases
 from tests.model.heartbeats.space import check as check_heartbeats
 from tests.model.parallel import CI, FLOORS, FULL, explore_all
+from tests.model.rescues import cases as rescue_cases
+from tests.model.rescues.space import check as check_rescues
 from tests.model.retries import cases as retry_cases
 from tests.model.retries.space import check as check_retries
 from tests.model.search import Result
@@ -61,6 +63,7 @@ def _models(args: argparse.Namespace) -> Iterator[Row]:
     yield from modelled("D1, D2", "drains", drain_cases, check_drains, args)
     yield from modelled("T1-T4", "take-over", takeover_cases, check_takeover, args)
     yield from modelled("B1, B2", "beats", heartbeat_cases, check_heartbeats, args)
+    yield from modelled("H1-H3", "rescues", rescue_cases, check_rescues, args)
 
 
 def _protocol(args: argparse.Namespace) -> Iterator[Row]:
