@@ -28,7 +28,7 @@ from polity_cli.maintenance.node_checks import (
     check_no_pin_on,
     check_quorum_without_node,
 )
-from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline
+from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, operation_deadline
 from polity_cli.maintenance.rollback import remove_mark, roll_back
 from polity_cli.run.nesting import enclosing_run
 from polity_cli.run.takeover import DeadRunDetector
@@ -83,7 +83,12 @@ class Drain:
             retry_loop.until(services.track_earlier_moves)
         request = DrainRequest(self.node, admission.reason, self._force, self.kept)
         evacuation = Evacuation(request, checks, services, self._dead_runs)
-        retry_loop.until(evacuation.step)
+
+        def step(session: Session) -> Obstacle | None:
+            result = evacuation.step(session)
+            return result if isinstance(result, Obstacle) else None
+
+        retry_loop.until(step)
         self.moved = evacuation.moved
         self.doubts = evacuation.doubts
 

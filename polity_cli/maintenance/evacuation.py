@@ -6,6 +6,7 @@ can skip a standby that has just failed.
 """
 
 from collections.abc import Mapping
+from enum import Enum, auto
 from typing import NamedTuple
 
 from polity_cli.client.session import Session
@@ -49,8 +50,33 @@ class DrainRequest(NamedTuple):
     kept: tuple[str, int] | None
 
 
+class EvacuationEnd(Enum):
+    """Why an evacuation needs no more steps."""
+
+    NODE_EMPTY = auto()
+    """The node runs nothing, and the cluster can do without it."""
+    SERVICE_FAILED = auto()
+    """A moved service did not come up, so the caller must roll back. The node may still hold roles."""
+
+
+class RoleRecalled(NamedTuple):
+    """This evacuation has ended the role's term on the node. Its command may still be stopping."""
+
+    role: str
+
+
+class MoveDeferred(NamedTuple):
+    """The role was not recalled. `why` is worded to follow its name."""
+
+    why: str
+
+
 class Evacuation:
-    """Moves all roles off a node that is marked as drained. `moved` lists the roles moved so far."""
+    """Moves all roles off a node that is marked as drained.
+
+    Invariant: a step recalls at most one role, and only when the earlier ones have left and are up elsewhere.
+    `moved` lists those roles. `services.failure` has the details of SERVICE_FAILED.
+    """
 
     def __init__(
         self,
@@ -74,30 +100,32 @@ class Evacuation:
         """Warnings about objections that did not prevent a move, and results that could not be verified."""
         return list(dict.fromkeys([*self._checks.warnings, *self.warnings, *self.services.doubts]))
 
-    def step(self, session: Session, *, is_second_pass: bool = False) -> Obstacle | None:
-        """Check the node and move one role. Return None if the node is empty or a service has failed.
+    def step(self, session: Session, *, is_second_pass: bool = False) -> Obstacle | EvacuationEnd:
+        """Check the node and move one role. After an obstacle, the caller waits and takes another step.
 
         The node is empty when two consecutive passes find it marked and running nothing. One pass is not
         enough, because a command that exits during it may leave a nested run behind (`run/nesting.py`).
         """
-        obstacle = self._departures.poll_departures(session)
-        if obstacle or self.services.failure:
+        if obstacle := self._departures.poll_departures(session):
             return obstacle
+        if self.services.failure:
+            return EvacuationEnd.SERVICE_FAILED
         tenures = self._read_tenures(session)
         held = self._update_held_roles(session, tenures)
         if not held and (obstacle := self._blocked_service_obstacle(session, tenures)):
             return obstacle
         if not is_second_pass:
-            obstacle = self.services.poll_startups(session, is_last=not held)
-            if obstacle or self.services.failure:
+            if obstacle := self.services.poll_startups(session, is_last=not held):
                 return obstacle
+            if self.services.failure:
+                return EvacuationEnd.SERVICE_FAILED
         if held:
             return self._move_one(session, held, tenures)
         if obstacle := self._departures.track_lingering_command(session, tenures, self._request.kept):
             return obstacle
         if not is_second_pass:
             return self.step(session, is_second_pass=True)
-        return self._obstacle_to_shutdown(session, tenures)
+        return self._obstacle_to_shutdown(session, tenures) or EvacuationEnd.NODE_EMPTY
 
     def _read_tenures(self, session: Session) -> dict[str, Tenure]:
         return session.holders(deadline=operation_deadline())
@@ -149,43 +177,43 @@ class Evacuation:
 
     def _move_one(
         self, session: Session, held: Mapping[str, Tenure], tenures: Mapping[str, Tenure]
-    ) -> Obstacle | None:
+    ) -> Obstacle | EvacuationEnd:
         """Move the first role that can move. If none can, return what each of them is waiting for."""
         view = View(tenures)
         wait_reasons = []
         elected = []
         for role, tenure in held.items():
             kind = view.kind_of(role)
-            if not (self._request.force or _is_held_by_process(session, role, tenure, kind)):
-                if _has_command(session, role, tenure):
-                    wait_reasons.append(f"{role} is still running")
-                else:
-                    elected.append(role)
-            elif why := self._move(session, role, kind, tenures):
-                wait_reasons.append(f"{role} {why}")
+            if self._request.force or _is_held_by_process(session, role, tenure, kind):
+                result = self._move(session, role, kind, tenures)
+                if isinstance(result, RoleRecalled):
+                    return Obstacle(f"{result.role} is moving off {self._node}")
+                wait_reasons.append(f"{role} {result.why}")
+            elif _has_command(session, role, tenure):
+                wait_reasons.append(f"{role} is still running")
             else:
-                return Obstacle(f"{role} is moving off {self._node}")
+                elected.append(role)
         if not wait_reasons:
             return self._refuse_elected(session, elected)
         wording = self.services.wording
         return Obstacle(f"{wording.state}, but {'; '.join(wait_reasons)}", wording.wait_hint)
 
-    def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle | None:
+    def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle | EvacuationEnd:
         """Raise StillWorking for roles from `polity elect`, but only once the moved services are stable."""
-        obstacle = self.services.poll_startups(session, is_last=True)
-        if obstacle or self.services.failure:
+        if obstacle := self.services.poll_startups(session, is_last=True):
             return obstacle
+        if self.services.failure:
+            return EvacuationEnd.SERVICE_FAILED
         raise StillWorking(
             f"{self._node} is drained, but still holds elected roles, which do not move automatically: "
             f"{', '.join(elected)}",
             hint=_MOVE_ELECTED_HINT,
         )
 
-    def _move(self, session: Session, role: str, kind: Kind | None, tenures: Mapping[str, Tenure]) -> str:
-        """Move one role off the node.
-
-        Return an empty string on success, or else the reason, worded to follow the role's name.
-        """
+    def _move(
+        self, session: Session, role: str, kind: Kind | None, tenures: Mapping[str, Tenure]
+    ) -> RoleRecalled | MoveDeferred:
+        """Recall one role, unless its work has to finish first or no standby is ready."""
         tenure = tenures[role]
         if self._dead_runs.has_lapsed(session, role, tenure, operation_deadline()):
             return self._recall(session, role, tenure, reasons.lease_over(self._node))
@@ -194,18 +222,18 @@ class Evacuation:
             if kind is Kind.SERVICE:
                 view = read_view(session, [role], registers=tenures)
                 if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):
-                    return _why_waiting(wait)
+                    return MoveDeferred(_why_waiting(wait))
             return self._recall(session, role, tenure, reason)
         if tenure.slot != tenure.after_slot:
-            return f"is still running for the slot {tenure.slot}"
+            return MoveDeferred(f"is still running for the slot {tenure.slot}")
         if self._must_finish(kind):
-            return "is still running"
+            return MoveDeferred("is still running")
         view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)
         if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):
-            return _why_waiting(wait)
+            return MoveDeferred(_why_waiting(wait))
         confirmation = self._confirmations.setdefault(role, StandbyConfirmation(role))
         if not confirmation.poll_for_ready_standby(session, view):
-            return confirmation.obstacle
+            return MoveDeferred(confirmation.obstacle)
         del self._confirmations[role]
         if kind is Kind.SERVICE:
             startup = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
@@ -229,8 +257,8 @@ class Evacuation:
 
     def _recall(
         self, session: Session, role: str, tenure: Tenure, reason: str, start_by: Deadline | None = None
-    ) -> str:
-        """Recall the role. Return an empty string on success, or else the reason."""
+    ) -> RoleRecalled | MoveDeferred:
+        """Recall the role. Later steps wait for its command to exit, and until `start_by` for a standby."""
         outcome = session.recall(
             role, term=tenure.term, if_slot=tenure.slot, reason=reason, deadline=operation_deadline()
         )
@@ -240,9 +268,9 @@ class Evacuation:
             self._departures.pending[role] = ReleasedRole(tenure.term, start_by)
         tenure_or_raise(session, Purpose.RECALL, role, outcome)
         if outcome.verdict is not Verdict.RECALLED:
-            return "is moving between nodes"
+            return MoveDeferred("is moving between nodes")
         self.moved.append(role)
-        return ""
+        return RoleRecalled(role)
 
 
 def elected_roles(

@@ -183,10 +183,10 @@ class NodeRetirement:
             if outcome.verdict is Verdict.RECALLED:
                 self.released.append(role)
         if self.evacuation is not None:
-            obstacle = self.evacuation.step(session)
+            result = self.evacuation.step(session)
             if failure := self.evacuation.services.failure:
                 raise _MoveFailed(failure)
-            return obstacle
+            return result if isinstance(result, Obstacle) else None
         if running:
             return Obstacle(f"{self.node} has just started to run {', '.join(running)}", _DRAIN_HINT)
         return None
