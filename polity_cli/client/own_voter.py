@@ -35,6 +35,11 @@ def view(session: Session, name: str) -> tuple[VoterIdentity, Register] | None:
     return session.ledger_reader.read(lambda ledger: ledger.view(name), None)
 
 
+def has_batch(session: Session, rounds: range, size: int) -> bool:
+    """Return whether the voter has accepted `size` roles at one classic ballot, in one of these rounds."""
+    return session.ledger_reader.read(lambda ledger: ledger.has_batch(rounds, size), False)
+
+
 def confirmed(session: Session, name: str) -> Tenure:
     """Return the latest tenure that the voter knows to be chosen."""
     return session.ledger_reader.read(lambda ledger: ledger.register(name).confirmed, VACANT)

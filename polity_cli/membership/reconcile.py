@@ -117,11 +117,12 @@ def _are_roles_being_copied(session: Session) -> bool:
     Copying thousands of roles outlasts all turns, and the voter list does not show it. Each node that joined
     in would copy them all again. A ballot's round is its time, so a wrong clock only brings that waste back.
     """
-    if session.ledger is None:
+    if (view := own_voter.view(session, ELECTORATE)) is None:
         return False
-    after_last_change = session.ledger.register(ELECTORATE).accepted.round + 1
+    _, membership = view
+    after_last_change = membership.accepted.round + 1
     earliest = max(after_last_change, round_of_time(time() - _TURN_S))
-    return session.ledger.has_batch(range(earliest, round_of_time(time() + _TURN_S)), ROLES_AT_ONCE)
+    return own_voter.has_batch(session, range(earliest, round_of_time(time() + _TURN_S)), ROLES_AT_ONCE)
 
 
 def _log_absences(facts: VoterFacts) -> None:
