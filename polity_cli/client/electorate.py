@@ -10,7 +10,7 @@ from contextlib import suppress
 from polity_cli.client import queries
 from polity_cli.client.cluster_choice import choose_cluster, may_be_from_stale_node
 from polity_cli.client.first_list import awaits_trim
-from polity_cli.client.large_groups import sample_voter_list, skipped_newcomers
+from polity_cli.client.large_groups import is_large_group, sample_voter_list, skipped_newcomers
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import AskEnd, Page, RunEnd
@@ -36,7 +36,7 @@ def roll_call(
     """
     alive = {node.name: node.votes for node in session.members() if node.status == MemberStatus.ALIVE}
     expected = {name for name, votes in alive.items() if votes or name in listed_voters}
-    if (electorate := session.records.current) is not None:
+    if is_large_group(session.last_members) and (electorate := session.records.current) is not None:
         expected -= skipped_newcomers(session.node, session.last_members, electorate)
     awaited = alive.keys() & {known_as(node, alive.keys()) for node in awaited}
     non_voters = {

@@ -36,11 +36,7 @@ def wait_for_group_start(session: Session, deadline: Deadline) -> None:
 
     Raises FoundingRefused if a bootstrap is still running at the deadline, and the errors of `records.find`.
     """
-    limits = session.connections.settings.reconcile
-    stored = session.records.stored()
-    if stored is not None and not awaits_trim(stored, limits):
-        return
-    members = session.voters.network.members()
+    members = session.last_members or session.members()
     alive = sum(node.status == MemberStatus.ALIVE for node in members)
     wait_s = min(_LONGEST_WAIT_S, _WAIT_SHARE * deadline.left_s())
     # Only a recent start justifies the delay, because older agents or drains can prevent a trim for good.
@@ -50,7 +46,7 @@ def wait_for_group_start(session: Session, deadline: Deadline) -> None:
     _wait_for_bootstrap(session, limit, deadline)
     if session.records.stored() is None and all_await_cluster(session.members()):
         return
-    while awaits_trim(session.records.find(deadline), limits):
+    while awaits_trim(session.records.find(deadline), session.connections.settings.reconcile):
         if not limit.left_s() or session.stop.wait(_POLL_S):
             return
         session.records.current = None  # so that `find` looks again
@@ -63,9 +59,10 @@ def _wait_for_bootstrap(session: Session, limit: Deadline, deadline: Deadline) -
         if not limit.left_s() and bootstrap_ballot(session) == ballot:
             return
         if not deadline.left_s():
+            first = min(node.name for node in session.last_members if awaits_cluster(node))
             raise FoundingRefused(
                 "the agents are bootstrapping the cluster, and did not finish in time",
-                hint="try again. If that fails too, `polity doctor` shows which nodes do not answer",
+                hint=f"try again. If that fails too, see the log of `polity agent` on {first}",
             )
         if session.stop.wait(min(_POLL_S, deadline.left_s())):
             return

@@ -61,10 +61,9 @@ def skipped_newcomers(sender: str, members: Collection[Node], electorate: Electo
 def sample_voter_list(voters: Broadcaster, send: SendToAgents, deadline: Deadline) -> Electorate | NoList:
     """Ask a few agents of a large group, and return their newest voter list. Raises SerfError."""
     members = voters.network.members()
-    timeout_s = min(_SAMPLE_TIMEOUT_S, deadline.left_s() / 2)
+    timeout_s = min(_SAMPLE_TIMEOUT_S, deadline.left_s() / 3)
     if not is_large_group(members) or not timeout_s:
         return NoList.ASK_ALL
-    deadline = Deadline(timeout_s)
     tagged = sorted(node for node in members if node.is_live_voter)
     # A node may have refused this session's bootstrap before its tag shows the cluster.
     in_cluster = [
@@ -73,16 +72,16 @@ def sample_voter_list(voters: Broadcaster, send: SendToAgents, deadline: Deadlin
         if node.auto not in ("", NO_CLUSTER, LEAVING)
         or voters.cluster_id_by_node.get(node.name, NO_POLITY) != NO_POLITY
     ]
-    if in_cluster:
-        sample = sorted(in_cluster, key=lambda _: voters.rng.jitter())[:_SAMPLE]
-    elif all_await_cluster(members):
-        sample = [node.name for node in tagged[:_SAMPLE]]  # these have the first turns to bootstrap
-    else:
+    if not in_cluster and not all_await_cluster(members):
         return NoList.ASK_ALL
+    # The first nodes by name bootstrap and trim, so they know first. Asking them again needs no connection.
+    nodes = in_cluster or [node.name for node in tagged]
     # The tags of these nodes would not show a second cluster.
     permanent = {node.name for node in tagged if not node.auto}
 
-    pages = _ask_sample(send, sample, permanent, deadline)
+    pages = _ask_sample(send, nodes[:_SAMPLE], permanent, Deadline(timeout_s))
+    if pages is None and len(nodes) > _SAMPLE:
+        pages = _ask_sample(send, nodes[_SAMPLE : 2 * _SAMPLE], permanent, Deadline(timeout_s))
     if pages is None:
         return NoList.ASK_ALL
     cluster_ids = {page.polity for page in pages.values()} - {NO_POLITY}
@@ -91,7 +90,7 @@ def sample_voter_list(voters: Broadcaster, send: SendToAgents, deadline: Deadlin
     if len(cluster_ids) != 1:
         return NoList.ASK_ALL
     newest = max(pages, key=lambda node: pages[node].epoch)
-    record = whole_record(send, newest, pages[newest], deadline)
+    record = whole_record(send, newest, pages[newest], deadline.within(timeout_s))
     if record is None or may_be_from_stale_node(voters, record):
         return NoList.ASK_ALL
     return record

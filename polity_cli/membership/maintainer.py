@@ -14,6 +14,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.connect import SERF_LIMIT_S
 from polity_cli.client.electorate import fetch_electorate, is_voter, reread_electorate
 from polity_cli.client.founding import known_record
+from polity_cli.client.large_groups import all_await_cluster
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import Settings
@@ -240,6 +241,8 @@ class MembershipMaintainer:
             # Before the bootstrap, every check would query every node.
             if not votes or (not is_regular and known_record(session) is None):
                 return True
+            if known_record(session) is None and all_await_cluster(session.members()):
+                return True  # `Bootstrapper` asks them, from one node at a time
             if self._has_replaceable:
                 ask_about_unknown_voters(session, settings.state_dir)
             reconcile(

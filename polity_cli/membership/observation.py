@@ -12,7 +12,7 @@ from polity_cli.client import own_voter
 from polity_cli.client.departures import has_left
 from polity_cli.client.drains import is_drained, list_drained, seemingly_drained
 from polity_cli.client.electorate import identify
-from polity_cli.client.founding import is_automatic
+from polity_cli.client.first_list import awaits_trim, is_automatic
 from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import heard_by_voters
@@ -114,6 +114,11 @@ def verified_change(
     if facts.leaving:
         facts = facts._replace(drained=facts.drained.union(list_drained(session, deadline)))
     checked: set[str] = set()
+    if awaits_trim(voter_list.electorate, settings):
+        # One query to all nodes is enough for those that were never drained, instead of one for each.
+        roles = set(session.roles(deadline=deadline))
+        removable = nodes_of(facts.voters) & facts.replaceable & responding.keys()
+        checked = {node for node in removable if mark_of(node) not in roles}
     while change := next_change(facts, settings):
         added = {entry.node for entry in change.add} & facts.replaceable
         unchecked = (added | change.remove) - checked

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from polity_cli.client.client import Client
 from polity_cli.client.electorate import identify
+from polity_cli.client.first_list import awaits_trim
 from polity_cli.client.founding import known_record
 from polity_cli.client.lost_majority import replaceable_in
 from polity_cli.client.reports import alive_nodes, read_reports
@@ -61,7 +62,9 @@ class VoterWatch:
         record = known_record(session)
         voters = set() if record is None else {entry.node for entry in record.voters}
         is_involved = session.node in voters or bool(self.health.probation)
-        if not (is_involved and session.has_agent and self._client.settings.reconcile.tend_every_s):
+        limits = self._client.settings.reconcile
+        # Before the trim, which drops silent voters first, this would connect every node to every other.
+        if not (is_involved and session.has_agent and limits.tend_every_s) or awaits_trim(record, limits):
             self.health = NO_FINDINGS
             self._silent = {}
             return
