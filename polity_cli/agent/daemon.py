@@ -429,7 +429,8 @@ class Agent:
             if self._is_voter or self._sets_voter_tag
             else f"serving as the non-voter {node}"
         )
-        if not self._is_voter:
+        # A new --vote node seems to be a non-voter until its tag is set. The maintainer fetches its list.
+        if not self._is_voter and not (self._sets_voter_tag and self._electorate is None):
             self._voter_list_follower.fetch_soon()
         logger.info("%s with %s", status, path)
         systemd.notify_if_service(f"READY=1\nSTATUS={status}")

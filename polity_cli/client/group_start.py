@@ -55,7 +55,7 @@ def wait_for_group_start(session: Session, deadline: Deadline) -> None:
 def _wait_for_bootstrap(session: Session, limit: Deadline, deadline: Deadline) -> None:
     """Wait until `limit`, or until `deadline` once an attempt has begun, which another would interrupt."""
     ballot = bootstrap_ballot(session)
-    while session.records.stored() is None and _is_bootstrap_due(session):
+    while session.records.stored() is None and _agents_can_bootstrap(session):
         if not limit.left_s() and bootstrap_ballot(session) == ballot:
             return
         if not deadline.left_s():
@@ -68,7 +68,8 @@ def _wait_for_bootstrap(session: Session, limit: Deadline, deadline: Deadline) -
             return
 
 
-def _is_bootstrap_due(session: Session) -> bool:
+def _agents_can_bootstrap(session: Session) -> bool:
+    """Return whether the agents will bootstrap, at the latest when those on the other nodes have started."""
     members = session.members()
-    expectations = [node.expects for node in members if awaits_cluster(node)]
-    return all_await_cluster(members) and len(expectations) >= max(expectations)
+    alive = [node for node in members if node.status == MemberStatus.ALIVE]
+    return all_await_cluster(members) and len(alive) >= max(node.expects for node in alive)

@@ -40,6 +40,7 @@ class VoterTags:
         self._node = node
         self._may_vote = may_vote
         self._expect = expect
+        self._has_added_expect = False
         self._auto_tag = auto_tag(settings.namespace)
         self._has_cleared_leaving = False
         """False while LEAVING may be left over from the previous agent."""
@@ -130,9 +131,12 @@ class VoterTags:
     def _wanted_expect_tag(self, tags: Mapping[str, str]) -> dict[str, str]:
         name = expect_tag(self._settings.namespace)
         if self._expect and self._electorate() is None:
+            self._has_added_expect |= name not in tags
             return {name: str(self._expect)}
         if name not in tags or not (self._expect or self._auto_tag in tags):
             return {}
+        if self._has_added_expect:  # finding Serf's configuration takes a search of all processes
+            return {name: ""}
         config = read_serf_config(self._settings.rpc_addr)
         is_from_init = name in config.tags() and not config.text("tags_file")
         return {} if is_from_init else {name: ""}
