@@ -19,7 +19,7 @@ from polity_cli.transport.access import AgentAddress, token_of
 from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.news import News
 from polity_cli.voter.ledger import BUSY_TIMEOUT_S, Ledger, ledger_path
-from polity_cli.voter.schema import ledger_error
+from polity_cli.voter.schema import UnreadableLedger, ledger_error
 
 C = TypeVar("C", bound=SerfClient)
 
@@ -100,7 +100,7 @@ class OwnLedger:
             return None
         if self._ledger is None or self._file_id != (file_stat.st_dev, file_stat.st_ino):
             self.close()
-            self._ledger = self._open()
+            self._ledger = self._open(file_stat.st_dev)
             self._file_id = (file_stat.st_dev, file_stat.st_ino)
         return self._ledger
 
@@ -110,8 +110,12 @@ class OwnLedger:
         if ledger is not None:
             ledger.close()
 
-    def _open(self) -> Ledger | None:
+    def _open(self, device: int) -> Ledger | None:
         if not os.access(self._path, os.R_OK | os.W_OK, effective_ids=True):
+            if disks.is_read_only(device):
+                raise UnreadableLedger(
+                    f"the ledger {self._path} is on a read-only disk", hint="check `dmesg` for disk errors"
+                )
             return None
         return Ledger.open_existing(
             self._path, self._node, busy_timeout_s=self._busy_timeout_s, one_thread=False

@@ -34,6 +34,17 @@ def is_on_network(path: str) -> bool:
     return kind != _CONTAINER_ROOT_TYPE and re.fullmatch(_NETWORK_TYPES, kind) is not None
 
 
+def is_read_only(device: int) -> bool:
+    """Return whether a whole file system is read-only, as after disk errors. A bind mount does not count."""
+    number = f"{os.major(device)}:{os.minor(device)}".encode()
+    with suppress(OSError), open("/proc/self/mountinfo", "rb") as mounts:
+        for line in mounts:
+            _, _, mounted_device, *_, superblock_options = line.split()
+            if mounted_device == number:
+                return b"ro" in superblock_options.split(b",")
+    return False
+
+
 def hung_disk(folder: str) -> Unfit:
     """Return the error for a directory whose disk does not respond."""
     return Unfit(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import gc
 import os
+import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -13,6 +14,7 @@ import pytest
 
 from polity_cli.client.client import Client
 from polity_cli.client.connections import HolderTerms
+from polity_cli.client.drains import seems_drained
 from polity_cli.config.settings import Settings
 from polity_cli.errors import FoundingRefused, LedgerError, NoQuorum, NotFounded, TwoPolities
 from polity_cli.membership.founding import found
@@ -21,6 +23,7 @@ from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import ledger_error
 from tests.simulator.electorates import MAJORITY
 from tests.simulator.faults import Slow
+from tests.support.disks import SMALL, mounted
 
 SERF: Any = SimpleNamespace(members=tuple, closed=True, stats=lambda: {"agent": {"name": "n1"}})
 
@@ -119,6 +122,24 @@ def test_a_node_with_a_full_disk_can_ask_the_others(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(Ledger, "open_existing", full)
     with own_session(tmp_path) as node:
         assert node.ledger is None
+        assert seems_drained(node)
+
+
+@pytest.mark.parametrize(("options", "is_fault"), [("remount,ro", True), ("remount,bind,ro", False)])
+def test_a_read_only_disk_is_a_fault_but_a_read_only_view_is_not(tmp_path, options, is_fault):
+    with mounted(tmp_path, *SMALL) as folder:
+        Ledger.open(ledger_path(folder, "polity", "n1"), "n1").close()
+        subprocess.run(["mount", "-o", options, folder], check=True)
+        with own_session(folder) as session:
+            assert seems_drained(session) == is_fault
+
+
+def test_a_hung_disk_does_not_rule_out_a_drain(simulated, monkeypatch):
+    client = simulated(3).client("n1")
+    monkeypatch.setattr(client.dialer, "is_disk_hung", lambda *_: True)
+    client.avoid_hung_disk(1)
+    with client.session() as session:
+        assert seems_drained(session)
 
 
 def test_slow_voters_of_a_new_cluster_are_waited_for(simulated):

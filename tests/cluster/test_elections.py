@@ -26,7 +26,7 @@ from tests.cluster.commands import (
 from tests.support.clusters import ClusterFactory
 from tests.support.sessions import session_on
 from tests.support.shapes import mismatches
-from tests.support.users import COMMAND_USERS, with_ledger, with_commands_of
+from tests.support.users import COMMAND_USERS, with_commands_of, with_ledger
 
 
 @pytest.fixture(
