@@ -450,8 +450,8 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("warnings", "[text]", "problems that prevent `polity agent` from sending notifications"),
     ),
     "leave": (
-        Key("outcome", "left|cancelled", "`cancelled` with --cancel"),
-        Key("was_leaving", "yes/no", "with --cancel: whether there was a leave to undo"),
+        Key("outcome", "left"),
+        Key("was_leaving", "yes/no", "with --cancel, instead of `outcome`: whether a leave was undone"),
         Key("node", "text", "the node that has left"),
         Key("released", "[text]", "the elected roles that it released"),
         Key("moved", "[text]", "the services that `--drain` moved"),

@@ -90,10 +90,5 @@ def _cancel(invocation: Invocation) -> int:
     if local_node.is_leaving:
         leave_tags.cancel(session)
         text = f"{session.node} is no longer leaving"
-    data = {
-        "outcome": "cancelled",
-        "node": session.node,
-        "was_leaving": local_node.is_leaving,
-        "seconds": invocation.seconds(),
-    }
+    data = {"node": session.node, "was_leaving": local_node.is_leaving, "seconds": invocation.seconds()}
     return invocation.report(Answer(data, text))
