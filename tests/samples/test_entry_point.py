@@ -113,6 +113,16 @@ def test_a_container_that_reaches_nobody_can_be_stopped_and_otherwise_starts_in_
     assert GAVE_UP in patient.log()
 
 
+def test_the_gate_of_a_first_deployment_waits_for_the_bootstrap(site_of):
+    first, *others = site_of(3).hosts
+    start(first)
+    wait_for_file(first, "started")
+    assert first.run("polity voters --ready").returncode == 8
+    with first.start(["polity", "voters", "--ready", "--wait", "--timeout", str(LIMIT_S)]) as gate:
+        at_once(lambda host: start(host, "SERF_JOIN=10.0.0.1"), others)
+        assert "ready: any one node may be lost" in gate.communicate()[0]
+
+
 def test_no_sample_makes_a_containers_address_depend_on_the_groups_readiness():
     assert "`publishNotReadyAddresses: true`" in (ROOT / "docs/reference/samples.md").read_text()
     assert "Never use it as a container's own" in (ROOT / "docs/guides/autoscaling.md").read_text()

@@ -18,7 +18,7 @@ from polity_cli.cli.membership.rescue import rescue
 from polity_cli.client.drains import list_drained
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of
-from polity_cli.errors import NoQuorum, StillWorking, Unfit
+from polity_cli.errors import NoQuorum, NotFounded, StillWorking, Unfit
 from polity_cli.membership.advice import summary
 from polity_cli.membership.readiness import check_readiness
 from polity_cli.membership.voters import VoterList, VoterStatus, voter_list
@@ -98,12 +98,20 @@ def _await_readiness(invocation: Invocation) -> Answer:
         status = voter_list(session, deadline=invocation.deadline)
         return status, check_readiness(session, status, invocation.deadline)
 
-    status, reason = invocation.with_retries(check)
-    # A check that the deadline cuts short would report healthy voters as missing.
-    while reason and invocation.options.wait and invocation.deadline.left_s() > _READY_RETRY_S + ANSWER_S:
-        if session.stop.wait(_READY_RETRY_S):
+    def wait_for_next_check() -> bool:
+        # A check that the deadline cuts short would report healthy voters as missing.
+        has_time = invocation.deadline.left_s() > _READY_RETRY_S + ANSWER_S
+        return invocation.options.wait and has_time and not session.stop.wait(_READY_RETRY_S)
+
+    while True:
+        try:
+            status, reason = invocation.with_retries(check)
+        except NotFounded:  # the agents of a new group may be about to bootstrap
+            if wait_for_next_check():
+                continue
+            raise
+        if not reason or not wait_for_next_check():
             break
-        status, reason = invocation.with_retries(check)
     answer = _answer(invocation, status)
     if not reason:
         return answer._replace(text="ready: any one node may be lost", note="")
