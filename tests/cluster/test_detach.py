@@ -20,6 +20,7 @@ from polity_cli.system import processes
 from polity_cli.transport import presence
 from tests.cluster.commands import UNFIT, ask, ok
 from tests.support import disks, releases
+from tests.support.shapes import mismatches
 
 pytestmark = pytest.mark.slow
 DETACH = "agent", "--vote", "--detach"
@@ -231,3 +232,15 @@ def test_a_leave_outlasts_the_agent_and_serf_until_it_is_cancelled(node):
     wait_for(lambda: not list(node.state_dir.glob("*.leave")), 60, "the agent to notice")
     kill_agents(node)
     assert start_and_read_tags() == staying
+
+
+def test_a_cancel_lets_the_only_voter_win_again_after_an_unfinished_leave(node):
+    detach(node)
+    wait_until_voting(node)
+    ok(ask(node, "found", "--expect", "1"))
+    assert ask(node, "leave", "--timeout", "5").code != 0
+    kill_agents(node)
+    detach(node)
+    assert "`polity leave --cancel`" in ask(node, "elect", "report", "--wait").data["hint"]
+    assert mismatches(ask(node, "leave", "--cancel").data) == []
+    ok(ask(node, "elect", "report", "--wait"))

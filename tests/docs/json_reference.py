@@ -451,12 +451,17 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     ),
     "leave": (
         Key("outcome", "left"),
-        Key("was_leaving", "yes/no", "with --cancel, instead of `outcome`: whether a leave was undone"),
         Key("node", "text", "the node that has left"),
         Key("released", "[text]", "the elected roles that it released"),
         Key("moved", "[text]", "the services that `--drain` moved"),
         Key("warnings", "[text]", "results of `--drain` that could not be verified"),
         Key("was_voter", "yes/no", "whether it gave up a vote"),
+        _SECONDS,
+    ),
+    "leave --cancel": (
+        Key("outcome", "cancelled"),
+        Key("node", "text"),
+        Key("was_leaving", "yes/no"),
         _SECONDS,
     ),
     "undrain": (

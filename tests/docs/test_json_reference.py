@@ -26,7 +26,8 @@ def test_every_command_with_json_is_in_the_table() -> None:
         for words, command in commands()
         if any(param.name == "as_json" for param in command.params)
     }
-    assert with_json | {"run"} == set(json_reference.COMMANDS), "`polity run` writes its JSON to a file"
+    documented = set(json_reference.COMMANDS) - {"leave --cancel"}
+    assert with_json | {"run"} == documented, "`polity run` writes its JSON to a file"
 
 
 @pytest.mark.parametrize(

@@ -18,6 +18,8 @@ def mismatches(answer: object) -> list[str]:
         extra = {"waits_for_jobs": Key("waits_for_jobs", "yes/no")} if answer["command"] == "leave" else {}
         return list(_check({k: v for k, v in answer.items() if k != "command"}, FAILURE, "", extra))
     command = answer["command"]
+    if command == "leave" and answer.get("outcome") == "cancelled":
+        command = "leave --cancel"
     if command not in COMMANDS:
         return [f"no shape for the command {command!r}"]
     extra = _EXTRA if "error" in answer else {}

@@ -90,5 +90,10 @@ def _cancel(invocation: Invocation) -> int:
     if local_node.is_leaving:
         leave_tags.cancel(session)
         text = f"{session.node} is no longer leaving"
-    data = {"node": session.node, "was_leaving": local_node.is_leaving, "seconds": invocation.seconds()}
+    data = {
+        "outcome": "cancelled",
+        "node": session.node,
+        "was_leaving": local_node.is_leaving,
+        "seconds": invocation.seconds(),
+    }
     return invocation.report(Answer(data, text))
