@@ -461,7 +461,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "leave --cancel": (
         Key("outcome", "cancelled"),
         Key("node", "text"),
-        Key("was_leaving", "yes/no"),
+        Key("was_leaving", "yes/no", "whether a leave was undone"),
         _SECONDS,
     ),
     "undrain": (
