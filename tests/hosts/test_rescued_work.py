@@ -13,7 +13,7 @@ import pytest
 
 from polity_cli.consensus.rescue import TERM_JUMP
 from tests.hosts.hosts import wait_for
-from tests.samples.test_autoscaling import Instance, ask, at_once, wait_for_voters
+from tests.samples.groups import Instance, ask, at_once, wait_for_voters
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 LIMIT_S = 180

@@ -6,7 +6,7 @@ import pytest
 
 from tests.hosts.hosts import KEY, wait_for
 from tests.hosts.machine import ROOT
-from tests.samples.test_autoscaling import LIMIT_S, PATIENT, ask, at_once, wait_for_voters, wait_until_left
+from tests.samples.groups import LIMIT_S, PATIENT, ask, at_once, wait_for_voters, wait_until_left
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 ENTRY_POINT = "/usr/share/polity/docs/samples/polity-entrypoint"
