@@ -108,7 +108,7 @@ class Evacuation:
         """
         if obstacle := self._departures.poll_departures(session):
             return obstacle
-        if self.services.failure:
+        if self._has_service_failed():
             return EvacuationEnd.SERVICE_FAILED
         tenures = self._read_tenures(session)
         held = self._update_held_roles(session, tenures)
@@ -117,7 +117,7 @@ class Evacuation:
         if not is_second_pass:
             if obstacle := self.services.poll_startups(session, is_last=not held):
                 return obstacle
-            if self.services.failure:
+            if self._has_service_failed():
                 return EvacuationEnd.SERVICE_FAILED
         if held:
             return self._move_one(session, held, tenures)
@@ -126,6 +126,10 @@ class Evacuation:
         if not is_second_pass:
             return self.step(session, is_second_pass=True)
         return self._obstacle_to_shutdown(session, tenures) or EvacuationEnd.NODE_EMPTY
+
+    def _has_service_failed(self) -> bool:
+        """Return whether a poll of the departures or of the startups has given up on a service."""
+        return self.services.failure is not None
 
     def _read_tenures(self, session: Session) -> dict[str, Tenure]:
         return session.holders(deadline=operation_deadline())
@@ -202,7 +206,7 @@ class Evacuation:
         """Raise StillWorking for roles from `polity elect`, but only once the moved services are stable."""
         if obstacle := self.services.poll_startups(session, is_last=True):
             return obstacle
-        if self.services.failure:
+        if self._has_service_failed():
             return EvacuationEnd.SERVICE_FAILED
         raise StillWorking(
             f"{self._node} is drained, but still holds elected roles, which do not move automatically: "
