@@ -28,6 +28,8 @@ _FIRST_QUERY_S = UNABLE_GRACE_S / 4
 """An agent that restarts causes no query, but one behind a firewall gets two before it could be replaced."""
 _SLOWEST_QUERY_S = 600.0
 """A port can stay blocked for years, and each query starts that node's unfiltered Serf handlers."""
+_MAX_WATCHED = 8
+"""Each watched voter costs a connection, and `polity found` can make dozens of nodes voters."""
 
 
 class _SilentNode(NamedTuple):
@@ -71,8 +73,9 @@ class VoterWatch:
 
         members = session.members()
         memory = ReplaceableVoters(self._client.settings.state_dir, session.namespace, session.node)
-        watched = voters.intersection(replaceable_in(members, memory.read())).union(self.health.probation)
-        watched = watched.intersection(alive_nodes(session)) - {session.node}
+        others = set(alive_nodes(session)) - {session.node}
+        replaceable = others.intersection(voters, replaceable_in(members, memory.read()))
+        watched = watched_by(session.node, replaceable) | others.intersection(self.health.probation)
         faults = self._find_faults(session, watched)
 
         before = self.health
@@ -112,6 +115,11 @@ class VoterWatch:
             return _SilentNode(Deadline(_SLOWEST_QUERY_S), answers_queries=True)
         failures = state.failed_queries + 1
         return _SilentNode(Deadline(backoff_s(failures, _FIRST_QUERY_S, _SLOWEST_QUERY_S)), failures)
+
+
+def watched_by(node: str, others: set[str]) -> set[str]:
+    """Return the voters that follow `node` in a ring of names, so that each has equally many observers."""
+    return set(sorted(others, key=lambda other: (other < node, other))[:_MAX_WATCHED])
 
 
 def _log_changes(
