@@ -42,7 +42,8 @@ time.sleep(1.2)
 received += signal.sigpending()
 pathlib.Path("signals").write_text(" ".join(signal.Signals(number).name for number in received))
 """
-CLEANS_UP = f"{shlex.quote(sys.executable)} -c {shlex.quote(TOOL)}; true"
+CLEANS_UP = f"exec flock wrapper {shlex.quote(sys.executable)} -c {shlex.quote(TOOL)}"
+"""A tool under a wrapper that, unlike a shell, also dies from Ctrl-C at once."""
 
 
 class Runbook:
@@ -242,7 +243,7 @@ def test_ansible_waits_for_a_confirmation(start, tmp_path):
 
 def test_a_command_can_prompt_again_after_ctrl_c(start, tmp_path):
     again = f"sleep 0.5; echo sure?; read answer; echo $answer >{tmp_path}/answer; exit"
-    runbook = start(LINES["polity"], f"trap '{again}' INT; {LOOPS}", "dash")
+    runbook = start(LINES["polity"], f"trap '{again}' INT; {LOOPS}", "dash", "flock outer dash runbook")
     runbook.wait_for_step()
     runbook.terminal.type(CTRL_C)
     runbook.terminal.see("sure?")
@@ -251,7 +252,9 @@ def test_a_command_can_prompt_again_after_ctrl_c(start, tmp_path):
 
 
 def test_a_hang_up_at_a_prompt_ends_the_script(start):
-    assert start(LINES["polity"], "echo $$ >step.pid; read answer", "dash").after(HANG_UP) == ENDS
+    assert (
+        start(LINES["polity"], "trap '' HUP; echo $$ >step.pid; read answer", "dash").after(HANG_UP) == ENDS
+    )
 
 
 def test_nested_locks_pass_the_terminal_in_and_ctrl_c_out(start):

@@ -117,7 +117,7 @@ class RunningCommand:
     def may_be_cleaning_up(self, grace_s: float) -> bool:
         """Return whether the remaining processes may still be reacting to a hang-up or a key.
 
-        A shell script dies from such a signal at once, while the tool that it has started cleans up.
+        A wrapper may die from such a signal at once, while the tool that it has started cleans up.
         """
         recent_s = max(grace_s, EXIT_AFTER_SIGNAL_S)
         if self.has_received(signal.SIGHUP, within_s=recent_s):
