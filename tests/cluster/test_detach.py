@@ -113,8 +113,10 @@ def test_a_frozen_agent_counts_even_after_hours_of_cron_runs(node, monkeypatch):
 def test_a_stopping_or_killed_agent_is_replaced(node):
     first = detach(node)
     wait_until_voting(node)
+    node.pause_serf()  # which makes the agent slow to stop
     os.kill(first, signal.SIGTERM)
     assert detach(node) != first
+    node.resume()
     kill_agents(node)
     assert "is not running" in doctor(node)
     detach(node)
