@@ -6,8 +6,8 @@ A process of an earlier version may import this file after an upgrade, and pass 
 
 from contextlib import suppress
 
-from polity_cli.client.first_list import SMALL_GROUP, awaits_trim
-from polity_cli.client.large_groups import all_await_cluster, awaits_cluster
+from polity_cli.client.first_list import awaits_trim
+from polity_cli.client.large_groups import all_await_cluster, awaits_cluster, may_become_large
 from polity_cli.client.session import Session
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.tenure import ELECTORATE
@@ -31,18 +31,20 @@ def bootstrap_ballot(session: Session) -> Ballot:
     return ZERO
 
 
-def wait_for_group_start(session: Session, deadline: Deadline) -> None:
-    """Give the agents of a large new group time to finish. In any other cluster, return at once.
+def waiting_limit(deadline: Deadline) -> Deadline:
+    """Return the time at which an election with this deadline stops waiting for the agents."""
+    return deadline.within(min(_LONGEST_WAIT_S, _WAIT_SHARE * deadline.left_s()))
+
+
+def wait_for_group_start(session: Session, limit: Deadline, deadline: Deadline) -> None:
+    """Give the agents of a large new group until `limit`. In any other cluster, return at once.
 
     Raises FoundingRefused if a bootstrap is still running at the deadline, and the errors of `records.find`.
     """
     members = session.last_members or session.members()
-    alive = sum(node.status == MemberStatus.ALIVE for node in members)
-    wait_s = min(_LONGEST_WAIT_S, _WAIT_SHARE * deadline.left_s())
     # Only a recent start justifies the delay, because older agents or drains can prevent a trim for good.
-    if alive <= SMALL_GROUP or not any(map(awaits_cluster, members)) or not wait_s:
+    if not may_become_large(members) or not any(map(awaits_cluster, members)) or not limit.left_s():
         return
-    limit = Deadline(wait_s)
     _wait_for_bootstrap(session, limit, deadline)
     if session.records.stored() is None and all_await_cluster(session.members()):
         return

@@ -36,6 +36,12 @@ def is_large_group(members: Collection[Node]) -> bool:
     return sum(node.is_live_voter and bool(node.auto) for node in members) > SMALL_GROUP
 
 
+def may_become_large(members: Collection[Node]) -> bool:
+    """Like `is_large_group`, but also count the nodes whose tags may arrive at any moment."""
+    alive = [node for node in members if node.status == MemberStatus.ALIVE]
+    return len(alive) > SMALL_GROUP and any(node.auto for node in alive)
+
+
 def awaits_cluster(node: Node) -> bool:
     """Return whether this is a newcomer with --expect.
 
@@ -62,7 +68,7 @@ def sample_voter_list(voters: Broadcaster, send: SendToAgents, deadline: Deadlin
     """Ask a few agents of a large group, and return their newest voter list. Raises SerfError."""
     members = voters.network.members()
     timeout_s = min(_SAMPLE_TIMEOUT_S, deadline.left_s() / 3)
-    if not is_large_group(members) or not timeout_s:
+    if not may_become_large(members) or not timeout_s:
         return NoList.ASK_ALL
     tagged = sorted(node for node in members if node.is_live_voter)
     # A node may have refused this session's bootstrap before its tag shows the cluster.

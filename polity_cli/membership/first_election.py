@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from polity_cli.client.drains import check_undrained, check_unreserved, seems_drained
-from polity_cli.client.group_start import wait_for_group_start
+from polity_cli.client.group_start import wait_for_group_start, waiting_limit
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome
 from polity_cli.consensus.quorum import QuorumRule
@@ -50,7 +50,7 @@ def elect_or_found(
         leased=leased,
         reason=reason,
     )
-    wait_for_agents = partial(wait_for_group_start, session, deadline)
+    wait_for_agents = partial(wait_for_group_start, session, waiting_limit(deadline), deadline)
     wait_for_agents()
     try:
         return elect()

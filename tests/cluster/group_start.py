@@ -5,7 +5,7 @@ import threading
 from dataclasses import replace
 
 from polity_cli.devcluster import wait_for
-from tests.cluster.autoscaling import AGENT, OPTIONS, voters_of
+from tests.cluster.autoscaling import AGENT, OPTIONS, record_of, voters_of
 
 SERF_ONLY = OPTIONS | {"voters": "none", "log_level": "warn"}
 """The arguments for `DevCluster`."""
@@ -27,7 +27,7 @@ def wait_until_trimmed(nodes):
             lambda node=node: len(voters_of(node)) == 5,
             TIMEOUT_S,
             f"five voters on {node.name}",
-            seen=node.log_tail,
+            seen=lambda node=node: f"{record_of(node)}\n{node.voter_log.read_text()}",
         )
 
 

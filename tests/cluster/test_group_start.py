@@ -27,6 +27,11 @@ def wait_until_listening(nodes):
         )
 
 
+def sees_an_agent(node):
+    with node.serf() as serf:
+        return bool(serf.members_filtered(tags={"polity-auto": ".+"}))
+
+
 def check_one_winner(nodes):
     answers = ask_all(nodes, *CRON_LINE, "--timeout", "80")
     assert sorted(answer.code for answer in answers) == [OK] + [NO] * (len(nodes) - 1), describe(answers)
@@ -79,8 +84,11 @@ def test_a_group_grows_from_5_to_36_nodes_at_once(cluster):
 def test_another_agent_trims_the_list_if_the_first_one_fails(cluster, fault):
     first, *others = nodes = cluster(16, **SERF_ONLY).nodes
     first.settings = replace(first.settings, env={"POLITY_TEND": "0"})  # or it might finish before the fault
+    start_agents([first], len(nodes))
+    # Gossip can miss a node, which would then take the first one for a permanent voter, and keep it.
+    wait_for(lambda: all(map(sees_an_agent, others)), TIMEOUT_S, "the first agent's tags")
     with ConnectionCounter(nodes) as connections:
-        start_agents(nodes, len(nodes))
+        start_agents(others, len(nodes))
         wait_for(lambda: all(map(record_of, nodes)), TIMEOUT_S, "the bootstrap")
         getattr(first, fault)()
         wait_until_trimmed(others)

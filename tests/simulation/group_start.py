@@ -12,7 +12,7 @@ import os
 import random
 import tempfile
 from collections import defaultdict
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 
 import pytest
@@ -56,6 +56,7 @@ class _GroupPort(ProcessPort):
         nodes = self.addressing.choose_nodes(members) or {node.name for node in members if node.votes}
         if isinstance(message, AskEnd):
             nodes = {message.node}
+        self._net.sent.append(message)
         self._net.contacts[self.home].update(nodes)
         super().ask(message, again=again, only=nodes)
 
@@ -250,7 +251,13 @@ def second_cluster(group, seed):
 SCENARIOS = together, batches, cron_meanwhile, scale_out, failed_coordinator, second_cluster
 
 
+@contextmanager
+def new_group(seed):
+    with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        yield _Group(patch, folder, stack, seed)
+
+
 def simulate(scenario, seed):
     """Run one schedule. Raises Violation."""
-    with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        scenario(_Group(patch, folder, stack, seed), seed)
+    with new_group(seed) as group:
+        scenario(group, seed)
