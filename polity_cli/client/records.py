@@ -97,8 +97,11 @@ class ElectorateRecords:
         The agent must not choose if there are replaceable nodes: its voter list lags during a change, and it
         would mistake a new voter for a spare.
         """
-        if self.current is None or not any(node.auto for node in members):
+        if not any(node.auto for node in members):
             return set()
+        if self.current is None:
+            # A late node that accepted a bootstrap without being on its list could not join as a spare.
+            return set(self._voters.recipients)
         tagged = {node.name for node in members if node.is_live_voter}
         listed = {entry.node for entry in self.current.voters}
         skipped = spares_in(members, self.current) | skipped_newcomers(self._node, members, self.current)

@@ -34,6 +34,16 @@ def only_the_first_agent_may_bootstrap(patch):
     patch.setattr(bootstrapper, "_COORDINATORS", 1)
 
 
+@bug(GroupStart("GS1", simulation.latecomers))
+def a_bootstrap_also_goes_to_late_nodes(patch):
+    shipped = records.ElectorateRecords.choose_nodes
+    patch.setattr(
+        records.ElectorateRecords,
+        "choose_nodes",
+        lambda self, members: self.current and shipped(self, members),
+    )
+
+
 @bug(GroupStart("GS2", simulation.failed_coordinator))
 def an_agent_overlooks_a_bootstrap_in_progress(patch):
     patch.setattr(bootstrapper, "bootstrap_ballot", lambda session: None)

@@ -20,8 +20,10 @@ import pytest
 from polity_cli.client.client import Client
 from polity_cli.client.electorate import fetch_electorate
 from polity_cli.client.local import entered_record
+from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import AskEnd
 from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import PolityError, TwoPolities
 from polity_cli.membership.bootstrapper import Bootstrapper
 from polity_cli.membership.first_election import elect_or_found
@@ -89,6 +91,11 @@ class _Group(SessionCluster):
             if tags != self._tags[node][0][1]:
                 self._tags[node].insert(0, (self.now_s, tags))
         self.at(self.now_s + _TICK_S, self._update_tags)
+
+    def show_tags_at_once(self, nodes):
+        self.down.difference_update(nodes)
+        for node in nodes:
+            self._tags[node] = [(-10.0, Node(node, "alive", True, expects=self.expect, auto=NO_CLUSTER))]
 
     def members_seen_by(self, observer):
         members = []
@@ -194,6 +201,16 @@ def batches(group, seed):
     group.check_settles(NODES, coordinators=2)
 
 
+def latecomers(group, seed):
+    """Tags keep arriving during the bootstrap."""
+    group.expect = len(NODES) - 2
+    group.start_agents(NODES[:-2])
+    group.run(30, done=lambda: group.ledger(_FIRST).register(ELECTORATE).promised != ZERO)
+    group.show_tags_at_once(NODES[-2:])
+    group.start_agents(NODES[-2:])
+    group.check_settles(NODES)
+
+
 def cron_meanwhile(group, seed):
     group.start_agents(NODES)
     group.sleep(1 + seed % 4 / 2)
@@ -248,7 +265,7 @@ def second_cluster(group, seed):
         raise Violation(f"GS4: {node} has overlooked the second cluster: {result!r}")
 
 
-SCENARIOS = together, batches, cron_meanwhile, scale_out, failed_coordinator, second_cluster
+SCENARIOS = together, batches, latecomers, cron_meanwhile, scale_out, failed_coordinator, second_cluster
 
 
 @contextmanager
