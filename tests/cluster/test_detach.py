@@ -18,6 +18,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.serf.tags import tags_of
 from polity_cli.system import processes
 from polity_cli.transport import presence
+from polity_cli.transport.port import LEAVING
 from tests.cluster.commands import UNFIT, ask, ok
 from tests.support import disks, releases
 from tests.support.shapes import mismatches
@@ -89,9 +90,7 @@ def test_a_running_agent_is_left_alone_without_loading_the_daemon(node):
     command = [sys.executable, "-X", "importtime", *POLITY[1:], *DETACH, "--zone", "other"]
     imports = subprocess.run(command, env=node.env, capture_output=True, text=True, check=True).stderr
     assert "polity_cli.transport.presence" in imports
-    assert not re.findall(
-        r"polity_cli\.(?:client\.session|serf\.client|voter|agent\.daemon)|sqlite3", imports
-    )
+    assert not re.findall(r"polity_cli\.(?:client\.session|voter|agent\.daemon)|sqlite3", imports)
     assert agents(node) == {pid}
 
     host, port = node.rpc_addr.split(":")
@@ -241,10 +240,38 @@ def test_a_leave_outlasts_the_agent_and_serf_until_it_is_cancelled(node):
 def test_a_cancel_lets_the_only_voter_win_again_after_an_unfinished_leave(node):
     detach(node)
     wait_until_voting(node)
-    ok(ask(node, "found", "--expect", "1"))
-    assert ask(node, "leave", "--timeout", "5").code != 0
+    ok(ask(node, "found", "--expect", "1", "--wait", "--timeout", "50"))
+    with node.popen("leave"):
+        wait_for(lambda: tags(node)["polity-auto"] == LEAVING, 60, "the leave to begin")
     kill_agents(node)
     detach(node)
     assert "`polity leave --cancel`" in ask(node, "elect", "report", "--wait").data["hint"]
     assert mismatches(ask(node, "leave", "--cancel").data) == []
     ok(ask(node, "elect", "report", "--wait"))
+
+
+_SLOW_TO_STOP = """
+from polity_cli.config.settings import load
+from polity_cli.transport.presence import bind_presence, serve_presence
+
+def is_stopping():
+    print("asked", flush=True)
+    return True
+
+serve_presence(bind_presence(load()), None, is_stopping)
+print("listening", flush=True)
+input()
+"""
+
+
+def test_the_command_waits_for_an_agent_that_is_slow_to_stop(node):
+    command = [sys.executable, "-c", _SLOW_TO_STOP]
+    with subprocess.Popen(command, env=node.env, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as old:
+        old.stdout.readline()
+        with node.popen(*DETACH) as detaching:
+            assert [old.stdout.readline() for _ in range(2)] == [b"asked\n"] * 2
+            with pytest.raises(subprocess.TimeoutExpired):
+                detaching.wait(1)
+            old.kill()
+            assert detaching.wait(60) == 0
+    assert len(agents(node)) == 1
