@@ -123,7 +123,7 @@ class Runner:
         self._stopped_by = 0
         """The first signal that has asked the run to stop, or 0."""
         self._unclear_signal = 0
-        """The latest HUP or QUIT, which may or may not be a request to stop."""
+        """The latest HUP, QUIT or Ctrl-C, which may or may not be a request to stop."""
         self._unclear_signal_s = -inf
 
     def start(self, cancelled_by: Callable[[], int]) -> None:
@@ -287,8 +287,10 @@ class Runner:
                     self._watchdog.order(f"{WatchdogOrder.SIGNAL} {number}")
                     self._note_signal(number)
 
-    def _note_signal(self, number: int) -> None:
-        if number in (signal.SIGHUP, signal.SIGQUIT) and number != self._command.stop_signal:
+    def _note_signal(self, number: int, *, is_from_terminal: bool = False) -> None:
+        # A job must not be retried after Ctrl-C, however long its clean-up takes.
+        may_go_on = is_from_terminal and not self._held.job.slot
+        if (may_go_on or number in (signal.SIGHUP, signal.SIGQUIT)) and number != self._command.stop_signal:
             self._unclear_signal = number
             self._unclear_signal_s = boottime_s()
         elif number in STOP_SIGNALS:
@@ -324,7 +326,7 @@ class Runner:
                 number = int(rest[0])
                 if number == signal.SIGINT:
                     self._on_signal(number, None)
-                self._note_signal(number)
+                self._note_signal(number, is_from_terminal=True)
                 process_exit.signal_own_group(number)
             case WatchdogEvent.STOPPING:
                 self._holder.on_deadline(boottime_s())

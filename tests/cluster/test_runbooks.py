@@ -12,6 +12,7 @@ from typing import NamedTuple
 import pytest
 
 from polity_cli.devcluster import wait_for
+from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S
 from polity_cli.system.processes import children, is_running, state_of
 from tests.cluster.commands import VACANT, ask, founded
 from tests.cluster.runs import pid_in
@@ -249,6 +250,21 @@ def test_a_command_can_prompt_again_after_ctrl_c(start, tmp_path):
     runbook.terminal.see("sure?")
     assert runbook.after("no\n") == ENDS
     assert (tmp_path / "answer").read_text() == "no\n"
+
+
+def test_a_run_goes_on_after_a_handled_ctrl_c(start, node, role, tmp_path):
+    checked, spared = tmp_path / "checked", tmp_path / "spared"
+    line = f"{POLITY} run $role --leave-running --health-cmd 'touch {checked}' --health-interval 1 -- sh step"
+    rest = f"sleep 1; rm {checked}; sleep {EXIT_AFTER_SIGNAL_S + 1}; (sleep 2; touch {spared}) & exit 0"
+    assert start(line, f"trap '{rest}' INT; {LOOPS}").after(CTRL_C) == 0
+    is_logged_as_stopped = "SIGINT" in node.polity("log", role).stdout
+    assert (checked.exists(), spared.exists(), is_logged_as_stopped) == (True, True, False)
+
+
+def test_a_job_that_cleans_up_slowly_after_ctrl_c_is_not_retried(start):
+    line = f"{POLITY} run $role --slot-id 7 --retries 1 --retry-delay 0 -- sh step"
+    step = f"[ -e step.pid ] && exit 0; trap 'sleep {EXIT_AFTER_SIGNAL_S + 1}; exit 7' INT; {LOOPS}"
+    assert start(line, step).after(CTRL_C) == 7
 
 
 def test_a_hang_up_at_a_prompt_ends_the_script(start):

@@ -17,9 +17,9 @@ KILL_TAKES_S = 1.0
 A process that survives longer belongs to another user, or is blocked in disk I/O.
 """
 EXIT_AFTER_SIGNAL_S = 5.0
-"""HUP and QUIT count as stop requests only if the command exits within this time.
+"""HUP, QUIT and Ctrl-C at the command's terminal count as stop requests only if it exits within this time.
 
-Servers reload on HUP, and Java dumps its threads on QUIT.
+Servers reload on HUP, Java dumps its threads on QUIT, and psql cancels a query on Ctrl-C.
 """
 
 
@@ -43,6 +43,8 @@ class RunningCommand:
             self.exit_pidfd = os.pidfd_open(pid)
         self.sent_s: dict[int, float] = {}
         """When each signal was last sent to the group, by `signal` or by the terminal."""
+        self._forwarded_s: dict[int, float] = {}
+        """When `signal` was last called with each signal, before TERM was replaced."""
         self.listener_pid: int | None = None
         """A process of polity in the group (`key_listener.py`), which is neither awaited nor reaped here."""
         self.got_stop_signal = False
@@ -64,11 +66,13 @@ class RunningCommand:
         if (
             not self.has_ended()
             or self.killed_by()
-            or {signal.SIGINT, self._stop_signal} & self.sent_s.keys()
+            or signal.SIGINT in self._forwarded_s
+            or self._stop_signal in self.sent_s
         ):
             return False
-        unclear_s = max(self.sent_s.get(number, -inf) for number in (signal.SIGHUP, signal.SIGQUIT))
-        return boottime_s() >= unclear_s + EXIT_AFTER_SIGNAL_S
+        return not any(
+            self.has_received(number, within_s=EXIT_AFTER_SIGNAL_S) for number in signals.STOP_SIGNALS
+        )
 
     def disown(self) -> None:
         """Let the command's remaining processes outlive this process."""
@@ -93,6 +97,7 @@ class RunningCommand:
 
         A request to stop that is repeated immediately is sent only once.
         """
+        self._forwarded_s[number] = boottime_s()
         if number == signal.SIGTERM:
             number = self._stop_signal
         if self._is_stop_request(number) and self.has_received(number, within_s=signals.SAME_REQUEST_S):
@@ -136,12 +141,16 @@ class RunningCommand:
     def send_stop_signal(self, grace_s: float) -> None:
         """Send the stop signal to all processes, except those that got it within the last `grace_s`.
 
-        Some programs abort their clean-up at a second signal.
+        Some programs abort their clean-up at a second signal. An earlier HUP or QUIT may have had another
+        purpose, so `grace_s` applies to it only if it was sent in place of TERM.
         """
+        was_terminated = boottime_s() < self._forwarded_s.get(signal.SIGTERM, -inf) + grace_s
+        is_unclear = self._stop_signal in (signal.SIGHUP, signal.SIGQUIT) and not was_terminated
+        recent_s = signals.SAME_REQUEST_S if is_unclear else grace_s
         self.got_stop_signal = True
         running = self.running()
         outside = set(running) - set(processes.members(self.pid))
-        if not self.has_received(self._stop_signal, within_s=grace_s):
+        if not self.has_received(self._stop_signal, within_s=recent_s):
             # Signal the group in one call: a shell whose child exited first would not run its trap.
             processes.signal_group(self.pid, self._stop_signal)
         processes.signal_all(sorted(outside), self._stop_signal)  # parents mostly have the lower IDs

@@ -18,8 +18,8 @@ KILL_GRACE_S = 10.0
 class ScriptWithTool(RunningCommand):
     """A script that exits at `exits_s`, and whose tool survives everything except SIGKILL."""
 
-    def __init__(self, exits_s):
-        super().__init__(-1, Mock(), SIGTERM)
+    def __init__(self, exits_s, stop_signal):
+        super().__init__(-1, Mock(), stop_signal)
         self.pid = SCRIPT
         self.now_s = 0.0
         self.received = []
@@ -41,9 +41,9 @@ class ScriptWithTool(RunningCommand):
 
 @pytest.fixture
 def signals_for(monkeypatch):
-    def simulate(orders, *, exits_s=1, deadline_s=100, ignores=False):
+    def simulate(orders, *, exits_s=1, deadline_s=100, ignores=False, stop_signal=SIGTERM):
         """Return what the tool receives. `orders` maps times to signals and other orders of the runner."""
-        script = ScriptWithTool(exits_s)
+        script = ScriptWithTool(exits_s, stop_signal)
         pending = sorted(orders.items())
         ours, theirs = socket.socketpair()
 
@@ -107,3 +107,14 @@ def test_an_earlier_reload_does_not_delay_the_stop_signal(signals_for):
 def test_a_lost_role_is_signalled_at_once(signals_for, number, exits_s, kill_s, orders, deadline_s):
     received = signals_for({1: number, **orders}, exits_s=exits_s, deadline_s=deadline_s)
     assert received == [(1, number), (2, SIGTERM), (kill_s, SIGKILL)]
+
+
+@pytest.mark.parametrize("number", [SIGHUP, SIGQUIT])
+def test_an_earlier_hup_or_quit_does_not_count_as_the_stop_signal(signals_for, number):
+    def times_for(orders):
+        received = signals_for(orders, exits_s=99, stop_signal=number)
+        return [at_s for at_s, sent in received if sent == number]
+
+    assert times_for({1: number, 2: "stop"}) == [1, 2]
+    assert times_for({1: number, 1.1: "stop"}) == [1]
+    assert times_for({1: SIGTERM, 2: "stop"}) == [1]
