@@ -68,3 +68,16 @@ def test_a_single_voter_lists_a_new_node_as_not_enrolled(cluster: ClusterFactory
     status = Path(f"/proc/{first.voter_pid}/status").read_text()
     resident_kb = int(re.findall(r"^VmRSS:\s+(\d+) kB$", status, re.MULTILINE)[0])
     assert resident_kb < 40_000, "`polity agent` stays small"
+
+
+@pytest.mark.slow
+def test_the_readiness_gate_waits_for_serf_to_start(cluster: ClusterFactory) -> None:
+    node = cluster(3, voters="agent")["n1"]
+    run(node, "found", "--wait", code=0)
+    node.kill()
+    run(node, "voters", "--ready", code=7)
+    run(node, "voters", "--ready", "--wait", "--timeout", "3", code=7)
+    with node.popen("voters", "--ready", "--wait", "--timeout", "90", "--verbose") as gate:
+        assert any("waiting: " in line for line in gate.stderr)
+        node.start()
+        assert "ready: any one node may be lost" in gate.communicate()[0]

@@ -18,7 +18,7 @@ from polity_cli.cli.membership.rescue import rescue
 from polity_cli.client.drains import list_drained
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of
-from polity_cli.errors import NoQuorum, NotFounded, StillWorking, Unfit
+from polity_cli.errors import NoQuorum, NotFounded, SerfUnreachable, StillWorking, Unfit
 from polity_cli.membership.advice import summary
 from polity_cli.membership.readiness import check_readiness
 from polity_cli.membership.voters import VoterList, VoterStatus, voter_list
@@ -66,7 +66,7 @@ def voters(context: click.Context, watch: bool, ready: bool, options: Options) -
     if watch and ready:
         raise click.UsageError("--watch and --ready cannot be used together")
     with open_invocation("voters", options) as invocation:
-        invocation.connect(warn_of_rollbacks=False)  # the table shows them
+        _connect(invocation, waits_for_serf=ready and options.wait)
         if ready:
             return invocation.report(_await_readiness(invocation))
         poll = partial(_ask_voters, invocation)
@@ -83,6 +83,18 @@ for command in (
     rescue,
 ):
     voters.add_command(command)
+
+
+def _connect(invocation: Invocation, *, waits_for_serf: bool) -> None:
+    while True:
+        try:
+            invocation.connect(warn_of_rollbacks=False)  # the table shows them
+            return
+        except SerfUnreachable as error:  # in a new container, Serf may not be listening yet
+            if not waits_for_serf or invocation.deadline.left_s() <= _READY_RETRY_S + ANSWER_S:
+                raise
+            invocation.progress.note(str(error))
+            invocation.interruption.wait(_READY_RETRY_S)
 
 
 def _ask_voters(invocation: Invocation) -> Answer:
