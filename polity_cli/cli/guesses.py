@@ -14,7 +14,7 @@ _COMMAND_HINTS = {
     ("lock",): "to run a command while holding a lock, use `polity run ROLE -- COMMAND`",
     ("release", "unlock"): "to release a role that this node holds, use `polity resign ROLE`",
     ("move", "switchover"): "to move a role to another node, use `polity transfer ROLE --to NODE`",
-    ("start", "vote"): "to make this node a voter, start `polity agent --vote`",
+    ("start", "vote"): "to make this node a voter, start `polity agent --vote --detach`",
     ("bootstrap",): "the first `polity elect ROLE` bootstraps the cluster, as does `polity found`",
 }
 _SHARED_FLAGS = ("--json", "--verbose")

@@ -22,11 +22,11 @@ def missing_voters_hint(members: Collection[Node]) -> str:
     if expected := max((node.expects for node in members), default=0):
         if sum(node.is_live_voter for node in members) >= expected:
             return "the agents are bootstrapping it. If that takes long, `polity found` shows the cause"
-        return f"start `polity agent --vote --expect {shell_word(str(expected))}` on more nodes"
+        return f"start `polity agent --vote --detach --expect {shell_word(str(expected))}` on more nodes"
     if len(members) > 1:
-        return "start `polity agent --vote` on each node that should vote, and try again"
+        return "start `polity agent --vote --detach` on each node that should vote, and try again"
     if not any(node.votes for node in members):
-        return "start `polity agent --vote` next to the Serf agent, and try again"
+        return "start `polity agent --vote --detach` next to the Serf agent, and try again"
     return (
         "Serf knows no other node. If this node belongs to a cluster, wait until it has rejoined. To use "
         "polity on this machine alone, run `polity found --expect 1`"

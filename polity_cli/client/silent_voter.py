@@ -84,7 +84,10 @@ def explain_stopped_agent(session: Session, error: PolityError) -> None:
         return
     with suppress(SerfError):
         if session.node in session.agent_nodes():
-            advice = "this node's polity agent is down: start its service, or run `polity agent --vote`"
+            advice = (
+                "this node's polity agent is down: start its service, or run "
+                "`polity agent --vote --detach` with its usual options"
+            )
             _add_cause(error, advice, keeps_hint=True)
 
 

@@ -223,7 +223,7 @@ def _no_answer_finding(
     if not program:
         text = f"no program on {node} answers polity's queries"
         advice = (
-            f"start `polity agent --vote{option}`, or configure Serf with the output of `polity "
+            f"start `polity agent --vote --detach{option}`, or configure Serf with the output of `polity "
             f"serf-config{option}`. If the node should no longer vote, remove its voter tag"
         )
     elif not has_ledger:

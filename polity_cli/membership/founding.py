@@ -191,7 +191,7 @@ def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], name
     return FoundingRefused(
         f"no answer from {with_status(outcome.missing)}; all {len(outcome.mine)} nodes with the voter tag "
         "must be reachable to bootstrap the cluster",
-        hint="start `polity agent --vote` there, or run `polity doctor` there to see what is missing. If a "
-        f"node should not vote, remove its tag {namespace}=voter. If it is permanently down, remove it "
-        "from Serf with `serf force-leave -prune NODE`",
+        hint="start `polity agent --vote --detach` there, or run `polity doctor` there to see what is "
+        f"missing. If a node should not vote, remove its tag {namespace}=voter. If it is permanently down, "
+        "remove it from Serf with `serf force-leave -prune NODE`",
     )

@@ -246,8 +246,8 @@ def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList)
         if name not in present:
             raise Unfit(
                 f"{name} ({members[name].status}) does not answer as a voter",
-                hint="start `polity agent --vote` there, or configure polity-hook in Serf (see `polity "
-                f"serf-config`) with the tag {session.namespace}=voter; `polity doctor` on that node "
+                hint="start `polity agent --vote --detach` there, or configure polity-hook in Serf (see "
+                f"`polity serf-config`) with the tag {session.namespace}=voter; `polity doctor` on that node "
                 "shows what is missing",
             )
         if fault := voter_list.disk_faults.get(name):

@@ -121,8 +121,8 @@ def inspect_machine(paths: Paths, access: SerfAccess | None = None) -> LocalMach
     if not config.directory:
         raise BadConfiguration(
             "Serf runs without -config-dir, so it would not read a new file",
-            hint="to use this Serf agent as it is, start `polity agent --vote` instead. Otherwise add "
-            f"-config-dir={paths.serf_directory} to its command, create the directory, and restart Serf",
+            hint="to use this Serf agent as it is, start `polity agent --vote --detach` instead. Otherwise "
+            f"add -config-dir={paths.serf_directory} to its command, create the directory, and restart Serf",
         )
     if "rpc_addr" not in toml_keys:
         settings = settings._replace(rpc_addr=config.text("rpc_addr") or settings.rpc_addr)

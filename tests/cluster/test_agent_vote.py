@@ -29,14 +29,16 @@ def test_the_errors_lead_a_single_machine_to_its_first_election(cluster):
     (node,) = cluster(1, voters="none").nodes
     without_agent = ask(node, "elect", "primary")
     assert without_agent.code == NO_QUORUM
-    with node.popen(*suggested_command(without_agent)):
+    *in_foreground, detach = suggested_command(without_agent)
+    assert detach == "--detach"
+    with node.popen(*in_foreground):
         wait_for_tag(node)
         alone = ask(node, "elect", "primary")
         assert alone.code == UNFIT
         ok(ask(node, *suggested_command(alone)))
         assert node.polity("elect", "primary").stdout == "n1 holds primary (term 1)\n"
         wait_for(lambda: "polity-direct" in tags_of(node), 30, "the agent to publish its port")
-    assert suggested_command(ask(node, "who", "primary", "--timeout", "1")) == ["agent", "--vote"]
+    assert suggested_command(ask(node, "who", "primary", "--timeout", "1")) == ["agent", "--vote", "--detach"]
 
 
 @pytest.mark.slow

@@ -15,7 +15,8 @@ from polity_cli.voter.ledger import ledger_path
 
 
 @pytest.mark.parametrize(
-    ("voters", "nodes", "command"), [(0, 3, "`polity found`"), (0, 2, "`polity agent --vote`"), (3, 4, None)]
+    ("voters", "nodes", "command"),
+    [(0, 3, "`polity found`"), (0, 2, "`polity agent --vote --detach`"), (3, 4, None)],
 )
 def test_an_agent_logs_the_next_step_once_after_a_minute(simulated, caplog, voters, nodes, command):
     caplog.set_level(logging.WARNING)
