@@ -19,7 +19,7 @@ from polity_cli.transport.direct import MEMBERS_CACHE_S
 _LONGEST_WAIT_S = 30.0
 """By then, several agents have had their turn."""
 _WAIT_SHARE = 2 / 3
-"""The rest of the timeout is for the election, and for a bootstrap that no agent has attempted."""
+"""The rest of the timeout is for the election and, if it is long enough, for a bootstrap."""
 _POLL_S = MEMBERS_CACHE_S / 2
 
 
@@ -36,22 +36,23 @@ def waiting_limit(deadline: Deadline) -> Deadline:
     return deadline.within(min(_LONGEST_WAIT_S, _WAIT_SHARE * deadline.left_s()))
 
 
-def wait_for_group_start(session: Session, limit: Deadline, deadline: Deadline) -> None:
-    """Give the agents of a large new group until `limit`. In any other cluster, return at once.
+def wait_for_group_start(session: Session, limit: Deadline, deadline: Deadline) -> bool:
+    """Give the agents of a large new group until `limit`. In any other cluster, return False at once.
 
     Raises FoundingRefused if a bootstrap is still running at the deadline, and the errors of `records.find`.
     """
     members = session.last_members or session.members()
     # Only a recent start justifies the delay, because older agents or drains can prevent a trim for good.
     if not may_become_large(members) or not any(map(awaits_cluster, members)) or not limit.left_s():
-        return
+        return False
     _wait_for_bootstrap(session, limit, deadline)
     if session.records.stored() is None and all_await_cluster(session.members()):
-        return
+        return True
     while awaits_trim(session.records.find(deadline), session.connections.settings.reconcile):
         if not limit.left_s() or session.stop.wait(_POLL_S):
-            return
+            break
         session.records.current = None  # so that `find` looks again
+    return True
 
 
 def _wait_for_bootstrap(session: Session, limit: Deadline, deadline: Deadline) -> None:

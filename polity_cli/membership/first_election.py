@@ -9,12 +9,14 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.slot import NO_SLOT
-from polity_cli.errors import NotFounded
+from polity_cli.errors import FoundingRefused, NotFounded
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import GOSSIP_TICK_S
+from polity_cli.transport.port import ANSWER_S, GOSSIP_TICK_S
 
 RETRY_S = 2 * GOSSIP_TICK_S
 """The retry delay after too few voters have replied. It lets gossip announce a newly started voter."""
+_BOOTSTRAP_CHECKS_S = 4 * ANSWER_S
+"""With less time left, `found` and `find_existing_cluster` shorten their checks for a second cluster."""
 
 
 def elect_or_found(
@@ -51,11 +53,26 @@ def elect_or_found(
         reason=reason,
     )
     wait_for_agents = partial(wait_for_group_start, session, waiting_limit(deadline), deadline)
-    wait_for_agents()
+    has_waited = wait_for_agents()
+
+    def give_way() -> None:
+        if wait_for_agents() or has_waited:
+            _check_time_for_bootstrap(session, deadline)
+
     try:
         return elect()
     except NotFounded:
         # Imported here, so that ordinary elections do not load code that is needed once per cluster.
         from polity_cli.membership.auto_bootstrap import found_or_join  # noqa: PLC0415
-    found_or_join(session, default_rule=default_rule, deadline=deadline, give_way=wait_for_agents)
+    found_or_join(session, default_rule=default_rule, deadline=deadline, give_way=give_way)
     return elect()
+
+
+def _check_time_for_bootstrap(session: Session, deadline: Deadline) -> None:
+    """Raise FoundingRefused if a bootstrap is still needed, but too little time is left for a safe one."""
+    if session.records.stored() is None and deadline.left_s() < _BOOTSTRAP_CHECKS_S:
+        raise FoundingRefused(
+            "the agents have not bootstrapped the cluster, and too little time is left to check whether "
+            "one already exists",
+            hint="see the log of `polity agent`, or try again with a timeout of 60 seconds",
+        )
