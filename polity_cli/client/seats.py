@@ -8,7 +8,7 @@ from collections.abc import Container, Sequence
 from typing import NamedTuple
 
 from polity_cli.client import queries
-from polity_cli.client.explain import ADD_TAKE_OVER, gone_word, paused, recall_command
+from polity_cli.client.explain import gone_word, paused, recall_command
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, VACANT, Tenure, check_role
@@ -130,17 +130,12 @@ def seats_to_request(session: Session, role: str, names: Sequence[str], deadline
 
 
 def all_held(
-    session: Session,
-    seating: Seating,
-    *,
-    takes_over: bool = False,
-    refusal: str | None = None,
-    suggests_take_over: bool = False,
+    session: Session, seating: Seating, *, takes_over: bool = False, refusal: str | None = None
 ) -> LostElection | Busy:
     """Return the error for when all seats are taken.
 
     `takes_over` means that the caller takes over expired leases itself, so that a dead `polity run` process
-    needs no operator. For `refusal` see `Outcome`, and for `suggests_take_over` see `error_of`.
+    needs no operator. For `refusal` see `Outcome`.
     """
     role = seating.role
     held = seating.held
@@ -167,8 +162,6 @@ def all_held(
     hint = ""
     if stuck:
         hint = refusal or f"if {tenure.holder} is permanently down, run `{recall_command(name, tenure)}`"
-        if suggests_take_over:
-            hint += f". {ADD_TAKE_OVER}"
     return LostElection(text, holder=tenure.holder, term=tenure.term, is_gone=bool(stuck), hint=hint)
 
 

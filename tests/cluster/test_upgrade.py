@@ -237,3 +237,28 @@ def test_a_program_of_the_latest_release_can_load_its_remaining_modules_after_an
         shutil.copytree(ROOT / "polity_cli", files / "polity_cli")
         output, errors = program.communicate("\n", 90)
     assert (program.returncode, output) == (0, "1\n"), errors
+
+
+LATE_IMPORTS_OF_AGENT = """
+import polity_cli.cli.setup.agent
+
+input("started\\n")
+import polity_cli.jobs.inventory
+import polity_cli.jobs.output
+import polity_cli.http.service
+import polity_cli.notify.service
+import polity_cli.watch.watcher
+"""
+
+
+@pytest.mark.slow
+def test_an_agent_of_the_latest_release_can_load_its_remaining_modules_after_an_upgrade(tmp_path):
+    files = exported(LATEST, tmp_path)
+    command = [sys.executable, "-P", "-c", LATE_IMPORTS_OF_AGENT]
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with subprocess.Popen(command, env={"PYTHONPATH": str(files)}, text=True, **pipes) as agent:
+        assert agent.stdout.readline() == "started\n"
+        shutil.rmtree(files / "polity_cli")
+        shutil.copytree(ROOT / "polity_cli", files / "polity_cli")
+        _, errors = agent.communicate("\n", 90)
+    assert agent.returncode == 0, errors

@@ -6,10 +6,11 @@ from functools import partial
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.results import holder_and_term
 from polity_cli.cli.roles.decision import RoleOutcome, decide
-from polity_cli.client.explain import error_of
+from polity_cli.client.explain import ADD_TAKE_OVER, error_of
 from polity_cli.client.seat_choice import Operation, SeatChoice
 from polity_cli.client.seats import Seat, Seating, all_held
 from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.errors import LostElection
 
 
 class OnSeats:
@@ -33,8 +34,9 @@ class OnSeats:
         decision = self._decide(Purpose.ELECT, partial(self._choice.elect, take_over=take_over))
         if decision.outcome.verdict is not Verdict.LOST:
             return decision
-        refusal = decision.outcome.refusal
-        error = all_held(self._session, self.seating, refusal=refusal, suggests_take_over=not take_over)
+        error = all_held(self._session, self.seating, refusal=decision.outcome.refusal)
+        if isinstance(error, LostElection) and error.is_gone and not take_over:
+            error.hint += f". {ADD_TAKE_OVER}"
         return decision._replace(error=error)
 
     def resign(self) -> RoleOutcome:
