@@ -5,7 +5,6 @@ import errno
 import os
 import secrets
 import socket
-from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
 
@@ -73,23 +72,28 @@ def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
     return listener
 
 
-async def listen_when_disk_has_room(path: str, on_wait: Callable[[], None]) -> socket.socket:
-    """Like `listen_locally`, but wait while the disk has no room for the socket's file."""
+def listen_unless_disk_is_full(path: str) -> socket.socket | None:
+    """Like `listen_locally`, but return None if the disk has no room for the socket's file."""
+    try:
+        return listen_locally(path)
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+            raise
+        return None
+
+
+async def listen_when_disk_has_room(path: str) -> socket.socket:
+    """Like `listen_locally`, but wait while the disk is full."""
     failures = 0
-    while True:
-        try:
-            return listen_locally(path)
-        except OSError as error:
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
-                raise
+    while (listener := listen_unless_disk_is_full(path)) is None:
         failures += 1
         logger.warning(
-            "cannot create %s, because the disk is full; messages are sent through Serf until there is room",
+            "cannot create %s, because the disk is full; local commands may use Serf until there is room",
             path,
             extra=occurrence(failures),
         )
-        on_wait()
         await asyncio.sleep(_DISK_RETRY_S)
+    return listener
 
 
 def listen_shared(token: str) -> socket.socket:

@@ -45,7 +45,11 @@ from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Dir
 from polity_cli.transport.exchange.dispatcher import TopicDispatcher
 from polity_cli.transport.exchange.greetings import Greeter
 from polity_cli.transport.exchange.link import Link
-from polity_cli.transport.exchange.listener import listen_shared, listen_when_disk_has_room
+from polity_cli.transport.exchange.listener import (
+    listen_shared,
+    listen_unless_disk_is_full,
+    listen_when_disk_has_room,
+)
 from polity_cli.transport.exchange.local_port import LocalPort
 from polity_cli.transport.exchange.peer_port import PeerPort
 from polity_cli.transport.exchange.reachability import Reachability, probe_node
@@ -250,15 +254,17 @@ class Exchange:
         port = PeerPort(self._listen_on, self.answer, self._tasks, token)
         while is_served(self._path):  # by another agent of this node; take over when that agent stops
             await asyncio.sleep(_POLL_EVERY_S)
-        listener = await listen_when_disk_has_room(self._path, on_wait=partial(self._publish, None))
-        with listener, listen_shared(token) as shared:
+        # The port opens even on a full disk, because the other voters learn of that fault through it.
+        listener = listen_unless_disk_is_full(self._path)
+        with listener or nullcontext(), listen_shared(token) as shared:
             local = LocalPort(self._serve_process, self._answer_call, self._tasks)
             async with self._tasks:
                 self._tasks.create_task(self._replace_tokens(port, local, shared, token))
                 self._tasks.create_task(self._follow_cluster(port))
                 self._tasks.create_task(self._router.run())
                 await wait_for_event(self._polled, _POLL_TIMEOUT_S)  # or the first messages would use Serf
-                await local.accept(listener)
+                with listener or await listen_when_disk_has_room(self._path) as private:
+                    await local.accept(private)
 
     async def _replace_tokens(
         self, port: PeerPort, local: LocalPort, shared: socket.socket, token: str

@@ -90,9 +90,10 @@ def test_earlier_versions_find_the_socket_by_its_name(tmp_path):
 
 
 @pytest.mark.slow
-def test_the_local_socket_is_created_once_the_disk_has_a_free_inode(tmp_path):
+def test_the_local_socket_is_created_once_the_disk_has_a_free_inode(tmp_path, monkeypatch):
     filler, path = tmp_path / "filler", tmp_path / "socket"
     with mounted(tmp_path, "-t", "tmpfs", "-o", "nr_inodes=2", "tmpfs"):
         filler.touch()
-        with asyncio.run(listen_when_disk_has_room(str(path), on_wait=filler.unlink)):
+        monkeypatch.setattr("polity_cli.system.log.logger.warning", lambda *_, **__: filler.unlink())
+        with asyncio.run(listen_when_disk_has_room(str(path))):
             assert (path.is_socket(), filler.exists()) == (True, False)

@@ -1,5 +1,6 @@
 """Agents that pass messages to each other: who may connect, what gets lost, and what is reported."""
 
+import errno
 import socket
 import struct
 import threading
@@ -7,6 +8,7 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from queue import SimpleQueue
 from time import monotonic
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,12 +17,13 @@ from polity_cli.consensus.messages import Announce, ListBallots
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.devcluster import wait_for
 from polity_cli.transport.direct import NOTICE, AgentLink, is_served
-from polity_cli.transport.endpoint import Endpoint
+from polity_cli.transport.endpoint import Endpoint, Peer
 from polity_cli.transport.exchange.connection import preamble
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView
 from polity_cli.transport.exchange.peer_port import _MAX_UNANSWERED, _MAX_UNAUTHENTICATED
 from polity_cli.transport.exchange.server import _MAX_QUEUED, Exchange
 from polity_cli.transport.exchange.tls import client_context
+from polity_cli.transport.exchange.visit import visit
 from polity_cli.wire import codec
 from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import frame
@@ -331,6 +334,19 @@ def test_the_hash_of_the_token_is_not_enough(fast, tmp_path, token):
                 peer.sendall(frame(0, token) + frame(1, b"hello"))
                 with suppress(ConnectionError):
                     assert peer.recv(100) == b""
+
+
+@pytest.mark.slow
+def test_an_agent_without_room_for_its_socket_still_answers_other_agents(fast, tmp_path, monkeypatch):
+    serf = FakeSerf("n1")
+    with ExitStack() as stack:
+        with monkeypatch.context() as patch:
+            full = Mock(side_effect=OSError(errno.ENOSPC, "full"))
+            patch.setattr("polity_cli.transport.exchange.listener.listen_locally", full)
+            stack.enter_context(agents(serf, tmp_path, "n1"))
+            peer = Peer("127.0.0.1", Endpoint.of(serf.tags_of["n1"][TAG]))
+            assert visit({"n1": peer}, b"hello", 20) == {"n1": b"n1:hello"}
+        wait_for(lambda: is_served(str(tmp_path / "n1" / "socket")), 20, "the socket")
 
 
 def test_without_openssl_the_agent_says_what_to_install(tmp_path, monkeypatch, caplog):
