@@ -27,6 +27,7 @@ from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.fitness import FitnessCheck
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.names import composed
@@ -88,6 +89,8 @@ class FailoverManager:
         self._uses: dict[str, _KnownUse] = {}
         self.schedule = QuerySchedule(self._policies, settings.reconcile.tend_every_s)
         self._alive: frozenset[str] = frozenset()
+        self._fetched_voters: Electorate | None = None
+        self._next_fetch_s = float("-inf")
         self._members_read_s = self._nodes_counted_at_s = float("-inf")
         self._quorum_since_s = boottime_s() - (rules.SETTLE_S if is_settled else 0.0)
         self._observed_s = boottime_s()
@@ -278,10 +281,24 @@ class FailoverManager:
     def _read_members(self, session: Session) -> frozenset[str]:
         """Return the nodes that Serf shows alive. If they include no quorum, failovers are delayed."""
         alive = frozenset(node.name for node in session.members() if node.status == MemberStatus.ALIVE)
-        electorate = own_voter.electorate(session)
-        if electorate is not None and not electorate.has_quorum_on(alive):
+        if self._may_lack_quorum(session, alive):
             self._distrust_members(MEMBERS_CACHE_S)  # until the next time the list is read
         return alive
+
+    def _may_lack_quorum(self, session: Session, alive: frozenset[str]) -> bool:
+        """Compare the live nodes with the voter list, which is fetched if the ledger is unreadable."""
+        electorate = own_voter.electorate(session)
+        if not own_voter.is_unreadable(session):
+            return electorate is not None and not electorate.has_quorum_on(alive)
+        # A fetch may cost a Serf query, so it is repeated only while the list delays failovers.
+        if not self._has_fetched_quorum(alive) and boottime_s() >= self._next_fetch_s:
+            with suppress(NoQuorum):
+                self._fetched_voters = session.records.find(Deadline(ANSWER_S))
+            self._next_fetch_s = boottime_s() + RETRY_S
+        return not self._has_fetched_quorum(alive)
+
+    def _has_fetched_quorum(self, alive: frozenset[str]) -> bool:
+        return self._fetched_voters is not None and self._fetched_voters.has_quorum_on(alive)
 
     def _is_eligible(self, role: str, node: str) -> bool:
         """Return whether `only_if` permits this node to take the role. False while the command still runs."""

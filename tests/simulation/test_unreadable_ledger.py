@@ -12,10 +12,12 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PINNED
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import Drained, Pinned
+from polity_cli.failover.manager import FailoverManager
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.membership.founding import found
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.system.stop import Stop
 from polity_cli.voter.schema import UnreadableLedger
 from tests.simulator.sessions import GivenLedger
 
@@ -103,12 +105,28 @@ def no_cluster_is_bootstrapped(simulated):
             session.who("job")
 
 
+def only_an_isolated_node_delays_failovers(simulated):
+    cluster = simulated(3)
+
+    def delays(manager):
+        manager._read_members(next(failing_sessions(cluster)))
+        return manager._quorum_since_s > boottime_s()
+
+    informed, uninformed = (FailoverManager(cluster.client("n1"), Stop(), True) for _ in range(2))
+    assert not delays(informed)
+    cluster.down = {"n1", "n2", "n3"}
+    cluster.status.update(n2="failed", n3="failed")
+    assert delays(informed)
+    assert delays(uninformed)
+
+
 EMPTY_MEANS_NO = own_voter, "is_unreadable", lambda session: False
 INJECTED_BUGS = {
     the_holder_wins: (Client, "_open_ledger", lambda _, opened: LedgerReader(opened.ledger.current())),
     a_drained_node_does_not_win: EMPTY_MEANS_NO,
     a_standby_notices_its_drain: EMPTY_MEANS_NO,
     the_drained_nodes_are_listed: EMPTY_MEANS_NO,
+    only_an_isolated_node_delays_failovers: EMPTY_MEANS_NO,
     a_pinned_role_stays: EMPTY_MEANS_NO,
     no_cluster_is_bootstrapped: (LedgerReader, "check_readable", lambda _: None),
 }
