@@ -1,5 +1,6 @@
 """Sets the Serf tags that show how far `polity leave` has got. `membership/voter_tags.py` preserves them."""
 
+from polity_cli.client import own_voter
 from polity_cli.client.session import Session
 from polity_cli.errors import BadConfiguration, StillWorking
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes, tags_of
@@ -42,9 +43,12 @@ def retire(session: Session) -> None:
 
 
 def cancel(session: Session) -> None:
-    """Let the node take work and vote again."""
+    """Let the node take work and vote again. With an unreadable ledger, this needs another voter."""
     namespace = session.namespace
-    label = cluster_label(session.records.stored())
+    electorate = session.records.stored()
+    if electorate is None and own_voter.is_unreadable(session):
+        electorate = session.electorate()
+    label = cluster_label(electorate)
     _change(session, {namespace: VOTER_TAG, auto_tag(namespace): label, leave_time_tag(namespace): ""})
 
 

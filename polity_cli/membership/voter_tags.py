@@ -1,11 +1,12 @@
 """Decides which Serf tags `polity agent` needs in order to show whether its node may vote."""
 
 from collections.abc import Mapping
+from contextlib import closing, suppress
 
-from polity_cli.client.local import stored_electorate
+from polity_cli.client.local import entered_record
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.errors import BadConfiguration
+from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.membership.leave_record import LeaveRecord, LeaveStage
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
@@ -14,7 +15,7 @@ from polity_cli.transport.endpoint import tag_name
 from polity_cli.transport.port import LEAVING
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.transport.spares import NO_CLUSTER, auto_tag, cluster_label, leave_time_tag, zone_tag
-from polity_cli.voter.ledger import ledger_path
+from polity_cli.voter.ledger import Ledger, ledger_path
 
 
 class VoterTags:
@@ -122,15 +123,27 @@ class VoterTags:
             return {}
 
         if not self.is_leaving:
-            return {namespace: VOTER_TAG, self._auto_tag: cluster_label(self._electorate())}
+            return {namespace: VOTER_TAG, self._auto_tag: self._label(tags)}
         # `polity leave` deletes the voter tag last, when new nodes no longer need it to find the cluster.
         if not value and self._auto_tag in tags:
             self._stage = LeaveStage.WITHDRAWN
         return {namespace: "" if self._stage is LeaveStage.WITHDRAWN else VOTER_TAG, self._auto_tag: LEAVING}
 
+    def _label(self, tags: Mapping[str, str]) -> str:
+        try:
+            return cluster_label(self._electorate())
+        except LedgerError:
+            # The tag needs some value, or the node would become a permanent voter.
+            label = tags.get(self._auto_tag, NO_CLUSTER)
+            return NO_CLUSTER if label == LEAVING else label
+
     def _wanted_expect_tag(self, tags: Mapping[str, str]) -> dict[str, str]:
         name = expect_tag(self._settings.namespace)
-        if self._expect and self._electorate() is None:
+        try:
+            awaits_cluster = self._expect and self._electorate() is None
+        except LedgerError:
+            return {}
+        if awaits_cluster:
             self._has_added_expect |= name not in tags
             return {name: str(self._expect)}
         if name not in tags or not (self._expect or self._auto_tag in tags):
@@ -146,7 +159,9 @@ class VoterTags:
         if self._auto_tag not in tags:
             return {}
         namespace = self._settings.namespace
-        electorate = self._electorate()
+        electorate = None
+        with suppress(LedgerError):
+            electorate = self._electorate()
         is_spare = electorate is not None and all(entry.node != self._node for entry in electorate.voters)
         config = read_serf_config(self._settings.rpc_addr)
         is_configured = namespace in config.tags() and not config.text("tags_file")
@@ -155,8 +170,13 @@ class VoterTags:
         return {self._auto_tag: ""}
 
     def _electorate(self) -> Electorate | None:
+        """Return None if the node belongs to no cluster. Raises LedgerError if that is unknown."""
         path = ledger_path(self._settings.state_dir, self._settings.namespace, self._node)
-        return stored_electorate(path, self._node)
+        ledger = Ledger.open_existing(path, self._node)
+        if ledger is None:
+            return None
+        with closing(ledger):
+            return entered_record(ledger)
 
     def _may_be_configured(self) -> bool:
         """Return False only if the voter tag was certainly set at run time, as an older agent does."""

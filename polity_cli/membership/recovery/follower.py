@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection
 from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.client import Client
 from polity_cli.client.drains import seems_drained
+from polity_cli.client.founding import known_record
 from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.session import Session
 from polity_cli.consensus import succession as rules
@@ -91,7 +92,7 @@ class RescueFollower:
 
     def check(self, session: Session) -> bool:
         """Take the step that is due, if any. Returns False if the check must be repeated."""
-        electorate = session.electorate_of_ledger()
+        electorate = known_record(session)
         if electorate is None:
             return True
         surveyor = Surveyor(self._store, session)
