@@ -10,14 +10,18 @@ from contextlib import contextmanager, suppress
 from polity_cli.client.affiliations import AFFILIATION_S, read_affiliations
 from polity_cli.client.agent_records import first_pages
 from polity_cli.client.broadcast import multiple_clusters_error
+from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
-from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.term_floor import floor_of
-from polity_cli.errors import TwoPolities
+from polity_cli.errors import NoQuorum, TwoPolities
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.fields import Garbled
 from polity_cli.wire.rescue_notes import RESCUE, decode_notes
+
+_OWN_AGENT_ATTEMPTS = 3
+"""A job that does not wait has no other retry, and must not fail because its agent is briefly busy."""
 
 
 class RescueUnderWay(TwoPolities):
@@ -52,11 +56,27 @@ def check_has_joined(session: Session) -> None:
         return
     if not floor_of(electorate.polity):
         return
-    pages = dict(first_pages(session.connections.send_to_agents, [session.node], Deadline(ANSWER_S)))
-    own = pages.get(session.node)
+    own = _own_page(session)
     if own is not None and own.polity not in (electorate.polity, NO_POLITY):
         voters = {entry.node: electorate.polity for entry in electorate.voters}
         raise multiple_clusters_error(electorate.polity, voters | {session.node: own.polity})
+
+
+def _own_page(session: Session) -> Page | None:
+    """Ask the local agent for its voter list. Returns None if its ledger is faulty. Raises NoQuorum."""
+    node = session.node
+    for _ in range(_OWN_AGENT_ATTEMPTS):
+        pages = dict(first_pages(session.connections.send_to_agents, [node], Deadline(ANSWER_S)))
+        if node in pages:
+            return pages[node]
+        if session.ledger_reader.fault is not None:
+            return None
+        if any(report.disk_fault for report in read_reports(session, [node], roles=()).values()):
+            return None
+    raise NoQuorum(
+        f"cannot check whether {node} has joined the rescued cluster: its polity agent does not answer",
+        hint=f"try again, or run `polity doctor` on {node}",
+    )
 
 
 def _is_due_to_rescue(session: Session, error: TwoPolities, *, was_waiting: bool) -> bool:
