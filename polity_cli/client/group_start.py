@@ -6,7 +6,7 @@ A process of an earlier version may import this file after an upgrade, and pass 
 
 from contextlib import suppress
 
-from polity_cli.client.first_list import awaits_trim
+from polity_cli.client.first_list import SMALL_GROUP, awaits_trim
 from polity_cli.client.large_groups import all_await_cluster, awaits_cluster, may_become_large
 from polity_cli.client.session import Session
 from polity_cli.consensus.ballot import ZERO, Ballot
@@ -16,7 +16,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.direct import MEMBERS_CACHE_S
 
-_LONGEST_WAIT_S = 30.0
+_LONGEST_WAIT_S = 60.0
 """By then, several agents have had their turn."""
 _WAIT_SHARE = 2 / 3
 """The rest of the timeout is for the election and, if it is long enough, for a bootstrap."""
@@ -42,6 +42,9 @@ def wait_for_group_start(session: Session, limit: Deadline, deadline: Deadline) 
     Raises FoundingRefused if a bootstrap is still running at the deadline, and the errors of `records.find`.
     """
     members = session.last_members or session.members()
+    if len(members) > SMALL_GROUP and not any(node.votes for node in members):
+        session.records.find(deadline)  # lasts until the first agents are up, whose tags show what they do
+        members = session.members()
     # Only a recent start justifies the delay, because older agents or drains can prevent a trim for good.
     if not may_become_large(members) or not any(map(awaits_cluster, members)) or not limit.left_s():
         return False

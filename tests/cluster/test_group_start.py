@@ -33,7 +33,7 @@ def sees_an_agent(node):
 
 
 def check_one_winner(nodes):
-    answers = ask_all(nodes, *CRON_LINE, "--timeout", "80")
+    answers = ask_all(nodes, *CRON_LINE, "--timeout", "120", timeout_s=TIMEOUT_S)
     assert sorted(answer.code for answer in answers) == [OK] + [NO] * (len(nodes) - 1), describe(answers)
 
 

@@ -35,22 +35,30 @@ def enter_first_list(group, nodes=NODES):
     group.sleep(2)
 
 
-def elect(group):
+def elect(group, timeout_s=15):
     """Return the verdict or error of an election, and its simulated duration."""
     group.sleep(2)
     started_s = group.now_s
     (result,) = group.run_on(
-        [LAST], lambda session: elect_or_found(session, "a", deadline=Deadline(15)).verdict
+        [LAST], lambda session: elect_or_found(session, "a", deadline=Deadline(timeout_s)).verdict
     )
     return result, group.now_s - started_s
 
 
-@pytest.mark.parametrize(("expect", "wait_s"), [(0, 0), (11, 10)])
+@pytest.mark.parametrize(("expect", "wait_s"), [(0, 0), (11, 20)])
 def test_an_election_bootstraps_if_no_agent_does(group, expect, wait_s):
     group.expect = expect
-    result, took_s = elect(group)
+    result, took_s = elect(group, 30)
     assert result is Verdict.WON
     assert wait_s < took_s < wait_s + 5
+
+
+def test_an_election_that_began_before_all_agents_waits_for_the_trim(group):
+    group.down.update(NODES)
+    enter_first_list(group, NODES[:-1])
+    group.at(group.now_s + 3, group.show_tags_at_once, NODES)
+    result, took_s = elect(group)
+    assert (result, took_s > 10) == (Verdict.WON, True)
 
 
 def test_a_list_that_is_never_trimmed_delays_no_election(group):
