@@ -6,15 +6,19 @@ A process of an earlier version may import this file after an upgrade, and pass 
 
 from contextlib import suppress
 
+from polity_cli.client.agent_records import first_pages, whole_record
 from polity_cli.client.first_list import SMALL_GROUP, awaits_trim
 from polity_cli.client.large_groups import all_await_cluster, awaits_cluster, may_become_large
 from polity_cli.client.session import Session
 from polity_cli.consensus.ballot import ZERO, Ballot
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import FoundingRefused, LedgerError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.direct import MEMBERS_CACHE_S
+from polity_cli.transport.port import ANSWER_S
 
 _LONGEST_WAIT_S = 60.0
 """By then, several agents have had their turn."""
@@ -51,11 +55,25 @@ def wait_for_group_start(session: Session, limit: Deadline, deadline: Deadline) 
     _wait_for_bootstrap(session, limit, deadline)
     if session.records.stored() is None and all_await_cluster(session.members()):
         return True
-    while awaits_trim(session.records.find(deadline), session.connections.settings.reconcile):
+    electorate = _local_list(session, deadline) or session.records.find(deadline)
+    while awaits_trim(electorate, session.connections.settings.reconcile):
         if not limit.left_s() or session.stop.wait(_POLL_S):
             break
-        session.records.current = None  # so that `find` looks again
+        session.records.current = None  # the election must not use the list from before the wait
+        electorate = _local_list(session, deadline) or electorate
     return True
+
+
+def _local_list(session: Session, deadline: Deadline) -> Electorate | None:
+    """Return this node's voter list. Another user's command, or one older than the ledger, asks the agent."""
+    if session.ledger is not None:
+        return session.records.stored()
+    send = session.connections.send_to_agents
+    deadline = deadline.within(ANSWER_S)
+    page = dict(first_pages(send, [session.node], deadline)).get(session.node)
+    if page is None or page.polity == NO_POLITY:
+        return None
+    return whole_record(send, session.node, page, deadline)
 
 
 def _wait_for_bootstrap(session: Session, limit: Deadline, deadline: Deadline) -> None:

@@ -1,6 +1,7 @@
 """In a large group, waiting for other agents and asking only a few nodes never get in the way."""
 
 import logging
+from pathlib import Path
 
 import pytest
 
@@ -59,6 +60,15 @@ def test_an_election_that_began_before_all_agents_waits_for_the_trim(group):
     group.at(group.now_s + 3, group.show_tags_at_once, NODES)
     result, took_s = elect(group)
     assert (result, took_s > 10) == (Verdict.WON, True)
+
+
+def test_a_command_without_the_ledger_waits_for_the_trim_without_asking_all(group):
+    Path(group.ledger(LAST).path).unlink()
+    group.at(group.now_s + 4, group.enter, group.record_of(NODES, b"first" + AUTOMATIC_SUFFIX, MAJORITY))
+    asked = set()
+    group.at(group.now_s + 11, lambda: asked.update(group.contacts[LAST]))
+    assert elect(group)[0] is Verdict.WON
+    assert asked == {LAST}
 
 
 def test_a_list_that_is_never_trimmed_delays_no_election(group):
