@@ -24,6 +24,7 @@ def fields_of(outcome: Outcome, electorate: Electorate, stored: Collection[Tenur
     return {
         "tenure": outcome.tenure is None or _is_stored(outcome.tenure, outcome.verdict, stored),
         "yes": outcome.yes <= voters,
+        "refusal": outcome.refusal is None,  # the proposer never sets it
         "no": outcome.no <= voters - outcome.yes,
         "required": outcome.required >= electorate.current.q,
         "population": outcome.population == len(voters),
