@@ -2,7 +2,6 @@
 
 import os
 import signal
-from tempfile import TemporaryDirectory
 from threading import current_thread, main_thread
 
 from polity_cli.config.failover import FailoverPolicy
@@ -47,6 +46,8 @@ def check_eligible(policy: FailoverPolicy | None, node: str, stop: Stop) -> None
 
 def _run_check_with_marker_file(policy: FailoverPolicy, node: str, stop: Stop) -> None:
     """Run the check through a shell, which creates a file after a success."""
+    from tempfile import TemporaryDirectory  # noqa: PLC0415 - slows every lock, and this case is rare
+
     with TemporaryDirectory() as folder:
         marker_file = os.path.join(folder, "fit")
         only_if = "/bin/sh", "-c", '"$@" && : >"$0"', marker_file, *policy.only_if

@@ -4,7 +4,6 @@ import ctypes
 import errno
 import os
 import shlex
-import shutil
 import signal
 import stat
 from collections.abc import Iterable, Iterator
@@ -12,6 +11,7 @@ from contextlib import suppress
 
 from polity_cli.errors import NotStarted
 from polity_cli.system.clock import SYSTEM, boottime_s
+from polity_cli.system.programs import which
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import pwd
@@ -182,7 +182,7 @@ def find_program(name: str) -> None:
 
 def _missing_interpreter(name: str) -> str:
     """Return the interpreter in the #! line of a script if that interpreter is missing, else ""."""
-    path = shutil.which(name)
+    path = which(name)
     if path is None or not os.path.isfile(path):
         return ""
     with suppress(OSError), open(path, "rb") as file:

@@ -13,7 +13,6 @@ import hashlib
 import os
 import re
 import shlex
-import shutil
 import socket
 from contextlib import suppress
 from typing import NamedTuple
@@ -26,6 +25,7 @@ from polity_cli.serf.listener import account_name
 from polity_cli.serf.types import Member
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
+from polity_cli.system.programs import which
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.access import MESSAGES, AgentAddress, credentials_of, token_of
@@ -67,7 +67,7 @@ class AgentLock:
         self._stop = stop
         self._listener: socket.socket | None = None
         self._acquired_name = ""
-        self._lacks_openssl = shutil.which("openssl") is None
+        self._lacks_openssl = which("openssl") is None
 
     def acquire(self, serf: SerfClient, settings: Settings, node: str) -> None:
         """Become the agent of `node`, unless this process already is.

@@ -1,12 +1,12 @@
 """Explains that a quoted command line, such as 'make && make install', is not the name of a program."""
 
-import shutil
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import NotStarted
+from polity_cli.system.programs import which
 
 _NOT_FOUND = 127
 
@@ -19,7 +19,7 @@ def suggesting_shell(command: Sequence[str]) -> Iterator[None]:
     except NotStarted as error:
         name, *arguments = command
         is_last = sys.argv[-len(command) :] == list(command)
-        if error.exit_code == _NOT_FOUND and " " in name and is_last and not shutil.which(name):
+        if error.exit_code == _NOT_FOUND and " " in name and is_last and not which(name):
             start = sys.argv[1 : -len(command)]
             if "--" not in start:
                 start.append("--")

@@ -6,11 +6,11 @@ while another node is already running the command.
 
 import ctypes
 import os
-import shutil
 import stat
 from contextlib import suppress
 
 from polity_cli.errors import BadInput
+from polity_cli.system.programs import which
 
 _PR_SET_NO_NEW_PRIVS = 38
 _PR_CAP_AMBIENT = 47
@@ -26,7 +26,7 @@ def renounce(program: str) -> None:
     if os.geteuid() == 0:
         return
 
-    if _gains_privileges(shutil.which(program) or os.devnull):
+    if _gains_privileges(which(program) or os.devnull):
         raise BadInput(
             f"{program} gains privileges when it is started, which --no-new-privileges forbids",
             hint="omit that option, or run polity as root: `sudo polity run ...`",
