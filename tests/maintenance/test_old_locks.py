@@ -170,6 +170,13 @@ def test_a_node_skips_its_turn_only_while_another_one_copies_roles(aged, takes_t
     assert takes_turn()
 
 
+@pytest.mark.parametrize("sees_copy", [False, True], ids=["never-skips", "always-skips"])
+def test_an_injected_bug_in_the_turns_is_found(aged, takes_turn, monkeypatch, sees_copy):
+    monkeypatch.setattr("polity_cli.membership.reconcile._are_roles_being_copied", lambda _: sees_copy)
+    with pytest.raises(AssertionError):
+        test_a_node_skips_its_turn_only_while_another_one_copies_roles(aged, takes_turn)
+
+
 @pytest.mark.parametrize("ahead_s", [-600, 600])
 def test_a_wrong_clock_does_not_block_a_change(aged, takes_turn, ahead_s):
     interrupt_a_copy(aged)
