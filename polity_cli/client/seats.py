@@ -130,12 +130,17 @@ def seats_to_request(session: Session, role: str, names: Sequence[str], deadline
 
 
 def all_held(
-    session: Session, seating: Seating, *, takes_over: bool = False, refusal: str | None = None
+    session: Session,
+    seating: Seating,
+    *,
+    takes_over: bool = False,
+    refusal: str | None = None,
+    alternative: str | None = None,
 ) -> LostElection | Busy:
     """Return the error for when all seats are taken.
 
     `takes_over` means that the caller takes over expired leases itself, so that a dead `polity run` process
-    needs no operator. For `refusal` see `Outcome`.
+    needs no operator. For `refusal` see `Outcome`. `alternative` is another way to replace a dead holder.
     """
     role = seating.role
     held = seating.held
@@ -162,6 +167,8 @@ def all_held(
     hint = ""
     if stuck:
         hint = refusal or f"if {tenure.holder} is permanently down, run `{recall_command(name, tenure)}`"
+        if alternative:
+            hint += f". {alternative}"
     return LostElection(text, holder=tenure.holder, term=tenure.term, is_gone=bool(stuck), hint=hint)
 
 

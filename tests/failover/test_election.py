@@ -182,14 +182,16 @@ def test_quiet_hides_wins_and_losses_but_not_errors(cluster):
 @pytest.mark.slow
 def test_a_holder_that_has_just_lost_serf_stays_until_its_agent_is_gone_too(cluster):
     n1, n2, n3 = cluster(3, voters="agent").nodes
-    for role in ("report", "library"):
+    for role in ("report", "library", "pool"):
         ok(ask(n1, "elect", role))
+    ok(ask(n3, "elect", "pool", "--max", "2"))
     with n1.serf() as serf:
         wait_for(lambda: all("polity-direct" in member.tags for member in serf.members()), 30, "the agents")
     os.kill(n1.serf_pid, signal.SIGINT)
     wait_for(lambda: n1.serf_pid is None, 30, "Serf to exit")
     wait_for(lambda: all(node.members()["n1"] in ("left", "failed") for node in (n2, n3)), 30, "n1 to leave")
     assert "add --take-over" in ask(n2, "elect", "report").data["hint"]
+    assert "add --take-over" in ask(n2, "elect", "pool", "--max", "2").data["hint"]
     with Polity(rpc_addr=n3.rpc_addr, state_dir=n3.state_dir) as polity:
         by_library = polity.run_election("library", take_over=True, timeout_s=60)
         refused = ask(n2, "elect", "report", "--take-over", "--timeout", "60")

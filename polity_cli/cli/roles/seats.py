@@ -10,7 +10,6 @@ from polity_cli.client.explain import ADD_TAKE_OVER, error_of
 from polity_cli.client.seat_choice import Operation, SeatChoice
 from polity_cli.client.seats import Seat, Seating, all_held
 from polity_cli.consensus.operation import Purpose, Verdict
-from polity_cli.errors import LostElection
 
 
 class OnSeats:
@@ -34,9 +33,10 @@ class OnSeats:
         decision = self._decide(Purpose.ELECT, partial(self._choice.elect, take_over=take_over))
         if decision.outcome.verdict is not Verdict.LOST:
             return decision
-        error = all_held(self._session, self.seating, refusal=decision.outcome.refusal)
-        if isinstance(error, LostElection) and error.is_gone and not take_over:
-            error.hint += f". {ADD_TAKE_OVER}"
+        alternative = None if take_over else ADD_TAKE_OVER
+        error = all_held(
+            self._session, self.seating, refusal=decision.outcome.refusal, alternative=alternative
+        )
         return decision._replace(error=error)
 
     def resign(self) -> RoleOutcome:
