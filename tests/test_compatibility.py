@@ -15,6 +15,7 @@ import click
 import pytest
 
 from polity_cli.cli.group import cli
+from polity_cli.config.settings import load as load_settings
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import FAST, Ballot
@@ -25,10 +26,12 @@ from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, serial_entry
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.term_floor import floor_of
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.failover.service import lock_failover
 from polity_cli.fencing import state_file
 from polity_cli.membership.absences import VoterMemory
+from polity_cli.membership.recovery.notes import NoteStore
 from polity_cli.run import run_locks
 from polity_cli.units.supervisor import replacement
 from polity_cli.voter.address_book import AddressBook
@@ -288,6 +291,17 @@ def test_the_files_about_other_voters_are_read_as_before(tmp_path):
     assert memory.replaceable([], voters) == {"n2", "n3"}
     assert memory.absences([], voters, now_s).at(now_s) == {"n2": ("left", 60), "n3": ("failed", 60)}
     assert AddressBook(*place).read() == {"n2": "10.0.0.2:7946", "n3": "[fd00::3]:7946"}
+
+
+def test_the_notes_and_the_term_floor_of_a_rescue_are_read_as_before(tmp_path):
+    data = bytes.fromhex(
+        "82a56e6f74657393c400a09195c4086e65772d33e8a77291c4086f6c642d69642d2da26e3492ce00"
+        "07a12103c3a773617665645f73cb4029000000000000"
+    )
+    (tmp_path / "polity@n1.rescues").write_bytes(data)
+    (rescue,) = NoteStore(load_settings(state_dir=str(tmp_path), config=os.devnull), "n1").read().successions
+    assert rescue[1:] == ((b"old-id--",), "n4", QuorumRule(500001, 3), True)
+    assert floor_of(rescue.polity) == 1_000_000
 
 
 def test_locks_have_their_former_names(tmp_path):
