@@ -24,6 +24,8 @@ _LONGEST_WAIT_S = 60.0
 """By then, several agents have had their turn."""
 _WAIT_SHARE = 2 / 3
 """The rest of the timeout is for the election and, if it is long enough, for a bootstrap."""
+_BOOTSTRAP_CHECKS_S = 4 * ANSWER_S
+"""With less time left, `found` and `find_existing_cluster` shorten their checks for a second cluster."""
 _POLL_S = MEMBERS_CACHE_S / 2
 
 
@@ -62,6 +64,16 @@ def wait_for_group_start(session: Session, limit: Deadline, deadline: Deadline) 
         session.records.current = None  # the election must not use the list from before the wait
         electorate = _local_list(session, deadline) or electorate
     return True
+
+
+def check_time_for_bootstrap(session: Session, deadline: Deadline) -> None:
+    """Raise FoundingRefused if a bootstrap is still needed, but too little time is left for a safe one."""
+    if session.records.stored() is None and deadline.left_s() < _BOOTSTRAP_CHECKS_S:
+        raise FoundingRefused(
+            "the agents have not bootstrapped the cluster, and too little time is left to check whether "
+            "one already exists",
+            hint="see the log of `polity agent`, or try again with a timeout of 60 seconds",
+        )
 
 
 def _local_list(session: Session, deadline: Deadline) -> Electorate | None:

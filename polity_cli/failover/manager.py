@@ -292,8 +292,8 @@ class FailoverManager:
             return electorate is not None and not electorate.has_quorum_on(alive)
         # A fetch may cost a Serf query, so it is repeated only while the list delays failovers.
         if not self._has_fetched_quorum(alive) and boottime_s() >= self._next_fetch_s:
-            with suppress(NoQuorum):
-                self._fetched_voters = session.records.find(Deadline(ANSWER_S))
+            with suppress(NoQuorum, NotFounded):
+                self._fetched_voters = session.electorate(deadline=Deadline(ANSWER_S))
             self._next_fetch_s = boottime_s() + RETRY_S
         return not self._has_fetched_quorum(alive)
 

@@ -4,19 +4,17 @@ from collections.abc import Callable
 from functools import partial
 
 from polity_cli.client.drains import check_undrained, check_unreserved, seems_drained
-from polity_cli.client.group_start import wait_for_group_start, waiting_limit
+from polity_cli.client.group_start import check_time_for_bootstrap, wait_for_group_start, waiting_limit
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.slot import NO_SLOT
-from polity_cli.errors import FoundingRefused, NotFounded
+from polity_cli.errors import NotFounded
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import ANSWER_S, GOSSIP_TICK_S
+from polity_cli.transport.port import GOSSIP_TICK_S
 
 RETRY_S = 2 * GOSSIP_TICK_S
 """The retry delay after too few voters have replied. It lets gossip announce a newly started voter."""
-_BOOTSTRAP_CHECKS_S = 4 * ANSWER_S
-"""With less time left, `found` and `find_existing_cluster` shorten their checks for a second cluster."""
 
 
 def elect_or_found(
@@ -57,7 +55,7 @@ def elect_or_found(
 
     def give_way() -> None:
         if wait_for_agents() or has_waited:
-            _check_time_for_bootstrap(session, deadline)
+            check_time_for_bootstrap(session, deadline)
 
     try:
         return elect()
@@ -66,13 +64,3 @@ def elect_or_found(
         from polity_cli.membership.auto_bootstrap import found_or_join  # noqa: PLC0415
     found_or_join(session, default_rule=default_rule, deadline=deadline, give_way=give_way)
     return elect()
-
-
-def _check_time_for_bootstrap(session: Session, deadline: Deadline) -> None:
-    """Raise FoundingRefused if a bootstrap is still needed, but too little time is left for a safe one."""
-    if session.records.stored() is None and deadline.left_s() < _BOOTSTRAP_CHECKS_S:
-        raise FoundingRefused(
-            "the agents have not bootstrapped the cluster, and too little time is left to check whether "
-            "one already exists",
-            hint="see the log of `polity agent`, or try again with a timeout of 60 seconds",
-        )

@@ -25,6 +25,10 @@ FOR_COMMANDS = re.compile(r"(?<![\w-])--[a-z]|polity run|\b(?:the|this|a|its|sam
 ONLY_COMMANDS = {
     "client/explain.py:recall_command": "part of an operator's command",
     "client/local.py:open_ledger": "for --cached",
+    "client/user_reasons.py": "the reasons in a role's log are protocol",
+    "consensus/history.py:": "the reasons in a role's log are protocol",
+    "config/agent_target.py:target_of_command": "it parses the command line of an agent",
+    "…automatically, add --take-over": "only `polity elect` asks for this hint",
     "config/failover.py": "the configuration file has commands",
     "config/notify.py": "the configuration file has commands",
     "config/settings.py:namespace_option": "part of an operator's command",
