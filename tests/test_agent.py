@@ -78,6 +78,7 @@ def test_an_agent_started_before_serf_waits_for_it(cluster: ClusterFactory) -> N
 
 
 @pytest.mark.parametrize("kind", ["a path", "an abstract name"])
+@pytest.mark.slow
 def test_the_agent_notifies_systemd(cluster: ClusterFactory, tmp_path: Path, kind: str) -> None:
     name = str(tmp_path / "notify") if kind == "a path" else f"@polity-test-{os.getpid()}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:

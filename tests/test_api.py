@@ -120,6 +120,7 @@ def voters(cluster: DevCluster) -> Iterator[list[Polity]]:
 
 
 @serf
+@pytest.mark.slow
 def test_a_query_before_the_bootstrap_is_an_error(cluster: DevCluster) -> None:
     with connect(cluster["n1"]) as polity, pytest.raises((NotFounded, NoQuorum)) as caught:
         polity.query_role("anything", timeout_s=3.0)
@@ -145,6 +146,7 @@ def test_an_election_returns_the_tenure_and_every_node_sees_the_same_holder(vote
 
 
 @serf
+@pytest.mark.slow
 def test_a_recall_makes_the_role_vacant_and_fails_if_it_is_vacant(voters: list[Polity]) -> None:
     first, second, third = voters
     with pytest.raises(RoleUnfilled):
@@ -161,6 +163,7 @@ def test_a_recall_makes_the_role_vacant_and_fails_if_it_is_vacant(voters: list[P
 
 
 @serf
+@pytest.mark.slow
 def test_a_transfer_changes_the_holder_and_the_log_has_the_reason(voters: list[Polity]) -> None:
     first, second, third = voters
     with pytest.raises(RoleUnfilled):
@@ -200,6 +203,7 @@ def test_callbacks_run_when_an_election_ends(voters: list[Polity]) -> None:
 
 
 @serf
+@pytest.mark.slow
 def test_a_quorum_function_can_only_raise_the_quorum(cluster: DevCluster, voters: list[Polity]) -> None:
     asked: list[int] = []
 
@@ -330,6 +334,7 @@ def test_a_program_may_assign_a_new_connection_after_it_has_lost_serf(cluster, v
 
 
 @serf
+@pytest.mark.slow
 def test_the_plain_constructor_never_votes_and_connect_does(cluster, voters):
     for polity in voters[1:]:
         polity.close()

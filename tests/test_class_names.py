@@ -4,12 +4,15 @@ import ast
 from collections import defaultdict
 from pathlib import Path
 
+import pytest
+
 PACKAGE = Path(__file__).parents[1] / "polity_cli"
 
 # Programs import the second one by this name.
 KEPT = {"Settings": ["config/settings.py", "devcluster/settings.py"]}
 
 
+@pytest.mark.slow
 def test_no_two_classes_have_the_same_name():
     files = defaultdict(list)
     for path in sorted(PACKAGE.rglob("*.py")):

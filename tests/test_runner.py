@@ -5,7 +5,10 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
 
+
+@pytest.mark.slow
 def test_a_waiting_run_of_an_earlier_version_starts_again_after_an_upgrade(tmp_path):
     """It imports `polity_cli.runner` when it has won its role."""
     program = tmp_path / "polity"

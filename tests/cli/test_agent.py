@@ -13,6 +13,7 @@ from tests.support.clusters import ClusterFactory
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=lambda number: number.name)
+@pytest.mark.slow
 def test_a_signal_stops_the_agent_with_exit_code_0(cluster: ClusterFactory, number: signal.Signals) -> None:
     node = cluster(1, voters="none")["n1"]
     with polity_agent(node) as agent:

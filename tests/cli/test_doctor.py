@@ -40,6 +40,7 @@ def test_doctor_passes_a_healthy_node(nodes: DevCluster) -> None:
         assert levels[check] == "ok", answer
 
 
+@pytest.mark.slow
 def test_hints_include_the_namespace(nodes: DevCluster) -> None:
     answer = ask(nodes["n1"], "doctor", "--namespace", "db", code=8)
     hints = {finding["check"]: finding["advice"] for finding in answer["findings"]}

@@ -99,6 +99,7 @@ def test_no_command_is_suggested_if_none_does_the_same(typed):
         ("guard --state db --term 1 -- 'dump all'", "guard --state db --term 1 -- sh -c 'dump all'"),
     ],
 )
+@pytest.mark.slow
 def test_a_quoted_command_is_answered_with_one_that_uses_a_shell(typed, suggested, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     done = polity(*shlex.split(typed))

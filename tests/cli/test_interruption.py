@@ -47,6 +47,7 @@ def test_a_signal_during_the_connection_stops_the_command_at_once(
     assert "--json" not in line or json.loads(out)["exit_code"] == code
 
 
+@pytest.mark.slow
 def test_an_interrupted_election_reports_that_it_may_take_effect(shared_cluster: ClusterFactory) -> None:
     nodes = found_with_one_to_spare(shared_cluster(3))
     ask(nodes["n1"], "voters", code=0)

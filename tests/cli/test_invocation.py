@@ -61,6 +61,7 @@ def test_a_server_that_is_not_serf_is_reported_as_a_missing_agent(greeting: byte
     assert answer_of(done)["outcome"] == "error"
 
 
+@pytest.mark.slow
 def test_serf_requires_the_right_token(cluster: ClusterFactory, tmp_path: Path) -> None:
     node = cluster(1, voters="none", rpc_auth="the right one")["n1"]
     wrong, right = tmp_path / "wrong", tmp_path / "right"

@@ -44,6 +44,7 @@ def test_voters_watch_prints_each_voter_set_once(cluster: ClusterFactory) -> Non
     assert [later for earlier, later in pairwise(shown) if earlier == later] == []
 
 
+@pytest.mark.slow
 def test_roles_watch_prints_each_change_once(cluster: ClusterFactory) -> None:
     n1, n2, _ = founded(cluster(3, voters="agent")).nodes
     command = [sys.executable, "-m", "polity_cli", "roles", "--watch", "--json"]

@@ -130,6 +130,7 @@ def test_who_prints_a_bare_name_for_scripts_and_labels_cached_answers(nodes: Dev
 
 
 @pytest.mark.parametrize("flags", [[], ["--cached"]])
+@pytest.mark.slow
 def test_who_names_the_holders_address_and_tags_but_no_token(nodes, flags):
     with nodes["n2"].serf() as serf:
         serf.tags({"port": "5432", "other-direct": "7000:token:fingerprint", "dial-direct": "yes"})

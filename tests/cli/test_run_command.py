@@ -48,6 +48,7 @@ def test_an_empty_entry_in_the_path_is_the_current_directory(tmp_path: Path, pat
     assert done.returncode == code, done.stderr
 
 
+@pytest.mark.slow
 def test_nothing_starts_if_the_agent_hangs(tmp_path: Path) -> None:
     with listener() as (_, address):
         where = ("--rpc-addr", address, "--state-dir", str(tmp_path))
@@ -67,6 +68,7 @@ def test_a_role_table_whose_name_differs_only_in_case_is_reported(
     assert capsys.readouterr().err == ""
 
 
+@pytest.mark.slow
 def test_with_few_open_files_the_exit_code_tells_whether_the_command_ran(nodes):
     """Each limit lets another step fail, among them the fork of the watchdog and giving the role back."""
     seen = set()

@@ -83,6 +83,7 @@ def test_a_retry_gets_the_same_signal_masks_as_the_first_attempt(nodes: DevClust
 
 
 @pytest.mark.parametrize("is_running", [True, False], ids=["in the command", "between attempts"])
+@pytest.mark.slow
 def test_sigterm_stops_a_job_that_has_retries_left(nodes: DevCluster, is_running: bool) -> None:
     role, work = f"stopped {is_running}", "echo; exec sleep 100" if is_running else "echo; exit 7"
     with running(nodes["n1"], role, "--slot-id", "1", "--retries", "2", "-v", "--", "sh", "-c", work) as line:

@@ -11,6 +11,7 @@ from tests.cli.on_nodes import ask, run
 from tests.support.forked_commands import run_on
 
 
+@pytest.mark.slow
 def test_nodes_acquire_show_and_release_seats(nodes):
     n1, n2, n3 = nodes.nodes
     two = ("pool", "--max", "2")

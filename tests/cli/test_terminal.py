@@ -69,6 +69,7 @@ def test_an_answer_that_cannot_be_written_is_a_failure() -> None:
     assert "No space left" in done.stderr
 
 
+@pytest.mark.slow
 def test_the_status_line_is_shown_and_removed() -> None:
     ours, theirs = pty.openpty()
     with listener() as (_, address):

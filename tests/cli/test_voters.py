@@ -40,6 +40,7 @@ def test_voters_shows_the_voter_set_and_how_many_may_fail(nodes: DevCluster) -> 
     assert "1 of them may still fail" in out
 
 
+@pytest.mark.slow
 def test_a_single_voter_lists_a_new_node_as_not_enrolled(cluster: ClusterFactory) -> None:
     alone = cluster(1, voters="agent")
     first = alone["n1"]

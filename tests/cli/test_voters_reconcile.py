@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from tests.cluster.commands import add_nodes, ask, ok
 from tests.support.clusters import ClusterFactory
 from tests.support.commands import polity
 
 
+@pytest.mark.slow
 def test_reconciliation_adds_a_new_voter_and_reports_whether_anything_changed(
     cluster: ClusterFactory,
 ) -> None:

@@ -84,6 +84,7 @@ def test_a_user_who_cannot_read_the_ledger_finds_a_role_by_its_visible_name(node
         assert [session.who_is_meant(seen)[0] for seen in (*SEEN, "we")] == [*PASTED, "we"]
 
 
+@pytest.mark.slow
 def test_a_role_with_an_invisible_character_is_found_by_its_visible_name(
     node, session, tmp_path, monkeypatch
 ):
@@ -133,6 +134,7 @@ def test_a_new_role_name_cannot_include_surrounding_quotes(node, session):
     assert "night" not in "".join(session.holders())
 
 
+@pytest.mark.slow
 def test_a_new_role_that_differs_from_another_only_in_case_is_reported(node):
     note = "{} is a new role, separate from {}, because role names are case-sensitive\n"
     elected = node.polity("elect", "Backup")

@@ -25,6 +25,7 @@ def suggested_command(answer):
     return re.search(r"`polity (.+?)`", answer.data["hint"])[1].split()
 
 
+@pytest.mark.slow
 def test_the_errors_lead_a_single_machine_to_its_first_election(cluster):
     (node,) = cluster(1, voters="none").nodes
     without_agent = ask(node, "elect", "primary")
@@ -68,6 +69,7 @@ def test_three_nodes_elect_and_still_vote_after_serf_restarts(cluster):
         ok(ask(n1, "recall", "primary", "--holder", "n3", "--wait"))
 
 
+@pytest.mark.slow
 def test_an_agent_that_cannot_vote_exits_and_leaves_no_tag(cluster):
     (node,) = cluster(1, voters="none", serf_config={"tags": {"long": "x" * 495}}).nodes
     done = node.polity("agent", "--vote")
@@ -91,6 +93,7 @@ def test_one_of_three_new_voters_may_fail_unless_the_rule_is_explicit(cluster, c
     assert ask(node, "voters").data["quorum"] == quorum
 
 
+@pytest.mark.slow
 def test_the_library_bootstraps_with_simple_majority(cluster):
     node = cluster(3, voters="agent").nodes[0]
     with Polity(rpc_addr=node.rpc_addr, state_dir=node.state_dir) as polity:

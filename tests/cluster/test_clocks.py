@@ -50,6 +50,7 @@ def test_stepping_the_clock_of_one_node_does_not_affect_another(nodes: DevCluste
             assert abs(float(reported) - time.time() - off_s) < 60
 
 
+@pytest.mark.slow
 def test_elections_and_recalls_work_with_wrong_clocks(nodes: DevCluster) -> None:
     """A ballot's round begins at the time of day. Voters refuse too low a round and name a higher one."""
     steps = [5 * HOUR_S, -5 * HOUR_S, 200 * YEAR_S, -60 * YEAR_S, 0.0, -HOUR_S]
@@ -104,6 +105,7 @@ def test_no_slot_runs_twice_when_clocks_jump(nodes: DevCluster, tmp_path: Path) 
     assert lines(runs) == sorted(set(lines(runs)))
 
 
+@pytest.mark.slow
 def test_a_watcher_retries_when_clocks_jump(nodes: DevCluster, tmp_path: Path) -> None:
     n1, n2, _ = nodes.nodes
     go, reported, log = tmp_path / "go", tmp_path / "reported", tmp_path / "log"

@@ -94,6 +94,7 @@ def test_only_the_run_for_the_latest_slot_waits_for_a_busy_role(cluster, tmp_pat
 
 
 @pytest.mark.parametrize("seconds", [0, pytest.param(8, marks=pytest.mark.slow)])
+@pytest.mark.slow
 def test_of_two_cron_jobs_with_the_same_role_and_minute_the_skipped_one_reports_it(cluster, seconds):
     """On one node the second run meets the first run's lock, not its slot."""
     node = founded(cluster(3, voters="agent")).nodes[0]

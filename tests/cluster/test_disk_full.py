@@ -75,6 +75,7 @@ def small(disks: Small) -> Small:
     return disks
 
 
+@pytest.mark.slow
 def test_a_voter_does_not_answer_while_its_disk_is_full(small: Small) -> None:
     n1, n2, n3 = small.nodes.nodes
     assert ask(n2, "elect", "held").code == OK
@@ -98,6 +99,7 @@ def test_a_voter_does_not_answer_while_its_disk_is_full(small: Small) -> None:
     assert n1.voter_pid == before, "the voter needed no restart"
 
 
+@pytest.mark.slow
 def test_polity_run_starts_nothing_with_a_full_disk(small: Small, tmp_path: Path) -> None:
     n1, n2, _ = small.nodes.nodes
     started = tmp_path / "started"
@@ -142,6 +144,7 @@ def went_on(run: subprocess.Popen[str], *, seconds: float) -> None:
         run.wait(seconds)
 
 
+@pytest.mark.slow
 def test_a_watcher_with_a_full_disk_loses_no_change(small: Small, tmp_path: Path) -> None:
     n1, n2, _ = small.nodes.nodes
     reported, log = tmp_path / "reported", tmp_path / "log"

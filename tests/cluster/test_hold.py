@@ -33,6 +33,7 @@ def program(node, role, body):
 
 
 @pytest.mark.usefixtures("unhurried_holds")
+@pytest.mark.slow
 def test_a_hold_excludes_other_nodes_threads_and_commands_and_then_releases_the_role(nodes, polities, role):
     n1, n2, _ = polities
     with n1.hold(role, reason="why") as held:
@@ -54,6 +55,7 @@ def test_a_hold_excludes_other_nodes_threads_and_commands_and_then_releases_the_
         held.acquire()
 
 
+@pytest.mark.slow
 def test_threads_of_all_nodes_take_turns_each_in_a_term_of_its_own(polities, role):
     inside, terms = threading.Lock(), []
 
@@ -70,6 +72,7 @@ def test_threads_of_all_nodes_take_turns_each_in_a_term_of_its_own(polities, rol
     assert (len(terms), terms) == (27, sorted(set(terms)))
 
 
+@pytest.mark.slow
 def test_after_a_transfer_the_successor_starts_only_when_the_with_block_exits(nodes, polities, role):
     n1, n2, n3 = polities
     held, called = n1.hold(role, check_s=600, grace_s=1800).acquire(), threading.Event()
@@ -101,6 +104,7 @@ def test_an_exception_in_a_hold_takes_precedence_over_role_loss_and_fails_its_sl
         polities[1].hold(role, slot="7").acquire()
 
 
+@pytest.mark.slow
 def test_without_a_quorum_the_hold_is_lost_permanently_and_an_overrun_is_logged(
     nodes, polities, role, caplog
 ):
@@ -198,6 +202,7 @@ time.sleep(60)
         polities[0].hold(role, wait=20).acquire().release()
 
 
+@pytest.mark.slow
 def test_kill_ends_a_process_that_ignores_the_loss_before_its_successor_starts(nodes, polities, role):
     body = """
 with polity.hold(role, lease_s=2, kill=True):
@@ -232,6 +237,7 @@ def test_bad_arguments_are_refused_at_once(polities, options):
 
 
 @pytest.mark.parametrize("moment", ["local_lock.lock_run", "local_lock.RunLock.close_inherited"])
+@pytest.mark.slow
 def test_a_fork_while_another_thread_locks_or_unlocks_does_not_block_the_role(nodes, polities, role, moment):
     body = f"""
 import threading

@@ -49,6 +49,7 @@ def holder(nodes, role):
     return nodes["n1"].polity("who", role).stdout.split()[0]
 
 
+@pytest.mark.slow
 def test_the_asyncio_service_stops_before_its_successor_starts(nodes, log, start):
     services = start(str(SAMPLES / "consumer.py"))
 

@@ -79,6 +79,7 @@ def test_a_short_hold_releases_its_role_even_if_serf_has_just_died(lone_node):
 
 
 @pytest.mark.parametrize("after_s", [0, 1])
+@pytest.mark.slow
 def test_a_recall_stops_a_command_long_before_its_next_check(nodes, role, tmp_path, after_s):
     command = ("sh", "-c", f"echo $$ >{tmp_path}/pid; exec sleep 100")
     with connect(nodes[1]) as other, running(nodes[0], role, *RARE_CHECKS, "--", *command):
@@ -88,6 +89,7 @@ def test_a_recall_stops_a_command_long_before_its_next_check(nodes, role, tmp_pa
         wait_for(lambda: not is_running(pid), LIMIT_S, "the command to end")
 
 
+@pytest.mark.slow
 def test_idle_waiters_and_an_idle_hold_sleep(nodes, role):
     with ExitStack() as stack:
         holder = stack.enter_context(block(nodes[0], role))
@@ -111,6 +113,7 @@ def test_idle_waiters_and_an_idle_hold_sleep(nodes, role):
         wait_for(have_slept, LIMIT_S, "3 s with few wake-ups", seen=lambda: str(counts))
 
 
+@pytest.mark.slow
 def test_the_holds_of_a_process_share_one_connection_for_notifications(nodes, role, monkeypatch):
     links, ask = [], AgentLink.ask
 

@@ -56,6 +56,7 @@ def damage(file: Path) -> None:
     file.write_bytes(data)
 
 
+@pytest.mark.slow
 def test_holder_and_term_survive_killing_all_nodes(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent"))
     assert ask(nodes["n2"], "elect", "leader").data["term"] == 1
@@ -158,6 +159,7 @@ def test_a_damaged_ledger_is_reported_and_left_alone(cluster: ClusterFactory, vo
     assert "n3 (new)" not in shown
 
 
+@pytest.mark.slow
 def test_an_agent_with_a_damaged_ledger_exits_with_an_error(cluster: ClusterFactory) -> None:
     nodes = founded(cluster(3, voters="agent"))
     damaged = nodes["n3"]
@@ -171,6 +173,7 @@ def test_an_agent_with_a_damaged_ledger_exits_with_an_error(cluster: ClusterFact
 
 
 @pytest.mark.parametrize("voters", KINDS)
+@pytest.mark.slow
 def test_a_ledger_of_another_node_is_refused(cluster: ClusterFactory, voters: str) -> None:
     nodes = founded(cluster(5, voters=voters))
     assert ask(nodes["n1"], "elect", "leader").code == OK

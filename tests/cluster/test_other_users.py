@@ -77,6 +77,7 @@ def test_a_killed_hold_is_replaced_immediately_even_after_an_agent_restart(nodes
 
 
 @pytest.mark.parametrize("end", ["leaves", pytest.param("is killed", marks=pytest.mark.slow)])
+@pytest.mark.slow
 def test_the_end_of_another_users_hold_is_recorded(nodes, block, tmp_path, end):
     first = block(nodes[0], "nobody")
     assert works(first)

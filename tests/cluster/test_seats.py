@@ -17,6 +17,7 @@ from tests.cluster.commands import founded
 from tests.docs.command_lines import ROOT
 
 
+@pytest.mark.slow
 def test_library_holds_acquire_seats(cluster):
     nodes = founded(cluster(2, voters="agent"), "--min-votes", "2")
     n1, n2 = (Polity.connect(it.rpc_addr, state_dir=str(it.state_dir), vote=False) for it in nodes.nodes)

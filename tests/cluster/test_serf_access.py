@@ -22,6 +22,7 @@ def test_a_waiting_cron_job_fails_at_once_with_a_rejected_token(node):
     assert "Invalid authentication token" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_standby_reports_a_rejected_token_and_recovers_when_it_is_corrected(node, tmp_path):
     token = tmp_path / "token"
     token.write_text("wrong")

@@ -180,6 +180,7 @@ def test_members_have_typed_fields(pair: DevCluster, client: SerfClient) -> None
     assert second.delegate_min <= second.delegate_cur <= second.delegate_max
 
 
+@pytest.mark.slow
 def test_tags_are_set_deleted_and_filtered_by(client: SerfClient) -> None:
     client.tags({"role": "db", "rack": "7"})
     client.tags({"role": "web"}, delete=["rack", "role", "never"])
@@ -242,6 +243,7 @@ def test_force_leave_marks_a_failed_node_left_and_prune_removes_it(cluster: Clus
         wait_for(lambda: status("n3") is None, LIMIT_S, "n3 to be forgotten")
 
 
+@pytest.mark.slow
 def test_leaving_stops_the_agent(cluster: ClusterFactory) -> None:
     made = cluster(2, voters="none")
     with made["n1"].serf() as watcher, made["n2"].serf() as client:
@@ -298,6 +300,7 @@ def test_stopping_a_stream_does_not_affect_others(client: SerfClient) -> None:
     client.stop(second)
 
 
+@pytest.mark.slow
 def test_a_query_collects_acks_and_binary_responses_until_its_deadline(
     pair: DevCluster, client: SerfClient
 ) -> None:
@@ -315,6 +318,7 @@ def test_a_query_collects_acks_and_binary_responses_until_its_deadline(
     assert sorted(answers) == [("n1", payload), ("n2", b"")]
 
 
+@pytest.mark.slow
 def test_query_filters_select_nodes(client: SerfClient) -> None:
     def asked(**filters: Any) -> list[str]:
         query = client.query("who", request_ack=True, timeout_s=0.6, relay_factor=1, **filters)
@@ -334,6 +338,7 @@ def test_an_oversized_or_internal_query_raises_serfs_error_message(client: SerfC
         client.query("_serf_conflict")
 
 
+@pytest.mark.slow
 def test_without_a_time_limit_serf_chooses_one(client: SerfClient) -> None:
     started = time.monotonic()
     assert list(client.query("no-answers")) == [Done()]

@@ -78,6 +78,7 @@ def end(watch: subprocess.Popen[str], number: int) -> tuple[int, str]:
     return watch.returncode, err
 
 
+@pytest.mark.slow
 def test_changes_are_reported_in_order(nodes: DevCluster) -> None:
     n1 = nodes["n1"]
     assert ask(n1, "elect", "heard").code == OK
@@ -116,6 +117,7 @@ def test_without_events_changes_are_found_and_a_missing_quorum_is_logged(nodes: 
 
 
 @pytest.mark.parametrize("state", [("--state", "killed.watch"), ()], ids=["a file", "the default"])
+@pytest.mark.slow
 def test_a_killed_watcher_loses_no_change(
     nodes: DevCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: tuple[str, ...]
 ) -> None:
@@ -212,6 +214,7 @@ def test_agents_report_changes_as_configured(
     wait_for(were_posted, 30, "the posts of all agents")
 
 
+@pytest.mark.slow
 def test_a_new_role_is_reported_from_its_first_term(nodes: DevCluster, tmp_path: Path) -> None:
     n1, state = nodes["n1"], tmp_path / "state"
     words = ("--json", "--no-events", "--every", "3", "--state", str(state))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.fitness import FitnessCheck
 from polity_cli.devcluster import wait_for
@@ -27,6 +29,7 @@ def test_the_exit_code_decides_whether_a_node_is_eligible(tmp_path: Path) -> Non
     assert output.read_text() == "the job of n1\n"
 
 
+@pytest.mark.slow
 def test_a_hung_command_makes_the_node_ineligible_and_is_killed_with_its_children(tmp_path: Path) -> None:
     started = tmp_path / "started"
     hanging = check("/bin/sh", "-c", f"sleep 60 & echo $! >{started}; wait", timeout_s=3.0)

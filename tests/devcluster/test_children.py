@@ -52,6 +52,7 @@ with DevCluster(2, handler={HANGING_HOOK!r}) as cluster:
 
 
 @pytest.mark.parametrize("way", ["return", "raise", "SIGINT", "SIGTERM", "SIGHUP", "SIGKILL"])
+@pytest.mark.slow
 def test_nothing_is_left_however_the_owner_exits(way: str) -> None:
     mark = f"MARK={uuid.uuid4()}"
     program = RUN.replace("DevCluster(2,", f"DevCluster(2, agent_command={SLEEPER!r},")
@@ -83,6 +84,7 @@ def test_nothing_is_left_however_the_owner_exits(way: str) -> None:
         owner.communicate()
 
 
+@pytest.mark.slow
 def test_nothing_is_left_when_the_owner_is_killed_while_it_starts(tmp_path: Path) -> None:
     # Python tries TMPDIR once, with a file that a kill would leave behind.
     program = (

@@ -69,6 +69,7 @@ def test_a_new_node_joins() -> None:
         assert cluster["n1"].members() == {"n1": "alive", "n2": "alive"}
 
 
+@pytest.mark.slow
 def test_if_nodes_do_not_converge_the_error_lists_their_views(trio: DevCluster) -> None:
     with DevCluster(1, voters="none", name_prefix="lone") as other:
         trio["n1"].join([other["lone1"].bind_addr])

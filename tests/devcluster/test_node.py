@@ -55,6 +55,7 @@ def test_the_log_of_an_agent_that_dies_is_in_the_error() -> None:
         DevCluster(2, voters="none", log_level="loud").start()
 
 
+@pytest.mark.slow
 def test_a_killed_node_is_seen_as_failed_and_back_at_once_after_a_restart() -> None:
     with DevCluster(3, voters="none") as cluster:
         n1, n3 = cluster["n1"], cluster["n3"]
@@ -82,6 +83,7 @@ def test_an_agent_that_crashes_while_it_starts_is_started_again(monkeypatch: pyt
         assert node.members() == {"n1": "alive"}
 
 
+@pytest.mark.slow
 def test_a_paused_node_does_not_run_until_it_is_resumed() -> None:
     with DevCluster(3, voters="none") as cluster:
         n2 = cluster["n2"]

@@ -14,6 +14,7 @@ from tests.devcluster.processes import SLEEPER, serf_query
 pytestmark = pytest.mark.serf
 
 
+@pytest.mark.slow
 def test_the_handler_of_each_node_uses_the_state_directory_of_that_node() -> None:
     with DevCluster(3, handler='echo "$POLITY_STATE_DIR $POLITY_NAMESPACE"', namespace="red") as cluster:
         wanted = {f"{node.state_dir} red" for node in cluster.nodes}

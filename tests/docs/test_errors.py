@@ -6,6 +6,8 @@ import ast
 import re
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 _ROW = re.compile(r"^\| (`.*?) \| ", re.MULTILINE)
 _FROM_SERF = {"Authentication required", "Invalid authentication token"}
@@ -26,6 +28,7 @@ def _texts() -> str:
     return "\n".join(texts)
 
 
+@pytest.mark.slow
 def test_messages_on_the_page_are_those_of_the_program() -> None:
     page = (ROOT / "docs/operations/troubleshooting.md").read_text(encoding="utf-8")
     section = page.partition("\n## Error messages\n")[2]

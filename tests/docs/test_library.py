@@ -57,6 +57,7 @@ def test_there_are_examples() -> None:
     assert len(_examples()) > 7
 
 
+@pytest.mark.slow
 def test_the_examples_do_what_the_page_says(cluster: DevCluster, python: Path) -> None:
     """Each example goes on where the previous one has ended."""
     for code in _examples():

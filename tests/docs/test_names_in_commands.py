@@ -72,6 +72,7 @@ def test_samples_pages_and_help_texts_quote_names():
     assert [line for path in (*TEXTS, *SOURCES) for line in unsafe_uses(path.read_text())] == []
 
 
+@pytest.mark.slow
 def test_hints_quote_names():
     assert [(path.name, hint) for path in SOURCES for hint in unsafe_hints(path.read_text())] == []
 

@@ -96,6 +96,7 @@ def test_a_voter_without_its_ledger_is_not_reported_as_missing(settings):
     assert (found.level, found.advice) == (FAIL, "it cannot vote without its ledger: see above")
 
 
+@pytest.mark.slow
 def test_a_hung_agent_is_not_reported_as_missing(settings, tmp_path, monkeypatch):
     replace_source(monkeypatch, monotonic=SYSTEM.monotonic)  # it waits on a real socket
     with socket.socket(socket.AF_UNIX) as agent:

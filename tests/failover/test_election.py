@@ -159,6 +159,7 @@ def test_the_fake_cluster_accepts_the_take_over_argument():
             polity.run_election("report", take_over=True, slot="1")
 
 
+@pytest.mark.slow
 def test_quiet_hides_wins_and_losses_but_not_errors(cluster):
     n1, n2, n3 = cluster(3, voters="agent").nodes
 

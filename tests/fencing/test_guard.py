@@ -104,6 +104,7 @@ def test_all_valid_role_names_can_be_stored(place: Place) -> None:
 # One at a time
 
 
+@pytest.mark.slow
 def test_a_higher_term_waits_for_the_command_of_a_lower_one(place: Place) -> None:
     enough = place.folder / "enough"
     place.sleeper(7, f"until [ -e '{enough}' ]; do sleep 0.05; done; echo end >> '{place.log}'")
@@ -113,6 +114,7 @@ def test_a_higher_term_waits_for_the_command_of_a_lower_one(place: Place) -> Non
     assert (second.wait(TIMEOUT_S), second.stdout.read()) == (0, "end\n")
 
 
+@pytest.mark.slow
 def test_after_a_timeout_the_higher_term_stays_recorded(place: Place) -> None:
     first = place.sleeper(7)
     done = place.run(9, "touch", str(place.log), options=("--wait", "1"))
@@ -129,6 +131,7 @@ def test_after_a_timeout_the_higher_term_stays_recorded(place: Place) -> None:
     assert json_of(place.run(9, options=("--json", "--wait", "0")))["outcome"] == "busy"
 
 
+@pytest.mark.slow
 def test_a_waiting_guard_is_refused_when_a_higher_term_comes(place: Place) -> None:
     place.sleeper(7)
     waiting = place.start(9, "touch", str(place.log))
@@ -215,6 +218,7 @@ def test_commands_of_one_term_run_one_after_the_other(place: Place) -> None:
     assert place.run(7, "true", options=("--wait", "0")).returncode == 5
 
 
+@pytest.mark.slow
 def test_a_command_can_check_its_own_term(place: Place) -> None:
     ask = " ".join([*POLITY, "--state", str(place.state)])
     first = place.sleeper(7, f"{ask}; echo $?; read -r go; {ask}; echo $?; exec sleep 60")
@@ -225,6 +229,7 @@ def test_a_command_can_check_its_own_term(place: Place) -> None:
     first.kill()
 
 
+@pytest.mark.slow
 def test_the_lock_survives_a_killed_guard(place: Place) -> None:
     first = place.sleeper(7)
     process = place.process()
@@ -248,6 +253,7 @@ def test_the_lock_stays_if_the_command_closes_inherited_descriptors(place: Place
     assert place.run(9, "true", options=("--wait", "0.5")).returncode == 5
 
 
+@pytest.mark.slow
 def test_background_processes_of_a_command_keep_the_lock(place: Place) -> None:
     place.log.touch()
     first = place.sleeper(7, f"while [ -e '{place.log}' ]; do sleep 0.05; done >&- 2>&- & exit 4")
@@ -283,6 +289,7 @@ def test_commands_of_many_guards_run_in_the_order_of_their_terms(place: Place) -
 # Checks without a command
 
 
+@pytest.mark.slow
 def test_a_check_waits_for_the_command_of_a_lower_term(place: Place) -> None:
     """So in `polity guard ... && work`, the work starts when the earlier command has ended."""
     place.sleeper(7, f"sleep 1.5; touch '{place.log}'")
@@ -418,6 +425,7 @@ def test_a_late_signal_does_not_hide_the_exit_code(place: Place) -> None:
     assert subprocess.run([sys.executable, "-c", program, str(place.state)], check=False).returncode == 4
 
 
+@pytest.mark.slow
 def test_a_waiting_guard_exits_immediately_on_a_signal(place: Place) -> None:
     place.sleeper(7)
     for number, code in ((signal.SIGTERM, -15), (signal.SIGINT, 130)):
@@ -429,6 +437,7 @@ def test_a_waiting_guard_exits_immediately_on_a_signal(place: Place) -> None:
     assert not place.log.exists()
 
 
+@pytest.mark.slow
 def test_the_command_inherits_ignored_signals_but_not_pythons(place: Place) -> None:
     show = "grep -E '^Sig(Ign|Blk)' /proc/self/status"
     done = subprocess.run(
@@ -449,6 +458,7 @@ def test_the_command_inherits_ignored_signals_but_not_pythons(place: Place) -> N
     assert first.wait(20) == 5
 
 
+@pytest.mark.slow
 def test_ctrl_c_in_a_terminal_reaches_the_command_once(place: Place) -> None:
     ours, theirs = pty.openpty()
     count = (

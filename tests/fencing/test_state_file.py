@@ -184,6 +184,7 @@ def test_a_file_size_limit_is_reported(place: Place) -> None:
     assert place.seen() == 0
 
 
+@pytest.mark.slow
 def test_a_full_disk_refuses_a_new_term_but_allows_the_recorded_one(place: Place) -> None:
     with mounted(place.folder / "disk", "-t", "tmpfs", "-o", "size=64k", "none") as disk:
         place.state = Path(disk) / "backup.term"

@@ -25,6 +25,7 @@ def host(site_of):
     return host
 
 
+@pytest.mark.slow
 def test_init_and_join_create_no_second_cluster_if_serf_is_already_running(host):
     for command in ("polity init", "polity join 10.0.0.2 --no-key"):
         done = host.run(command)
@@ -38,6 +39,7 @@ def test_init_and_join_create_no_second_cluster_if_serf_is_already_running(host)
     assert "correct rpc_addr in that file" in host.run("polity init --rpc-addr 127.0.0.1:9999").stderr
 
 
+@pytest.mark.slow
 def test_the_hook_votes_as_the_user_of_serf(host):
     notes = host.run(f"polity serf-config --rpc-addr {RPC_ADDR}").stderr
     assert "`install -d -o ops /var/lib/polity`" in notes
@@ -55,6 +57,7 @@ def test_the_hook_votes_as_the_user_of_serf(host):
     assert host.do(as_ops("polity elect primary --timeout 50")) == "db1 holds primary (term 1)\n"
 
 
+@pytest.mark.slow
 def test_a_generated_cron_line_reaches_the_users_serf(host):
     host.do("rmdir /run/systemd/system")  # polity then finds no systemd
     add = "polity job add backup --at '* * * * *' -- echo ran"

@@ -13,6 +13,7 @@ from tests.cluster.commands import OK
 from tests.support.http_nodes import AGENT_WITH_HTTP, PORT, ask, host_of
 
 
+@pytest.mark.slow
 def test_one_node_says_that_it_holds_a_role(cluster):
     n1, n2, n3 = nodes = cluster(3, voters="agent", agent_command=AGENT_WITH_HTTP).nodes
     wait_for(lambda: ask(n1, "/health")[0] == 200, 10, "the voter to start")

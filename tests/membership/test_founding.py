@@ -30,6 +30,7 @@ def test_a_minority_of_the_expected_voters_may_fail(voters):
     assert rule_for(voters).min_votes == (1 if voters == 1 else 2)
 
 
+@pytest.mark.slow
 def test_an_election_bootstraps_the_cluster_only_with_the_expected_number_of_voters(cluster):
     nodes = cluster(3, voters="agent").nodes
     with expecting(nodes[0], 4) as session:
@@ -41,6 +42,7 @@ def test_an_election_bootstraps_the_cluster_only_with_the_expected_number_of_vot
         assert session.founded.current.q == 2
 
 
+@pytest.mark.slow
 def test_a_lone_node_does_not_bootstrap_a_cluster_automatically(cluster):
     (node,) = cluster(1, voters="agent").nodes
     with expecting(node, 1) as session:

@@ -186,6 +186,7 @@ def test_many_nodes_in_the_snapshot_hide_no_voter(serf):
     assert serf.calls("n1") == "n2 n3"
 
 
+@pytest.mark.slow
 def test_a_slow_name_lookup_delays_no_other_join_and_is_used_in_a_later_round(serf, monkeypatch):
     serf.calls("n1 n2 n3")
     serf.settings["retry_join"] = [f"slow.test:{serf.port('n4')}"]

@@ -91,6 +91,7 @@ class Wire:
             arrived += 1
 
 
+@pytest.mark.slow
 def test_partitions_drop_all_packets_and_packet_loss_drops_some(wire: Wire) -> None:
     assert wire.passed("n1", "n2", 20) == wire.passed("n2", "n1", 20) == wire.passed("n3", "n1", 20) == 20
     wire.cluster.isolate("n1")
@@ -156,6 +157,7 @@ def test_a_killed_test_run_leaves_nothing_behind(networks: None) -> None:
     wait_for(lambda: not Path(folder).exists(), 10, "the folder to be gone")
 
 
+@pytest.mark.slow
 def test_commands_reach_an_isolated_node(field: RecordedClusters) -> None:
     it = field(5)
     it.cluster.isolate("n1")

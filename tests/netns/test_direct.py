@@ -60,6 +60,7 @@ def test_one_of_five_candidates_wins(field, fault):
     assert (named, term) == ({holder}, 1), describe(answers)
 
 
+@pytest.mark.slow
 def test_doctor_reports_the_port_that_a_firewall_blocks(field):
     it = field(5)
     it.cluster.block_port(DEFAULT_PORT, ALL, ("n5",))

@@ -32,6 +32,7 @@ def test_elections_work_with_packet_loss(field: RecordedClusters, percent: int) 
 
 
 @pytest.mark.parametrize("way", ["to", pytest.param("from", marks=pytest.mark.release)])
+@pytest.mark.slow
 def test_elections_work_if_one_node_loses_half_of_its_packets(field: RecordedClusters, way: str) -> None:
     it = field(5)
     others = ["n2", "n3", "n4", "n5"]

@@ -25,6 +25,7 @@ def decides_nothing(answer: Answer, beyond: list[str]) -> None:
 
 
 @pytest.mark.parametrize("split", ["3|2", pytest.param("4|3", marks=pytest.mark.release)])
+@pytest.mark.slow
 def test_only_the_majority_side_of_a_partition_can_elect(field: RecordedClusters, split: str) -> None:
     size, few_count = SPLITS[split]
     it = field(size)

@@ -60,6 +60,7 @@ def resume(it: RecordedCluster) -> None:
 
 @pytest.mark.parametrize("halt", [pytest.param("before:accept", marks=pytest.mark.release), "after:accept"])
 @pytest.mark.parametrize("command", ["elect", pytest.param("recall", marks=pytest.mark.release)])
+@pytest.mark.slow
 def test_an_operation_killed_between_its_phases_takes_full_effect_or_none(
     field: RecordedClusters, command: str, halt: str
 ) -> None:

@@ -41,6 +41,7 @@ def test_no_two_commands_run_at_once_during_failovers_with_an_earlier_release(
     assert verdict.handovers >= 2, reports
 
 
+@pytest.mark.slow
 def test_a_run_in_another_container_of_the_node_is_noticed(networks: None, tmp_path: Path) -> None:
     started, elsewhere = tmp_path / "started", tmp_path / "elsewhere"
     with NetCluster(3) as cluster:

@@ -61,6 +61,7 @@ def running(folder, *, votes=True, **table):
 @pytest.mark.parametrize(
     "cause", ["serf is away", "reading the status timed out", "an unexpected error occurred"]
 )
+@pytest.mark.slow
 def test_a_node_with_no_status_and_a_hung_disk_sends_an_alert_and_no_heartbeat(
     tmp_path, monkeypatch, hang, cause
 ):

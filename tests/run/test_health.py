@@ -83,6 +83,7 @@ def test_the_start_period_lasts_until_the_first_success(tmp_path: Path) -> None:
         ("sleep 60 & echo left; false", "ended with 1: left"),
     ],
 )
+@pytest.mark.slow
 def test_the_reason_has_the_last_line_of_the_check(capfd, tmp_path: Path, command: str, why: str) -> None:
     check = quick(command, retries=1, start_period_s=0.05)
     assert run(make_runner(tmp_path, *SLEEP, health=check)).unhealthy == f"the check {why}"
@@ -127,6 +128,7 @@ def test_a_command_that_reaches_its_time_limit_exits_with_124(tmp_path: Path, tr
     assert ended == Ended(124, timed_out_s=0.3)
 
 
+@pytest.mark.slow
 def test_a_command_that_has_ended_in_time_keeps_its_exit_code(tmp_path: Path) -> None:
     """The limit passes, and checks fail, while polity stops what the command has left behind."""
     left = f"trap 'echo >{tmp_path}/over; sleep 1.2; exit' TERM; echo >{tmp_path}/up; sleep 60 & wait"

@@ -115,6 +115,7 @@ def test_the_command_has_the_limits_of_polity(tmp_path: Path) -> None:
     assert (tmp_path / "limits").read_text() == Path("/proc/self/limits").read_text()
 
 
+@pytest.mark.slow
 def test_without_an_agent_the_command_is_stopped_after_its_grace_period(caplog, tmp_path: Path) -> None:
     began_s = boottime_s()
     text = "trap '' TERM; sleep 30; sleep 30"
@@ -128,6 +129,7 @@ def test_without_an_agent_the_command_is_stopped_after_its_grace_period(caplog, 
     ]
 
 
+@pytest.mark.slow
 def test_a_stopped_watchdog_cannot_keep_the_command_running(tmp_path: Path) -> None:
     runner = make_runner(tmp_path, "/bin/sh", "-c", f"echo $$ >{tmp_path}/pid; exec sleep 60", bounds=BRIEF)
 
@@ -209,6 +211,7 @@ def test_a_watchdog_that_is_killed_before_it_reports_the_start_may_leave_process
     wait_for(lambda: not is_running(int(child.read_text())), 10, "it to end")
 
 
+@pytest.mark.slow
 def test_a_thread_that_cannot_be_started_is_tried_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -350,6 +353,7 @@ def test_the_first_renewal_of_a_short_lease_comes_in_time(tmp_path: Path, monkey
     assert run(runner) == Ended(0)
 
 
+@pytest.mark.slow
 def test_a_watchdog_that_hangs_does_not_let_the_command_outlive_a_short_lease(tmp_path, monkeypatch) -> None:
     """It is not stopped, but obeys no order. Errors keep arriving, so the runner is never idle."""
     runner = make_runner(tmp_path, "sleep", "5", bounds=Bounds.of_lease(2))

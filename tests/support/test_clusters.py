@@ -7,6 +7,7 @@ from tests.support.clusters import commands_of, started_cluster, wait_until_voti
 
 
 @pytest.mark.serf
+@pytest.mark.slow
 def test_the_watchdog_of_a_killed_run_ends_with_the_cluster():
     with started_cluster(1, voters="agent") as cluster:
         (node,) = cluster.nodes

@@ -57,6 +57,7 @@ def test_a_forked_command_has_its_own_environment(server: ForkServer) -> None:
         assert f"query:{namespace}=" in said.stdout, said
 
 
+@pytest.mark.slow
 def test_a_command_is_killed_at_its_time_limit(server: ForkServer) -> None:
     def has_children() -> bool:
         return bool(Path(f"/proc/{server.pid}/task/{server.pid}/children").read_text())

@@ -23,6 +23,7 @@ def output(body):
 
 
 @pytest.mark.parametrize("switches", range(4))
+@pytest.mark.slow
 def test_a_thread_in_any_state_does_not_run_in_a_forked_child(switches):
     body = f"""
 parent = os.getpid()

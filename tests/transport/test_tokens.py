@@ -64,6 +64,7 @@ def test_a_node_that_is_shut_out_is_no_longer_asked(tmp_path):
         wait_for(lambda: ask_n2(link) is None, 10, "the link to close")
 
 
+@pytest.mark.slow
 def test_an_unconfirmed_key_change_keeps_the_links(tmp_path):
     """A non-voter assumes one whenever its Serf restarts, and Serf then lists no other node for a while."""
     serf = FakeSerf("n1", "n2")

@@ -143,6 +143,7 @@ def test_a_voter_may_exit_without_closing_its_ledger(path):
     ledger.close()
 
 
+@pytest.mark.slow
 def test_a_voter_killed_at_random_has_all_its_promises(path):
     open_ledger(path).close()
     rng = random.Random(11)
@@ -302,6 +303,7 @@ def test_a_reader_that_prevents_a_checkpoint_does_not_prevent_commits(path, monk
     ledger.close()
 
 
+@pytest.mark.slow
 def test_no_transaction_of_four_processes_is_lost(path):
     open_ledger(path).close()
 

@@ -254,6 +254,7 @@ def test_aging_does_not_expire_a_lease_that_was_renewed_concurrently(machine, mo
     assert machine.left_s() == (41, 3)
 
 
+@pytest.mark.slow
 def test_aging_leases_does_not_wait_for_another_writer_but_a_renewal_does(machine):
     machine.uptime_s += 45
     with closing(sqlite3.connect(machine.ledger.path, check_same_thread=False)) as other:

@@ -141,6 +141,7 @@ def test_a_command_that_exceeds_its_time_is_killed_with_its_children(
     until(lambda: not any(is_running(pid) for pid in found), "all of them to end")
 
 
+@pytest.mark.slow
 def test_the_children_of_a_command_have_time_to_end_too(commands: Commands, tmp_path: Path) -> None:
     """The shell ends at once, and its child cleans up."""
     tidy = f"trap 'sleep 0.5; echo tidied >{tmp_path}/output; exit' TERM; while :; do sleep 0.05; done"

@@ -20,6 +20,7 @@ _PR_SET_DUMPABLE = 4
 
 
 @pytest.mark.parametrize("order", ["stop", f"signal {signal.SIGTERM.value}"])
+@pytest.mark.slow
 def test_the_whole_process_group_gets_the_grace_period(start: Start, tmp_path: Path, order: str) -> None:
     """The shell dies of TERM at once. Its child cleans up for a second, and must not get a second TERM."""
     program = (
@@ -115,6 +116,7 @@ def test_a_child_in_its_own_session_is_terminated_even_if_its_parent_is_an_orpha
 
 
 @pytest.mark.parametrize("namespaces", [("--mount",), ("--mount", "--pid", "--fork")])
+@pytest.mark.slow
 def test_processes_hidden_in_proc_are_also_terminated(
     start: Start, tmp_path: Path, namespaces: tuple[str, ...]
 ) -> None:

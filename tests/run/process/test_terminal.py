@@ -65,6 +65,7 @@ class Terminal:
 
 @pytest.mark.parametrize("redirect", ["", "</dev/null"], ids=["interactive", "redirected"])
 @pytest.mark.parametrize("by", [(), ("runuser", "-u", "root", "--")], ids=["itself", "another user"])
+@pytest.mark.slow
 def test_a_command_that_reads_from_the_terminal_gets_it(
     tmp_path: Path, by: tuple[str, ...], redirect: str
 ) -> None:

@@ -221,6 +221,7 @@ def test_high_descriptors_work() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
+@pytest.mark.slow
 def test_a_process_of_another_user_is_reported_and_the_role_is_not_released(
     start: Start, tmp_path: Path, sudo: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
