@@ -37,10 +37,10 @@ def check_one_winner(nodes):
     assert sorted(answer.code for answer in answers) == [OK] + [NO] * (len(nodes) - 1), describe(answers)
 
 
-def check_cluster(nodes, connections):
+def check_cluster(nodes, connections, constant=0):
     print(f"{len(nodes)} nodes had up to {connections.peak} connections")
     assert len({record_of(node).polity for node in nodes}) == 1
-    assert len(nodes) < connections.peak <= CONNECTIONS_PER_NODE * len(nodes)
+    assert len(nodes) < connections.peak <= CONNECTIONS_PER_NODE * len(nodes) + constant
 
 
 @pytest.mark.parametrize("size", [16, pytest.param(36, marks=pytest.mark.release)])
@@ -50,7 +50,9 @@ def test_a_cron_line_fires_while_all_agents_start(cluster, size):
         start_agents(nodes, size // 2 + 1)
         check_one_winner(nodes)
         wait_until_trimmed(nodes)
-    check_cluster(nodes, connections)
+    # A candidate may need all 12: five to the voters, five from them, and two for the voter list.
+    # In addition, each voter copies the logs from eight nodes.
+    check_cluster(nodes, connections, constant=5 * 8)
 
 
 @pytest.mark.release

@@ -23,6 +23,8 @@ RELAY = ASK_STATUS + b"\1"
 """Asks a voter to pass an announcement on. An older agent sees a harmless status request."""
 FEW_NON_VOTERS = 16
 """Up to this many non-voters get every announcement at once. More get them at a limited rate."""
+_FEW_VOTERS = 8
+"""An announcement opens connections to this many voters. A longer voter list may have been trimmed since."""
 _NON_VOTERS_PER_SHARE = 25
 """Each group of this many nodes adds 0.1 s to the interval between rate-limited announcements."""
 _CONNECT_PAUSE_S = 0.003
@@ -76,6 +78,11 @@ class AnnouncementRouter:
         if self._reachability.needs_events or monotonic() < self._events_until_s:
             delivery.send_event()
         delivery.needs_relay = self._node in non_voters
+        # The operation has just used the links to its voters, so the other nodes are probably spares by now.
+        used = [node for node in voters if self._links[node].was_opened]
+        if len(voters) > _FEW_VOTERS and 0 < len(used) < len(voters):
+            voters = used
+            delivery.needs_relay = True
         self._send(delivery, voters)
         if self._node not in non_voters:
             self._send_to_non_voters(delivery)

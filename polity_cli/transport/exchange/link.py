@@ -60,6 +60,7 @@ class Link:
         self._path = Path()
         self.has_failed = False
         """Whether the last attempt to connect has failed."""
+        self.was_opened = False
         self.was_connected = False
         self.may_connect = True
         self.refused_since_s = inf
@@ -109,6 +110,7 @@ class Link:
 
     def open(self) -> None:
         """Start to connect, unless there is a connection, or an attempt has just failed."""
+        self.was_opened = True
         if self._task is None and self.may_connect and monotonic() >= self._retry_at_s:
             self._task = self._tasks.create_task(self._run())
 

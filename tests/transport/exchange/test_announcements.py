@@ -60,9 +60,30 @@ def link(answer=None, refused_for_s=-inf):
     return SimpleNamespace(
         ask=lambda message, on_answer: on_answer(answer),
         why_overdue=lambda: "" if answer else "failed",
+        was_opened=True,
         was_connected=True,
         refused_since_s=monotonic() - refused_for_s,
     )
+
+
+@pytest.mark.parametrize(
+    ("listed", "used", "reached", "relays"), [(20, 5, 5, 1), (20, 20, 20, 0), (5, 3, 5, 0)]
+)
+def test_an_agent_that_has_not_seen_the_trim_yet_does_not_connect_to_everyone(listed, used, reached, relays):
+    sent = []
+
+    def ask(message, on_answer):
+        sent.append(message)
+        on_answer(DELIVERED)
+
+    async def announce():
+        links = {f"m{at}": SimpleNamespace(ask=ask, was_opened=at < used) for at in range(listed)}
+        nodes = SimpleNamespace(view=LINKED, needs_events=False, mark_reached=lambda node: None)
+        AnnouncementRouter("n1", links, nodes, None).announce(NEWS, b"news")
+
+    asyncio.run(announce())
+    assert sent.count(b"news") == reached
+    assert sum(message.startswith(announcements.RELAY) for message in sent) == relays
 
 
 @pytest.fixture
