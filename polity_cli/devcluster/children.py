@@ -151,6 +151,8 @@ def signal_group(child: subprocess.Popen[str], number: signal.Signals) -> None:
 
 def stop_group(child: subprocess.Popen[str]) -> None:
     """Send SIGSTOP to the child and the processes it started, and wait until the child stops or exits."""
-    signal_group(child, signal.SIGSTOP)
     if child.returncode is None:
+        # The child goes first. It could never stop while it waited in vfork(2) for a process that is stopped.
+        os.kill(child.pid, signal.SIGSTOP)
         os.waitid(os.P_PID, child.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        signal_group(child, signal.SIGSTOP)
