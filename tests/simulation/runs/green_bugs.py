@@ -31,7 +31,7 @@ BUGS = {
         "V1",
         _on("n2", Fault.HUNG, shape="5", workers=("n0", "n2")),
         Inspector,
-        "_write",
+        "_check_ledger",
         _nothing,
     ),
     "a run that waits can start": ("V1", _on("n1", Fault.FAILED), Reporter, "on_failed_start", _nothing),
