@@ -53,7 +53,7 @@ from polity_cli.serf.process import bound_host
 from polity_cli.serf.tags import tags_of
 from polity_cli.serf.types import Event, QueryEvent, UserEvent
 from polity_cli.system import reload_socket, systemd
-from polity_cli.system.allocator import use_one_heap
+from polity_cli.system.allocator import release_free_memory, use_one_heap
 from polity_cli.system.clock import monotonic, sleep, time
 from polity_cli.system.log import log_to_stderr, logger, occurrence, set_level
 from polity_cli.system.shortage import end_on_shortage
@@ -328,6 +328,8 @@ class Agent:
         if event is not None:
             self._own.voter.take(event, client.respond, partial(self._may_vote, client))
             self._features.on_event(event)
+        else:
+            release_free_memory()
         if isinstance(event, QueryEvent) and self._exchange is not None and asks_for_events(event.payload):
             self._exchange.want_events()
         self._own.voter.age_leases()
