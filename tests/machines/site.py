@@ -71,7 +71,7 @@ class Machine:
     def erase_system(self) -> None:
         run("qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", self._site.image / "system", self._disk)
 
-    def switch_on(self) -> None:
+    def switch_on(self, *more_options: tuple[str, str]) -> None:
         site = self._site
         self.pull_plug()
         options = [
@@ -94,6 +94,7 @@ class Machine:
             ("-device", "virtio-blk,drive=own,serial=own"),
             ("-device", "virtio-rng"),
             ("-device", "i6300esb"),
+            *more_options,
         ]
         for interface in image.INTERFACES:
             options += [

@@ -49,7 +49,8 @@ def emulated(tmp_path):
         image.build(IMAGE)
     with closing(Children()) as children:
         machine = Site(children, IMAGE, tmp_path).machines[0]
-        machine.switch_on()
+        # The clock follows the executed instructions. In real time, five idle containers use the whole CPU.
+        machine.switch_on(("-icount", "shift=0"))
         machine.make_serf_patient()
         machine.do("systemctl start docker; mkdir group")
         machine.write("group/compose.override.yaml", OVERRIDE)
