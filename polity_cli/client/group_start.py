@@ -7,6 +7,7 @@ A process of an earlier version may import this file after an upgrade, and pass 
 from contextlib import suppress
 
 from polity_cli.client.agent_records import first_pages, whole_record
+from polity_cli.client.cluster_choice import may_be_from_stale_node
 from polity_cli.client.first_list import SMALL_GROUP, awaits_trim
 from polity_cli.client.large_groups import all_await_cluster, awaits_cluster, may_become_large
 from polity_cli.client.session import Session
@@ -63,6 +64,9 @@ def wait_for_group_start(session: Session, limit: Deadline, deadline: Deadline) 
             break
         session.records.current = None  # the election must not use the list from before the wait
         electorate = _local_list(session, deadline) or electorate
+    # Fetching the list again would go to every node, until the agent's links have caught up with the trim.
+    if session.ledger is None and electorate and not may_be_from_stale_node(session.voters, electorate):
+        session.records.current = electorate
     return True
 
 
