@@ -35,12 +35,19 @@ def node(cluster):
     kill_agents(node)
 
 
-def agents(node):
+def processes_of(node):
     return set(processes.of_environment(f"POLITY_STATE_DIR={node.state_dir}")) - {node.serf_pid}
 
 
+def agents(node):
+    """Leave out the programs that an agent runs, such as `openssl`, which inherit its environment."""
+    pids = processes_of(node)
+    children = {child for pid in pids for child in processes.children(pid)}
+    return set(filter(processes.is_running, pids - children))  # a child may have exited in between
+
+
 def kill_agents(node):
-    pids = agents(node)
+    pids = processes_of(node)
     processes.signal_all(pids, signal.SIGKILL)
     wait_for(lambda: not any(map(processes.is_running, pids)), 30, "the agents to exit")
 

@@ -29,7 +29,8 @@ def start_serf(host):
 
 
 def agents(host):
-    return host.run("pgrep -f 'polit[y] agent'").stdout.split()
+    """Leave out an agent's children, which have its command line until they execute their program."""
+    return host.run("pgrep --parent 1 -f 'polit[y] agent'").stdout.split()
 
 
 def kill_agent(host):
