@@ -105,13 +105,17 @@ def test_a_gap_in_the_log_implies_neither_a_missed_slot_nor_a_result() -> None:
     assert [run.fate.value for run in slot_runs([end, start])] == ["unknown"]
 
 
+NOW = datetime(2026, 11, 24, tzinfo=UTC)
+
+
 @pytest.fixture
-def cluster(simulated):
+def cluster(simulated, monkeypatch):
+    replace_source(monkeypatch, time=NOW.timestamp)
     return simulated(3)
 
 
 def hours_ago(hours: int) -> str:
-    return (datetime.now(UTC) - timedelta(hours=hours)).strftime("%Y-%m-%dT%H:%MZ")
+    return (NOW - timedelta(hours=hours)).strftime("%Y-%m-%dT%H:%MZ")
 
 
 BACKUP = Job("repo", CommandSpec(("backup",)), slot=Slot(hours_ago(0), "0 0 * * *"))
