@@ -26,6 +26,7 @@ RELEASES = (
     "ae33b1be",
     "10fad8ea",
     "0e60ab10",
+    "02d51dd0",
 )
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
