@@ -1,7 +1,7 @@
 """Reconnects to missing voters (`rejoin.py`) on a node that uses `polity-hook` instead of the agent.
 
-Such a node should run no daemon other than Serf, so this process exits once the node sees a quorum. Any
-voters that are still missing then have no quorum, and keep trying from their side.
+Such a node should run no daemon other than Serf, so this process exits once the node sees a quorum, and has
+dealt with the absent voters whose ports are open. Any others then have no quorum, and try from their side.
 """
 
 import os
@@ -45,7 +45,8 @@ def rejoin_until_quorum(settings: Settings, wait: Callable[[float], bool]) -> No
             while rejoiner.try_lock():
                 had_quorum = rejoiner.view().has_quorum
                 # The round that finds a quorum also saves its addresses in the address book.
-                if not rejoiner.reconnect_absent() or had_quorum or wait(RETRY_S):
+                has_absent = rejoiner.reconnect_absent()
+                if not has_absent or (had_quorum and not rejoiner.awaits_voter) or wait(RETRY_S):
                     break
             return
         if wait(RETRY_S):

@@ -9,6 +9,10 @@ not show as alive:
 - A voter or a spare without a quorum tries every address that it knows, including those in Serf's own files.
 - A non-voter does the same, but only while it sees no voter at all, because voters contact each other.
 
+A join also exchanges both sides' recent user events, and only the joining side can ignore them. A Serf that
+has restarted without a snapshot handles them all again if it is joined. So a node with a quorum first leaves
+time for the other's own join, while a node without one cannot afford to wait.
+
 A node that joined while a voter was absent asks the other nodes for that voter's address, because the two may
 one day be needed for a quorum. Reconnecting decides nothing, so no safety guarantee depends on it.
 """
@@ -48,6 +52,8 @@ from polity_cli.voter.ledger import ledger_path
 
 RETRY_S = 2.0
 """The delay between rounds of connection attempts. `polity init` sets the same for Serf's own retries."""
+OWN_JOIN_S = 60.0
+"""How long a voter whose port is open gets to join by itself. By default, Serf retries every 30 s."""
 _MAX_PROBES = 16
 """Each connection attempt needs a thread, so a round in a large cluster tries only a random sample."""
 _ANSWER_S = 1.5
@@ -90,7 +96,10 @@ class SerfView(NamedTuple):
 
     @property
     def has_quorum(self) -> bool:
-        return self.electorate is not None and self.electorate.has_quorum_on(self.alive)
+        return self.is_quorum(self.alive)
+
+    def is_quorum(self, nodes: Collection[str]) -> bool:
+        return self.electorate is not None and self.electorate.has_quorum_on(nodes)
 
     @property
     def nodes(self) -> list[Node]:
@@ -135,6 +144,15 @@ class Rejoiner:
         self._asked_s: dict[str, float] = {}
         self._probes: dict[str, futures.Future[list[str]]] = {}
         self._refusals = 0
+        self._open_since_s: dict[str, float] = {}
+        """When each absent voter's address began to accept connections, while this node had a quorum."""
+        self._has_met_quorum = False
+        """Whether this Serf process has ever listed a quorum. Its restart would end the connection."""
+
+    @property
+    def awaits_voter(self) -> bool:
+        """Whether an absent voter's port is open, and it still has time to join by itself."""
+        return bool(self._open_since_s)
 
     def close(self) -> None:
         if self._lock is not None:
@@ -158,6 +176,7 @@ class Rejoiner:
         Raises SerfError if Serf itself does not answer.
         """
         view = self.view()
+        self._has_met_quorum |= view.is_quorum({member.name for member in view.members})
         self._book = updated(self._book, view)
         avoided = self._voters_to_avoid(view)
         if view.should_reconnect:
@@ -172,7 +191,8 @@ class Rejoiner:
             logger.debug(
                 "voter list: reconnecting to %s, because Serf shows only %s alive", absent, sorted(view.alive)
             )
-        self._join_any(absent, view.alive.values())
+        reachable = self._probe(absent, view.alive.values())
+        self._join(self._take_due(reachable, view), view)
         return bool(absent)
 
     def _voters_to_avoid(self, view: SerfView) -> set[str]:
@@ -214,7 +234,8 @@ class Rejoiner:
     @cached_property
     def _snapshot(self) -> SerfSnapshot:
         """Serf's snapshot, which has addresses from before polity kept an address book."""
-        return read_snapshot(self._config.text("snapshot_path"))
+        rejoins = bool(self._config.text("rejoin_after_leave"))
+        return read_snapshot(self._config.text("snapshot_path"), rejoin_after_leave=rejoins)
 
     def _ask_for_address(self, name: str, view: SerfView) -> str:
         if len(view.alive) == 1 or monotonic() < self._asked_s.get(name, -_ASK_EVERY_S) + _ASK_EVERY_S:
@@ -237,8 +258,8 @@ class Rejoiner:
                 answers = {record.payload for record in records if isinstance(record, Response)}
         return min(answers - {NO, b""}, default=b"").decode(errors="replace")
 
-    def _join_any(self, addresses: Collection[str], alive: Collection[str]) -> None:
-        """Make Serf join the addresses that accept a connection.
+    def _probe(self, addresses: Collection[str], alive: Collection[str]) -> set[str]:
+        """Return the resolved addresses that accept a connection.
 
         Serf joins one address at a time and waits 10 s for each, so silent addresses would hold up the rest.
         """
@@ -247,9 +268,42 @@ class Rejoiner:
         # A name may take half a minute to look up. Its probe then counts in a later round.
         done = futures.wait(self._probes.values(), _ANSWER_S).done
         self._probes = {address: probe for address, probe in self._probes.items() if probe not in done}
-        for address in {resolved for probe in done for resolved in probe.result()}.difference(alive):
+        return {resolved for probe in done for resolved in probe.result()}.difference(alive)
+
+    def _take_due(self, reachable: set[str], view: SerfView) -> set[str]:
+        """Return the addresses to join now, and keep timing the others."""
+        now_s = monotonic()
+        since_s = {address: self._open_since_s.get(address, now_s) for address in reachable}
+        delay_s = OWN_JOIN_S if view.has_quorum else 0.0
+        self._open_since_s = {address: at_s for address, at_s in since_s.items() if now_s < at_s + delay_s}
+        return reachable - self._open_since_s.keys()
+
+    def _should_replay(self, addresses: Collection[str], view: SerfView) -> bool:
+        """Return whether the local Serf should handle the user events that a join brings.
+
+        Without a replay, Serf discards all events up to now for good, including those that it has missed.
+        That is right only if it has restarted, and does not know which ones it has handled. Listing other
+        members does not rule that out, because they may have restarted too.
+        """
+        return (
+            self._has_met_quorum
+            # Serf's own reconnect to a member replays. This also covers a node that has no voter list.
+            or any(format_address(member.addr, member.port) in addresses for member in view.members)
+            or view.is_quorum(self._snapshot.shared_events_with)
+            or bool(self._config.text("replay_on_join"))
+        )
+
+    def _join(self, addresses: Collection[str], view: SerfView) -> None:
+        """Make Serf join these addresses, for as long as the reason for that in `view` holds."""
+        for address in shuffled(sorted(addresses)):
+            # The agent caches `members`, which may not show the previous join yet.
+            current = view._replace(members=self._serf.members_filtered())
+            if not current.should_reconnect or (current.has_quorum and not view.has_quorum):
+                return
+            if address in current.alive.values():
+                continue
             try:
-                self._serf.join([address], timeout_s=_JOIN_S)
+                self._serf.join([address], self._should_replay(addresses, view), timeout_s=_JOIN_S)
             except (SerfRequestError, SerfTimeout) as error:
                 self._refusals += 1
                 text = " ".join(str(error).split())

@@ -31,7 +31,8 @@ _STRING_OPTIONS = {
     "retry-interval": "retry_interval",
 }
 _LIST_OPTIONS = {"join": "start_join", "retry-join": "retry_join", "event-handler": "event_handlers"}
-_SWITCHES = ("rejoin", "replay", "syslog", "disable-compression", "mdns-disable-ipv4", "mdns-disable-ipv6")
+_SWITCH_OPTIONS = {"rejoin": "rejoin_after_leave", "replay": "replay_on_join"}
+_SWITCHES = (*_SWITCH_OPTIONS, "syslog", "disable-compression", "mdns-disable-ipv4", "mdns-disable-ipv6")
 """The options that take no value. Every other option consumes the next argument, whatever it looks like."""
 _PATH_SETTINGS = ("keyring_file", "snapshot_path", "tags_file")
 _OWN_DESCRIPTORS = ("/dev/stdin", "/dev/fd/", "/proc/self/")
@@ -107,8 +108,8 @@ def _config_of(process: Path) -> SerfConfig:
             paths.append(str(path.resolve() if ".." in path.parts else path))
         elif option == "tag":
             options.setdefault("tags", {}).update([value.partition("=")[::2]])
-        elif option == "rejoin":
-            options["rejoin_after_leave"] = value.lower() not in ("0", "f", "false")
+        elif option in _SWITCH_OPTIONS:
+            options[_SWITCH_OPTIONS[option]] = value.lower() not in ("0", "f", "false")
         elif option in _LIST_OPTIONS:
             options.setdefault(_LIST_OPTIONS[option], []).append(value)
         elif option in _STRING_OPTIONS:

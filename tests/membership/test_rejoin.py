@@ -4,6 +4,7 @@ import json
 import socket
 import threading
 from contextlib import ExitStack, closing, nullcontext
+from itertools import chain, repeat
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -38,6 +39,8 @@ class Serf:
         self.settings = {"snapshot_path": str(folder / "snapshot")}
         self.joined, self.asked = [], []
         self.refuses = False
+        self.replays = set()
+        self.now_s = 0.0
 
     def __enter__(self):
         return self
@@ -61,10 +64,17 @@ class Serf:
             for name, status in self.status.items()
         ]
 
+    def members_filtered(self):
+        return Serf.members(self)
+
+    def sleep(self, seconds):
+        self.now_s += seconds
+
     def port(self, name):
         return int(self.addresses[name].partition(":")[2])
 
-    def join(self, addresses, timeout_s):
+    def join(self, addresses, replay, timeout_s):
+        self.replays.add(replay)
         self.joined += [name for name, address in self.addresses.items() if address in addresses]
         if self.refuses:
             raise SerfRequestError("No installed keys could decrypt the message")
@@ -78,12 +88,15 @@ class Serf:
         self.status = dict.fromkeys(alive.split(), "alive") | others
 
     def calls(self, alive, **others):
-        """The nodes that a new process calls, if Serf shows these members."""
+        """The nodes that a new process calls within a minute, if Serf shows these members."""
         self.show(alive, **others)
-        self.joined = []
+        self.joined, self.replays = [], set()
         with closing(rejoin.Rejoiner(self, str(self.folder), "polity")) as rejoiner:
             assert rejoiner.try_lock()
             rejoiner.reconnect_absent()
+            if rejoiner.awaits_voter:
+                self.sleep(60)
+                rejoiner.reconnect_absent()
         return " ".join(sorted(self.joined))
 
 
@@ -91,6 +104,7 @@ class Serf:
 def serf(tmp_path, monkeypatch):
     with ExitStack() as stack:
         made = Serf(tmp_path, stack)
+        monkeypatch.setattr(rejoin, "monotonic", lambda: made.now_s)
         monkeypatch.setattr(rejoin, "read_serf_config", lambda _: SerfConfig("", {"a": made.settings}, {}))
         monkeypatch.setattr(
             rejoin,
@@ -104,6 +118,94 @@ def test_a_voter_contacts_the_voters_that_serf_has_forgotten_or_seen_leave(serf)
     assert serf.calls("n1 n2 n3 n6") == ""
     assert serf.calls("n1 n2", n3="left") == "n3"
     assert serf.calls("n1") == "n2 n3"
+
+
+@pytest.mark.parametrize("others", [{"n3": "failed"}, {"n3": "left"}, {}], ids=str)
+def test_with_a_quorum_a_voter_is_joined_a_minute_after_its_port_last_opened(serf, others):
+    serf.calls("n1 n2 n3")
+    serf.show("n1 n2", **others)
+    with closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as rejoiner:
+
+        def joined_after(seconds):
+            serf.sleep(seconds)
+            assert rejoiner.reconnect_absent()
+            return serf.joined
+
+        rejoiner.try_lock()
+        assert not joined_after(0)
+        serf.ports["n3"].close()
+        assert not joined_after(59)
+        with socket.create_server(("127.0.0.1", serf.port("n3"))):
+            assert not joined_after(600)
+            assert not joined_after(59)
+            assert joined_after(1) == ["n3"]
+    assert serf.replays == {True}
+
+
+def test_losing_the_quorum_ends_the_wait_for_a_voter(serf):
+    serf.calls("n1 n2 n3")
+    with closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as rejoiner:
+        rejoiner.try_lock()
+        for alive in ("n1 n2", "n1"):
+            serf.show(alive)
+            rejoiner.reconnect_absent()
+    assert sorted(serf.joined) == ["n2", "n3"]
+
+
+@pytest.mark.parametrize(("node", "alive"), [("n1", "n1 n2"), ("n6", "n2 n6")])
+def test_a_round_ends_with_the_join_that_reconnects_the_node(serf, node, alive):
+    serf.node = node
+    serf.calls("n1 n2 n3 n6")
+    serf.ports["n2"].close()
+    serf.settings["retry_join"] = [serf.addresses["n4"]]
+    serf.join = Mock(side_effect=lambda *_, timeout_s: serf.show(alive))
+    serf.calls(node)
+    assert serf.join.call_count == 1
+
+
+def test_a_node_without_a_voter_list_gets_the_events_that_it_missed(serf):
+    serf.voters = None
+    serf.calls("n1 n2 n3")
+    assert (serf.calls("n1", n2="failed"), serf.replays) == ("n2 n3", {True})
+    assert (serf.calls("n1"), serf.replays) == ("n2 n3", {False})
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "settings", "replays"),
+    [
+        ("", {}, False),
+        ("", {"replay_on_join": True}, True),
+        ("n1,n2,event-clock: 4", {}, True),
+        ("n1,n2,event-clock: 0", {}, False),
+        ("n1,n2,event-clock: 4,leave,n1", {}, False),
+        ("n1,n2,event-clock: 4,leave,n1", {"rejoin_after_leave": True}, True),
+        ("n1,n2,event-clock: 4,leave,n1,event-clock: 1", {}, False),
+        ("n1,n2,event-clock: 4,leave,n1,n2", {}, False),
+        ("leave,n1,n2,event-clock: 5", {}, True),
+    ],
+)
+def test_a_restarted_serf_replays_events_according_to_its_configuration(serf, snapshot, settings, replays):
+    serf.calls("n1 n2 n3")
+    serf.settings |= settings
+    alive = {name: f"alive: {name} {address}" for name, address in serf.addresses.items()}
+    (serf.folder / "snapshot").write_text("\n".join(alive.get(line, line) for line in snapshot.split(",")))
+    assert (serf.calls("n1"), serf.replays) == ("n2 n3", {replays})
+
+
+@pytest.mark.parametrize(("is_open", "lifetime_s"), [(False, 0), (True, 60)])
+def test_with_a_quorum_the_hooks_rejoin_process_tries_at_most_one_join(
+    serf, monkeypatch, is_open, lifetime_s
+):
+    serf.calls("n1 n2 n3")
+    serf.show("n1 n2")
+    serf.refuses = True
+    if not is_open:
+        serf.ports["n3"].close()
+    monkeypatch.setattr(hook_process, "connect_to_serf", lambda settings: serf)
+    hook_process.rejoin_until_quorum(
+        load(state_dir=str(serf.folder), config="/dev/null", environ={}), serf.sleep
+    )
+    assert (len(serf.joined), serf.now_s) == (is_open, lifetime_s)
 
 
 def test_an_unreachable_address_is_not_passed_to_serf(serf):
@@ -214,9 +316,9 @@ def test_the_hooks_rejoin_process_survives_a_busy_or_restarted_serf(serf, monkey
     serf.calls("n1 n2 n3")
     serf.show("n1 n2")
     monkeypatch.setattr(hook_process, "connect_to_serf", lambda settings: serf)
-    monkeypatch.setattr(serf, "members", Mock(side_effect=[error, serf.members(), serf.members()]))
+    monkeypatch.setattr(serf, "members", Mock(side_effect=chain([error], repeat(serf.members()))))
     settings = load(state_dir=str(serf.folder), config="/dev/null", environ={})
-    hook_process.rejoin_until_quorum(settings, lambda seconds: False)
+    hook_process.rejoin_until_quorum(settings, serf.sleep)
     assert serf.joined == ["n3"]
 
 
@@ -227,12 +329,12 @@ def test_a_damaged_address_book_is_rewritten(serf):
     assert serf.calls("n1") == "n2 n3"
 
 
-@pytest.mark.parametrize(("every_s", "calls"), [("20", 7), ("0", 0)])
+@pytest.mark.parametrize(("every_s", "calls"), [("20", 6), ("0", 0)])
 def test_the_hooks_rejoin_process_retries_until_it_sees_a_quorum(serf, monkeypatch, every_s, calls):
     serf.calls("n1 n2 n3")
     serf.show("n1")
     monkeypatch.setattr(hook_process, "connect_to_serf", lambda settings: serf)
-    later = ["n1", "n1", "n1 n2"]
+    later = ["n1", "n1", "n1 n2", "n1 n2 n3"]
     settings = load(state_dir=str(serf.folder), config="/dev/null", environ={"POLITY_TEND": every_s})
     hook_process.rejoin_until_quorum(settings, lambda seconds: serf.show(later.pop(0)))
     assert len(serf.joined) == calls
