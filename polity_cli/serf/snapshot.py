@@ -11,7 +11,7 @@ class SerfSnapshot(NamedTuple):
     addresses: dict[str, str]
     alive: list[str]
     shared_events_with: set[str]
-    """The nodes that Serf has met since it last reset the snapshot. Empty unless it noted a user event too."""
+    """The nodes that Serf has met since it last reset the snapshot. Empty if it noted no user event."""
 
 
 def read_snapshot(path: str, *, rejoin_after_leave: bool = False) -> SerfSnapshot:

@@ -127,3 +127,11 @@ def test_serfs_input_is_not_taken_from_this_process():
         process.stdout.readline()
         config = read_serf_config(NOWHERE, process.pid)
     assert config.unreadable == {"/dev/stdin": "only Serf can read this input"}
+
+
+@pytest.mark.parametrize(("option", "is_set"), [("-replay", True), ("-replay=false", False)])
+def test_the_replay_option_is_read(option, is_set):
+    command = ["sh", "-c", "echo; read line", "agent", option]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        assert bool(read_serf_config(NOWHERE, process.pid).text("replay_on_join")) == is_set

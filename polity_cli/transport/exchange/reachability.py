@@ -48,7 +48,11 @@ class ProbeResult(Enum):
 
 
 def probe_node(connect: Callable[[], SerfClient], namespace: str, node: str) -> ProbeResult:
-    """Find out whether polity answers Serf queries on a node. This blocks for seconds."""
+    """Find out whether polity answers Serf queries on a node. This blocks for seconds.
+
+    Only the acknowledgement distinguishes a stopped agent from a lost query. Asking for one can crash a Serf
+    at the instant that it starts, but only on `node`, because Serf applies the filter first.
+    """
     result = ProbeResult.NOTHING
     payload = codec.encode(AskEnd(random_bytes(ID_BYTES), node, namespace))
     with suppress(SerfError), connect() as serf:
