@@ -10,7 +10,7 @@ import pytest
 from tests.hosts.hosts import on_all, wait_for
 from tests.hosts.machine import ROOT
 from tests.hosts.tutorial import steps
-from tests.hosts.users_serf import HOME, SERF_ENV, add_user, as_ops, start_serf
+from tests.hosts.users_serf import HOME, RPC_ADDR, SERF_ENV, add_user, as_ops, start_serf
 from tests.support.pages import blocks
 
 GUIDE = "docs/guides/elections.md"
@@ -24,8 +24,12 @@ def install(host):
     host.do(as_ops("mkdir -p .local/bin; ln -s /opt/polity/bin/polity .local/bin/; echo 2.1 >version"))
     host.do("rm /usr/local/bin/polity; rm -f /usr/sbin/sendmail; chmod 777 /run/shared")
     host.install("/usr/sbin/sendmail", "#!/bin/sh\ncat >>/run/shared/mail\n", mode=0o755)
-    files = dict(zip(("on-failure", "on-deploy", "on-version", "runbook"), scripts, strict=True))
-    files |= dict.fromkeys(("remove-backend", "migrate-database", "promote", "send-report"), _RECORD_CALL)
+    files = dict(zip(("on-members", "on-deploy", "on-version", "runbook"), scripts, strict=True))
+    files |= dict.fromkeys(("migrate-database", "promote", "send-report"), _RECORD_CALL)
+    files["set-backends"] = "#!/bin/sh\nsort >/run/shared/backends\n"
+    files["on-members"] = (
+        files["on-members"].replace("# export", "export").replace("127.0.0.1:7373", RPC_ADDR)
+    )
     for name, text in files.items():
         host.install(f"{HOME}/bin/{name}", text, mode=0o755)
     host.do(as_ops(f"{SERF_ENV}\n{configure}"))
@@ -67,7 +71,10 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     follow(site, "From a shell")
 
     # db1 gets the roles, so that its death makes cron and the handler take over.
-    db1.do(as_ops("polity elect report; polity elect cleanup"))
+    # The first joins came before the agents, so their handlers may have failed or elected any node.
+    wait_for(lambda: all(h.run("pgrep -f 'on-member[s]'").returncode for h in site.hosts), 90, "the handlers")
+    on_all(site, as_ops("polity resign backends || true; : >handlers.log"))
+    db1.do(as_ops("polity elect report; polity elect backends"))
     crontab = "".join(blocks("guides/elections", "crontab"))
     on_all(site, as_ops(f"printf %s {shlex.quote(crontab)} | crontab -"))
     db3.install("/etc/cron.d/control", "* * * * * ops echo cron can send mail\n")
@@ -110,7 +117,7 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     wait_until_cron_is_idle()
     after = calls(site, "send-report")[len(before) :]
     assert [name for (name,) in after] == db2.do(as_ops("polity who -q report")).split()
-    assert [call[1:] for call in calls(site, "remove-backend")] == [["db1", "10.0.0.1"]]
+    assert calls(site, "backends") == [["db2", "10.0.0.2"], ["db3", "10.0.0.3"]]
     subjects = set(re.findall(r"Subject: Cron <.+> (.*)", (site.shared / "mail").read_text()))
     assert subjects == {"echo cron can send mail"}, (site.shared / "mail").read_text()
     assert [host.read(f"{HOME}/handlers.log") for host in (db2, db3)] == ["", ""]
@@ -118,6 +125,7 @@ def test_the_examples_in_the_elections_guide_work(site_of):
 
     site.plug_in(db1)
     start_serf_with_handlers(db1, start_join=["10.0.0.2:8946"])
+    wait_for(lambda: ["db1", "10.0.0.1"] in calls(site, "backends"), 60, "db1 to be a backend again")
     log = f"{HOME}/.local/state/polity/polity@db1.log"
     wait_for(lambda: db1.read(log).count("voting as db1") == 2, 150, "cron to start the agent")
     assert db1.run(as_ops("polity elect report --take-over --wait")).returncode == 3
