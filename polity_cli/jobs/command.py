@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 
 from polity_cli.client.session import Session
+from polity_cli.config.only_if import CheckFailed, check_failed
 from polity_cli.errors import BadInput, NotStarted
 from polity_cli.jobs import output, program
 from polity_cli.jobs.capture import Capture
@@ -11,7 +12,6 @@ from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.with_service import OwnService
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Job, slot_name
-from polity_cli.run.only_if import CheckFailed, check_failed
 from polity_cli.run.runner import UNHEALTHY, SupervisedCommand
 from polity_cli.run.work import Ended
 from polity_cli.system.log import logger

@@ -35,6 +35,7 @@ from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
+from polity_cli.config.only_if import CheckFailed, check_eligible
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind
@@ -64,7 +65,6 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job, slot_name
 from polity_cli.run.local_lock import LocalLock
 from polity_cli.run.nesting import is_inside_run
-from polity_cli.run.only_if import CheckFailed, check_eligible
 from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.reporter import Reporter

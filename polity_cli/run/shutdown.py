@@ -3,9 +3,9 @@
 import signal
 
 from polity_cli.client.client import Client
+from polity_cli.config.only_if import check_failed
 from polity_cli.run import reasons
 from polity_cli.run.job import BlockSpec, Job
-from polity_cli.run.only_if import check_failed
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended

@@ -1,5 +1,6 @@
 """Tells the user why a process is waiting for its role, without repeating the same message."""
 
+from polity_cli.config.only_if import CheckFailed
 from polity_cli.errors import (
     Busy,
     LostElection,
@@ -12,7 +13,6 @@ from polity_cli.errors import (
 from polity_cli.hints import text_of
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import BlockSpec, Job
-from polity_cli.run.only_if import CheckFailed
 
 
 class WaitMessages:

@@ -5,8 +5,8 @@ import signal
 import pytest
 
 from polity_cli.config.failover import FailoverPolicy
+from polity_cli.config.only_if import check_eligible
 from polity_cli.errors import NotFit
-from polity_cli.run.only_if import check_eligible
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 
