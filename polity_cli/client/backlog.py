@@ -37,6 +37,7 @@ class Backlog:
         has_other_senders: Callable[[], bool],
         on_wait: Callable[[], None] = lambda: None,
         has_new_agent: Callable[[], bool] = lambda: False,
+        leave_gate: Callable[[], None] = lambda: None,
         is_likely: bool = False,
         is_fixed: bool = False,
     ) -> None:
@@ -45,6 +46,8 @@ class Backlog:
         self._has_other_senders = has_other_senders
         self._on_wait = on_wait
         self._has_new_agent = has_new_agent
+        self.leave_gate = leave_gate
+        """Stops keeping other local commands waiting (`gate.py`)."""
         self._is_likely = is_likely
         self._is_fixed = is_fixed
         self.is_seen = has_other_senders()

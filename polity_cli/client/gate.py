@@ -114,6 +114,7 @@ def admitted(
             ),
             on_wait=lambda: own_gate.heartbeat(is_candidate=caller is Caller.CANDIDATE),
             has_new_agent=lambda: not had_agent and session.connections.network.connect_agent(),
+            leave_gate=own_gate.leave,
             is_likely=expects_backlog,
             is_fixed=is_fixed,
         )
@@ -223,6 +224,12 @@ class _Gate:
             return locked_byte(self._file(), 0) is not None
         except OSError:
             return False
+
+    def leave(self) -> None:
+        """Let the next command in, and continue without the gate."""
+        self._is_admitted = False
+        self._rank = 0
+        self.close()
 
     def close(self) -> None:
         if self._fd is not None:

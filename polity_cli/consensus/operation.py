@@ -107,6 +107,7 @@ class Order(NamedTuple):
     - `released` means that the holder itself recalls, and that none of its commands for the role still run.
     - A `final` recall supersedes all earlier operations of its node, so that none can take effect later.
     - `reason` is a free-text comment, stored with the tenure.
+    - Without `fills_vacancy`, an election proposes no new term, and ends as VACANT where it could have.
 
     An election with a `slot` is won only if that slot comes after all used slots. The election then uses the
     slot, unless `spares_slot` is set. A recall with `spares_slot` frees the slot that the tenure has used.
@@ -129,6 +130,7 @@ class Order(NamedTuple):
     reason: str = ""
     spares_slot: bool = False
     if_slot: str | None = None
+    fills_vacancy: bool = True
 
 
 class Outcome(NamedTuple):

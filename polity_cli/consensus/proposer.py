@@ -79,7 +79,7 @@ def start(
     match order.purpose:
         case Purpose.ELECT:
             base = verdicts.local_vacancy(local)
-            if base is None or base.tenure.has_had(order.slot):
+            if base is None or base.tenure.has_had(order.slot) or not order.fills_vacancy:
                 return _read(op, now_s, rng)
             return _prepare(op, now_s, rng) if electorate.is_joint else _stand(op, base, now_s, rng)
         case Purpose.RECALL | Purpose.TRANSFER | Purpose.USE:

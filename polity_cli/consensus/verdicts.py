@@ -74,7 +74,9 @@ def verdict(op: Proposer, current: Tenure) -> Verdict | None:
         # before the vacancy.
         if pending is not None and current.term >= pending[0]:
             return Verdict.UNKNOWN
-        return Verdict.TAKEN if current.has_had(order.slot) else None
+        if current.has_had(order.slot):
+            return Verdict.TAKEN
+        return None if order.fills_vacancy else Verdict.VACANT
     if order.purpose is Purpose.FORGET:
         if current.is_vacant:
             return Verdict.VACANT if current.is_unused else None

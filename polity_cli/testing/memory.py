@@ -127,6 +127,12 @@ class FakeSession(Session):
     def electorate(self, *, deadline: Deadline | None = None) -> Electorate:
         return self._memory.electorate
 
+    def failover_of(self, role: str) -> None:
+        return None
+
+    def has_local_vacancy(self, name: str, deadline: Deadline) -> bool:
+        return False
+
     def meant_instead(self, role: str, outcome: Outcome, deadline: Deadline) -> None:
         return None
 
@@ -135,7 +141,9 @@ class FakeSession(Session):
     ) -> tuple[str, Outcome]:
         return composed(role), self.who(role, deadline=deadline, retry=retry)
 
-    def query(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Outcome:
+    def query(
+        self, name: str, *, deadline: Deadline | None = None, retry: bool = False, quorum_func: object = None
+    ) -> Outcome:
         return self.who(name, deadline=deadline, retry=retry)
 
     def tenure_of(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Tenure:
@@ -162,7 +170,11 @@ class FakeSession(Session):
         return Register(confirmed=self._memory.tenures.get(name, VACANT))
 
     def _run(
-        self, order: Order, deadline: Deadline | None, quorum_func: Callable[[int], int] | None = None
+        self,
+        order: Order,
+        deadline: Deadline | None,
+        quorum_func: Callable[[int], int] | None = None,
+        probe: object = None,
     ) -> Outcome:
         voters = self._memory
         while (
