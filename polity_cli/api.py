@@ -378,8 +378,9 @@ class Polity:
                 Cannot be combined with `slot`.
 
         Returns:
-            A future for the tenure. It raises `LostElection` if another node holds the role, and `SlotTaken`
-            if the slot has been used.
+            A future for the tenure. It raises `LostElection` if another node holds the role, `SlotTaken` if
+            the slot has been used, and `NotFit` if this node is drained or the role's `only_if` fails.
+            `RoleTaken` catches all of these.
         """
         if timeout_s is None:
             timeout_s = TAKE_OVER_TIMEOUT_S if take_over else DEFAULT_TIMEOUT_S

@@ -4,10 +4,12 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from polity_cli.client.broadcast import Broadcaster, Sent, warning
+from polity_cli.client.vacancy_probe import VacancyProbe
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import proposer
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.operation import Order, Outcome, Proposer
+from polity_cli.consensus.machine import Machine
+from polity_cli.consensus.operation import Order, Outcome, Proposer, Verdict
 from polity_cli.errors import SerfError
 from polity_cli.system.clock import Deadline, monotonic
 
@@ -20,6 +22,7 @@ def run_operation(
     local: m.Register | None,
     deadline: Deadline,
     at_least_of: Callable[[Electorate], int] | None = None,
+    probe: VacancyProbe | None = None,
 ) -> Outcome:
     """Run an election, a recall, a transfer or a query, and announce the tenure that was chosen.
 
@@ -33,6 +36,10 @@ def run_operation(
     first = proposer.start(
         order, electorate, local=local, alive=alive, now_s=monotonic(), rng=voters.rng, pace=voters.pace()
     )
+    machine: Machine[Proposer] = proposer
+    if probe is not None:
+        machine = probe
+        first = probe.add_extra_read(first, voters.rng)
 
     def adjust(op: Proposer) -> Proposer:
         if at_least_of is not None and op.electorate != electorate:
@@ -40,7 +47,7 @@ def run_operation(
         return op._replace(pace=voters.pace())
 
     op = voters.drive(
-        proposer,
+        machine,
         first,
         deadline,
         polity=electorate.polity,
@@ -49,7 +56,8 @@ def run_operation(
         advice="check the result with `polity who`",
     )
     assert op.outcome is not None
-    if voters.on_outcome is not None:
+    is_unfinished = not order.fills_vacancy and op.outcome.verdict is Verdict.VACANT
+    if voters.on_outcome is not None and not is_unfinished:
         voters.on_outcome(order.purpose, op.outcome.verdict, monotonic() - started_s)
     voters.electorate = op.electorate
     if op.outcome.chosen is not None:

@@ -20,7 +20,9 @@ from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
 from polity_cli.client.stale_nodes import StaleNodes
+from polity_cli.client.vacancy_probe import VacancyProbe
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.paths import file_of
 from polity_cli.consensus.drain_marks import is_reserved
 from polity_cli.consensus.electorate import Electorate
@@ -44,6 +46,7 @@ from polity_cli.consensus.tenure import (
     marked_claim,
     usable_reason,
 )
+from polity_cli.consensus.verdicts import local_vacancy
 from polity_cli.consensus.work_locks import check_no_lock
 from polity_cli.errors import BadInput, LedgerError
 from polity_cli.serf.member_status import MemberStatus
@@ -283,6 +286,14 @@ class Session:
         """Return the current voter list."""
         return self.records.require(deadline or Deadline(DEFAULT_TIMEOUT_S))
 
+    def failover_of(self, role: str) -> FailoverPolicy | None:
+        """Return this node's table [roles.ROLE], if it has one."""
+        return self.connections.settings.failover_of(role)
+
+    def has_local_vacancy(self, name: str, deadline: Deadline) -> bool:
+        """Return whether this node's ledger lets an election propose without reading the role first."""
+        return local_vacancy(self._local_register(name, self.electorate(deadline=deadline))) is not None
+
     def elect(
         self,
         role: str,
@@ -296,6 +307,8 @@ class Session:
         reason: str = "",
         as_node: str = "",
         mark: bytes = b"",
+        fills_vacancy: bool = True,
+        probe: VacancyProbe | None = None,
     ) -> Outcome:
         """Run an election for `role`, with this node or `as_node` as the candidate.
 
@@ -306,6 +319,9 @@ class Session:
         nothing about the slot. Winning marks the slot as used; with `spares_slot`, the slot stays free until
         the caller calls `use_slot`. `polity run` may take over a `leased` tenure once its lease has expired.
         The claim begins with `mark`, as for a pin.
+
+        Without `fills_vacancy`, the verdict is VACANT in place of WON, and `probe` keeps that vacancy. A
+        later election with the same `probe` need not read the role again.
         """
         if slot != NO_SLOT:
             check_slot(slot)
@@ -318,8 +334,9 @@ class Session:
             slot=slot,
             spares_slot=spares_slot,
             reason=reason,
+            fills_vacancy=fills_vacancy,
         )
-        return self._run(order, deadline, quorum_func)
+        return self._run(order, deadline, quorum_func, probe)
 
     def use_slot(self, role: str, tenure: Tenure, slot: str, *, deadline: Deadline | None = None) -> Outcome:
         """Mark a slot as used, in the tenure that this process has won. Call just before the command starts.
@@ -461,10 +478,17 @@ class Session:
         """Return every role that was ever decided, in byte order."""
         return self.names.all(deadline or Deadline(DEFAULT_TIMEOUT_S))
 
-    def query(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Outcome:
+    def query(
+        self,
+        name: str,
+        *,
+        deadline: Deadline | None = None,
+        retry: bool = False,
+        quorum_func: Callable[[int], int] | None = None,
+    ) -> Outcome:
         """Like `who`, for a role that the voters know under exactly this name."""
         order = Order(Purpose.QUERY, name, self.node, self.voters.rng.id(), retry=retry)
-        return self._run_exactly(order, deadline or Deadline(DEFAULT_TIMEOUT_S))
+        return self._run_exactly(order, deadline or Deadline(DEFAULT_TIMEOUT_S), quorum_func)
 
     def tenure_of(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Tenure:
         """Return the tenure that `query` finds. Raises the errors of a query."""
@@ -620,7 +644,11 @@ class Session:
         return known if known in names else check_visible(name, "node name")
 
     def _run(
-        self, order: Order, deadline: Deadline | None, quorum_func: Callable[[int], int] | None = None
+        self,
+        order: Order,
+        deadline: Deadline | None,
+        quorum_func: Callable[[int], int] | None = None,
+        probe: VacancyProbe | None = None,
     ) -> Outcome:
         """Run an operation whose role and holder are spelt as a user typed them."""
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
@@ -646,14 +674,18 @@ class Session:
         order = order._replace(role=role, reason=usable_reason(order.reason))
         if order.purpose is Purpose.ELECT:
             self.names.check_new(role, deadline)
-        outcome = self._run_exactly(order, deadline, quorum_func)
+        outcome = self._run_exactly(order, deadline, quorum_func, probe)
         is_win = outcome.verdict in (Verdict.WON, Verdict.HELD, Verdict.TRANSFERRED)
         if is_win and outcome.tenure and outcome.tenure.holder == self.node and not outcome.tenure.is_leased:
             self._network.report_win()  # for `--take-over`, which never takes a leased role
         return outcome
 
     def _run_exactly(
-        self, order: Order, deadline: Deadline, quorum_func: Callable[[int], int] | None = None
+        self,
+        order: Order,
+        deadline: Deadline,
+        quorum_func: Callable[[int], int] | None = None,
+        probe: VacancyProbe | None = None,
     ) -> Outcome:
         """Run an operation whose names are spelt as the voters know them."""
         with self._tracking_electorate(deadline) as electorate:
@@ -667,6 +699,8 @@ class Session:
                     f"most {population}, the number of voters",
                 )
             local = None if order.purpose is Purpose.QUERY else self._local_register(order.role, electorate)
+            if probe is not None and order.fills_vacancy:
+                local = probe.register_of(order.role, electorate)
             return run_operation(
                 self.voters,
                 order._replace(at_least=at_least),
@@ -674,6 +708,7 @@ class Session:
                 local=local,
                 deadline=deadline,
                 at_least_of=wanted,
+                probe=None if order.fills_vacancy else probe,
             )
 
     def _local_register(self, role: str, electorate: Electorate) -> Register | None:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from polity_cli.client import uses
 from polity_cli.client.drains import drained, is_drained
+from polity_cli.client.eligibility import only_if_of, run_only_if
 from polity_cli.client.explain import gone_word
 from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
@@ -89,7 +90,14 @@ class TakeOverElection:
 
         # Usually another candidate has had its turn first, and a read is cheaper than a failed transfer.
         if session.tenure_of(name, deadline=deadline, retry=retry).term == old.term:
-            if objection := self._objection(name, old, deadline, retry):
+            objection = self._objection(name, old, deadline, retry)
+            if not objection and (policy := only_if_of(session, role)):
+                run_only_if(session, policy, deadline)
+                # The command may have taken seconds, so the earlier answers are out of date.
+                if not self._absences.stays_away(old.holder, 0.0, deadline):
+                    return outcome
+                objection = self._objection(name, old, deadline, retry)
+            if objection:
                 return _refused(outcome, objection)
             outcome = self._replace(name, old, deadline, retry)
             if outcome.verdict not in (Verdict.GUARD, Verdict.VACANT):

@@ -3,7 +3,8 @@
 from collections.abc import Callable
 from functools import partial
 
-from polity_cli.client.drains import check_undrained, check_unreserved, seems_drained
+from polity_cli.client.drains import check_unreserved
+from polity_cli.client.eligibility import elect_if_eligible
 from polity_cli.client.group_start import check_time_for_bootstrap, wait_for_group_start, waiting_limit
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome
@@ -33,12 +34,10 @@ def elect_or_found(
     """Run `Session.elect`. If this bootstraps the cluster, `session.founded` is set to its voter list.
 
     `default_rule` is as for `found`; the library passes `SimpleMajority`, the default of the Go package.
-    Raises Drained if this node's ledger shows a drain, and a quorum confirms it. Only `polity run` asks a
-    quorum regardless of the ledger.
+    Raises Drained and NotEligible, except with `spares_slot`: that is set by runs, which make both checks
+    themselves (`run/lifecycle.py`).
     """
     check_unreserved(role)
-    if not spares_slot and seems_drained(session):
-        check_undrained(session, role, session.node, deadline, retry=retry)
     elect = partial(
         session.elect,
         role,
@@ -50,6 +49,10 @@ def elect_or_found(
         leased=leased,
         reason=reason,
     )
+    if not spares_slot:
+        elect = partial(
+            elect_if_eligible, session, role, elect, deadline, retry=retry, quorum_func=quorum_func
+        )
     wait_for_agents = partial(wait_for_group_start, session, waiting_limit(deadline), deadline)
     has_waited = wait_for_agents()
 

@@ -16,12 +16,13 @@ from polity_cli.consensus.tenure import PAUSED, PINNED
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.devcluster import wait_for
-from polity_cli.errors import Drained, NoQuorum
+from polity_cli.errors import Drained, NoQuorum, NotFit, OutcomeUnknown
 from polity_cli.failover import election
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
 from polity_cli.testing import FakeCluster
 from tests.cluster.commands import NO, NO_QUORUM, OK, ask, ok
+from tests.simulator.only_if import SimulatedOnlyIf
 from tests.support.releases import BEFORE_SPARES, exported, install
 
 
@@ -131,6 +132,53 @@ def test_a_drained_node_does_not_take_over(five):
     with pytest.raises(Drained):
         take_over(five)
     assert five.session("n3").tenure_of("report").term == 1
+
+
+def test_a_node_that_is_drained_just_before_its_transfer_releases_the_role(five):
+    five.kill("n1")
+    five.before("transfer", lambda: five.session("n2").elect(mark_of("n2")))
+    with pytest.raises(Drained):
+        take_over(five)
+    assert five.session("n3").tenure_of("report")[:2] == (4, None)
+
+
+@pytest.mark.parametrize("unanswered", ["query", "recall"])
+def test_the_outcome_is_unknown_if_a_drained_winner_loses_its_quorum(five, unanswered):
+    def drain():
+        five.session("n2").elect(mark_of("n2"))
+        five.before(unanswered, five.kill, "n3", "n4")
+
+    five.kill("n1")
+    five.before("transfer", drain)
+    with pytest.raises(OutcomeUnknown):
+        take_over(five)
+
+
+@pytest.fixture
+def only_if(monkeypatch):
+    return SimulatedOnlyIf(monkeypatch, "report")
+
+
+def test_only_if_decides_whether_a_node_takes_over(five, only_if):
+    five.kill("n1")
+    only_if.failing = {"n2"}
+    with pytest.raises(NotFit):
+        take_over(five)
+    only_if.failing = set()
+    assert (take_over(five), only_if.runs) == ((Verdict.WON, ""), ["n2", "n2"])
+
+
+def test_only_if_does_not_run_for_a_protected_role(five, only_if):
+    pin(five.session("n1"))
+    five.kill("n1")
+    assert (take_over(five)[0], only_if.runs) == (Verdict.LOST, [])
+
+
+@pytest.mark.parametrize("change", [lambda five: five.revive("n1"), lambda five: pin(five.session("n3"))])
+def test_a_holder_that_returns_or_is_protected_during_only_if_stays(five, only_if, change):
+    five.kill("n1")
+    only_if.meanwhile = partial(change, five)
+    assert take_over(five)[0] is Verdict.LOST
 
 
 def test_a_pause_of_the_first_seat_protects_the_others(five):

@@ -4,7 +4,9 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
+from polity_cli.client import eligibility, own_voter
 from polity_cli.client.session import Session
+from polity_cli.consensus.drain_marks import is_mark
 from polity_cli.failover import election
 from polity_cli.reports.store import ReportStore
 from polity_cli.wire.report import NodeReport
@@ -81,3 +83,30 @@ def an_agent_counts_from_an_earlier_serf_outage(patch):
 def an_election_assumes_that_an_older_agent_has_no_serf(patch):
     shipped = NodeReport.of
     patch.setattr(NodeReport, "of", lambda data: shipped({"serf_down_s": 3600.0, **data}))
+
+
+@bug(SimultaneousTakeOvers("E2", take_over.VACANCIES))
+def an_election_trusts_its_ledger_about_a_drain(patch):
+    shipped = Session.query
+
+    def query(session, name, **options):
+        outcome = shipped(session, name, **options)
+        return outcome._replace(tenure=own_voter.confirmed(session, name)) if is_mark(name) else outcome
+
+    patch.setattr(Session, "query", query)
+
+
+@bug(SimultaneousTakeOvers("E2", take_over.VACANCIES))
+def a_probe_fills_the_vacancy(patch):
+    shipped = Session.elect
+    patch.setattr(Session, "elect", lambda *call, fills_vacancy=True, **options: shipped(*call, **options))
+
+
+@bug(SimultaneousTakeOvers("E9", take_over.VACANCIES))
+def an_election_fills_a_vacancy_without_only_if(patch):
+    patch.setattr(eligibility, "run_only_if", lambda *_: None)
+
+
+@bug(SimultaneousTakeOvers("E9", take_over.DEAD_HOLDERS))
+def an_election_takes_over_without_only_if(patch):
+    patch.setattr(election, "run_only_if", lambda *_: None)

@@ -2,12 +2,14 @@
 
 n1 holds the role and dies. The other nodes run the election at nearly the same time, while messages are lost,
 repeated and delayed. In some schedules an operator pauses the role, re-elects n1, or drains a candidate.
-In others only n1's Serf stops, and its agent, of this or an older version, keeps answering.
+In others only n1's Serf stops, and its agent, of this or an older version, keeps answering. In the rest,
+some candidates are not eligible, and the role may be vacant.
 
     E1  at most one candidate is told that it holds the role, and none replaces a tenure of the operator
     E2  once a drain has seen that its node holds nothing, no election succeeds on that node
     E3  without an operator, the next round of elections succeeds on exactly one node
     E4  a holder whose agent answers is replaced only if that agent reports 45 s without Serf, in one outage
+    E9  a node whose `only_if` fails wins no new term
 """
 
 import random
@@ -21,7 +23,7 @@ from polity_cli.client.client import Client
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PAUSED
-from polity_cli.errors import Drained, NoQuorum, OutcomeUnknown
+from polity_cli.errors import NoQuorum, NotFit, OutcomeUnknown
 from polity_cli.failover import election
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.reports import store
@@ -32,11 +34,14 @@ from tests.checkers.operation import Violation
 from tests.simulation.runs.process import Process, current
 from tests.simulator.cluster import unreliable
 from tests.simulator.electorates import MAJORITY
+from tests.simulator.only_if import SimulatedOnlyIf
 from tests.simulator.ports import SimPort
 from tests.simulator.sessions import SessionCluster
 
-SEEDS = range(100)
-SERF_OUTAGES = SEEDS[80:]
+SEEDS = range(130)
+SERF_OUTAGES = SEEDS[80:100]
+VACANCIES = SEEDS[100:124]
+DEAD_HOLDERS = SEEDS[124:]
 ROLE = "report"
 CANDIDATES = "n2", "n3", "n4", "n5"
 
@@ -82,7 +87,7 @@ class TakeOverRace:
 
     def _run(self, node, delay_s, program):
         current().sleep(delay_s)
-        with suppress(NoQuorum, OutcomeUnknown, Drained):
+        with suppress(NoQuorum, OutcomeUnknown, NotFit):
             program(self.cluster.session(node, ProcessStop()))
 
     def candidates(self, nodes):
@@ -158,6 +163,35 @@ def _stop_only_serf(race, patch):
         raise Violation("E3: a holder without Serf has kept its role")
 
 
+def _exclude_candidates(race, patch, *, is_vacant):
+    """n2 has missed its drain, and perhaps the vacancy. n3 may fail its `only_if`. Both get a head start."""
+    cluster, rng = race.cluster, race.rng
+    if is_vacant:
+        with cluster.without(*rng.choice([(), ("n2",)])):
+            race.run_together(("n1", 0, lambda session: session.recall(ROLE)))
+    else:
+        cluster.kill("n1")
+    with cluster.without("n2"):
+        race.run_together(("n4", 0, lambda session: session.elect(mark_of("n2"), as_node="n2")))
+    failing = {"n3"} if rng.random() < 0.5 or not is_vacant else set()
+    if failing:
+        only_if = SimulatedOnlyIf(patch, ROLE)
+        only_if.failing = failing
+        only_if.meanwhile = lambda: current().sleep(rng.choice([0, 2]))
+
+    cluster.faults = unreliable(rng.choice([0, 0.1, 0.2]), 0.1, 0.1)
+    for nodes in (["n2"], sorted(failing), CANDIDATES):
+        race.run_together(*((node, rng.uniform(0, 0.2), race.elect) for node in nodes))
+    cluster.faults = ()
+    race.run_together(*race.candidates(CANDIDATES))
+    if "n2" in race.winners:
+        raise Violation("E2: an election succeeded on a drained node")
+    if race.winners & failing:
+        raise Violation("E9: an election succeeded although only_if had failed")
+    if len(race.winners) != 1:
+        raise Violation(f"E3: the elections succeeded on {sorted(race.winners)}")
+
+
 def simulate(seed):
     """Run one schedule. Raises Violation."""
     rng = random.Random(seed)
@@ -169,6 +203,9 @@ def simulate(seed):
         race.run_together(("n1", 0, lambda session: session.elect(ROLE)))
         if seed in SERF_OUTAGES:
             _stop_only_serf(race, patch)
+            return
+        if seed in VACANCIES or seed in DEAD_HOLDERS:
+            _exclude_candidates(race, patch, is_vacant=seed in VACANCIES)
             return
         cluster.kill("n1")
         cluster.status["n1"] = rng.choice(["failed", "left", None])

@@ -1,4 +1,4 @@
-"""Simultaneous failovers keep the invariants E1 to E4 of `take_over.py`."""
+"""Simultaneous failovers keep the invariants E1 to E4 and E9 of `take_over.py`."""
 
 from tests.simulation.take_over import SEEDS, simulate
 

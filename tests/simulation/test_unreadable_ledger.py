@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from polity_cli.client import drains, own_voter
+from polity_cli.client import drains, eligibility, own_voter
 from polity_cli.client.client import Client
 from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.consensus.drain_marks import mark_of
@@ -123,7 +123,7 @@ def only_an_isolated_node_delays_failovers(simulated):
 EMPTY_MEANS_NO = own_voter, "is_unreadable", lambda session: False
 INJECTED_BUGS = {
     the_holder_wins: (Client, "_open_ledger", lambda _, opened: LedgerReader(opened.ledger.current())),
-    a_drained_node_does_not_win: EMPTY_MEANS_NO,
+    a_drained_node_does_not_win: (eligibility, "mark_of", lambda _: mark_of("n2")),
     a_standby_notices_its_drain: EMPTY_MEANS_NO,
     the_drained_nodes_are_listed: EMPTY_MEANS_NO,
     only_an_isolated_node_delays_failovers: EMPTY_MEANS_NO,

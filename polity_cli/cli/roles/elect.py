@@ -11,6 +11,7 @@ from polity_cli.cli.common.options import Command, Options, max_option, reason_o
 from polity_cli.cli.common.results import holder_and_term
 from polity_cli.cli.roles.decision import RoleOutcome, decide
 from polity_cli.cli.roles.seats import OnSeats, as_json
+from polity_cli.client.eligibility import NotEligible
 from polity_cli.client.seat_choice import Operation
 from polity_cli.client.seats import check_seats, note_on_quorum
 from polity_cli.client.session import Session
@@ -54,6 +55,9 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
     cluster, and waits until --timeout for agents that are still starting. With --max, this node requests one
     of N seats, unless it already holds one.
 
+    A node that is drained, or whose `only_if` command in [roles.ROLE] fails, wins no new term and exits with
+    3. A failed `only_if` is reported even with --quiet.
+
     A holder keeps ROLE even if it dies. With --take-over, this node replaces a holder that Serf shows as
     failed or left, or no longer lists, if that lasts for 5 seconds and the holder's polity agent does not
     answer, or reports that its Serf has been down for 45 seconds. This never overrides a lease, a pin, a
@@ -69,8 +73,9 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
         answer = _elect(invocation, role, seats, reason, take_over=take_over)
         if not quiet:
             return invocation.report(answer)
-        # Losing to another holder is routine under cron, which sends a mail for any output.
-        is_loss = isinstance(answer.error, RoleTaken)
+        # Losing to another holder is routine under cron, which sends a mail for any output. After a failed
+        # `only_if` there is no live holder, so the job may be running nowhere.
+        is_loss = isinstance(answer.error, RoleTaken) and not isinstance(answer.error, NotEligible)
         return invocation.report(answer._replace(text="", note=""), is_error_shown=is_loss)
 
 
@@ -86,7 +91,7 @@ def _elect(invocation: Invocation, role: str, seats: int, reason: str, *, take_o
             return _elect_to_seat(session, OnSeats(invocation, role, seats, operation), take_over=take_over)
         # A loss to a holder that is gone suggests --take-over, unless the user has already given it.
         decision = decide(invocation, Purpose.ELECT, role, operation, suggests_take_over=not take_over)
-    except Drained as error:
+    except (Drained, NotEligible) as error:
         return failure("elect", error)
     return _answer(session, decision)
 
