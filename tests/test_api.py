@@ -28,6 +28,8 @@ from polity_cli import (
     RoleUnfilled,
     SerfClient,
 )
+from polity_cli.client.broadcast import Broadcaster
+from polity_cli.consensus.messages import Stand
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.errors import BadInput, NotFounded, SerfError
 from polity_cli.membership.founding import found
@@ -230,12 +232,21 @@ def test_a_quorum_function_can_only_raise_the_quorum(cluster: DevCluster, voters
 
 @serf
 def test_an_election_aborted_after_it_asked_for_votes_may_take_effect(
-    voters: list[Polity],
+    voters: list[Polity], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for polity in voters[1:]:
-        polity.close()
+    shipped = Broadcaster.ask
+    proposals = []
+
+    def lose_the_quorum_before_the_proposal(broadcaster, message, *, again):
+        if isinstance(message, Stand):
+            for polity in voters[1:]:
+                polity.close()
+            proposals.append(message)
+        shipped(broadcaster, message, again=again)
+
+    monkeypatch.setattr(Broadcaster, "ask", lose_the_quorum_before_the_proposal)
     election = voters[0].run_election("half", wait=True, timeout_s=3600.0)
-    wait_for(lambda: len(voters[0]._running) == 1, 5.0, "the election to run")
+    wait_for(lambda: proposals, TIMEOUT_S, "the proposal")
     with pytest.raises(TimeoutError):
         election.result(0.5)
     election.abort()

@@ -13,6 +13,7 @@ from tests.cli.on_nodes import ask, found_with_one_to_spare
 from tests.support.clusters import ClusterFactory
 from tests.support.commands import environment, listener
 from tests.support.shapes import mismatches
+from tests.support.stalled_voters import answering_only_reads
 
 
 @pytest.mark.slow
@@ -51,10 +52,10 @@ def test_a_signal_during_the_connection_stops_the_command_at_once(
 def test_an_interrupted_election_reports_that_it_may_take_effect(shared_cluster: ClusterFactory) -> None:
     nodes = found_with_one_to_spare(shared_cluster(3))
     ask(nodes["n1"], "voters", code=0)
-    # Serf believes paused nodes alive for some seconds, so this node starts an election.
-    nodes["n2"].pause()
-    nodes["n3"].pause()
-    with nodes["n1"].popen("elect", "in doubt", "--json", "-v", "--timeout", "60") as command:
+    with (
+        answering_only_reads(nodes["n2"], nodes["n3"]),
+        nodes["n1"].popen("elect", "in doubt", "--json", "-v", "--timeout", "60") as command,
+    ):
         assert command.stderr is not None
         while "<-- n1: YES" not in (line := command.stderr.readline()):
             assert line
@@ -74,7 +75,7 @@ def test_a_second_signal_stops_a_command_that_hangs_in_the_agent(shared_cluster:
     nodes["n3"].kill()
     with nodes["n1"].popen("elect", "hung", "--wait", "-v", "--timeout", "60") as command:
         assert command.stderr is not None
-        assert "hung" in command.stderr.readline()
+        assert "-->" in command.stderr.readline()
         nodes["n1"].pause_serf()
         command.send_signal(signal.SIGTERM)
         command.send_signal(signal.SIGINT)

@@ -21,6 +21,8 @@ from tests.cluster.commands import (
     wait_until_all_know,
 )
 from tests.support.clusters import ClusterFactory
+from tests.support.sessions import session_on
+from tests.support.stalled_voters import answering_only_reads
 
 PATIENT = ("--timeout", "60")
 ENDLESS = ("--timeout", "3600")
@@ -55,18 +57,22 @@ def test_a_minority_decides_nothing_until_the_others_return(
     assert ask(alone, "elect", "held").code == OK
     wait_until_all_know(nodes, "held", 1)
 
-    kill_the_majority(nodes)
     with ThreadPoolExecutor() as pool:
-        # Serf still believes the killed nodes alive, so the candidate stands and the living voters vote.
-        stands = pool.submit(ask, alone, "elect", "fresh", *ENDLESS)
+        with answering_only_reads(*(nodes[name] for name in DEAD)):
+            stands = pool.submit(ask, alone, "elect", "fresh", *ENDLESS)
+            wait_for(lambda: register_of(other, "fresh").tenure.holder, 30, "the proposal")
+            kill_the_majority(nodes)
         recalls = pool.submit(ask, other, "recall", "held", *ENDLESS)
         asks = pool.submit(ask, other, "who", "held", *ENDLESS)
-        rivals = pool.submit(ask, other, "elect", "doubtful", *ENDLESS)
+        rivals = pool.submit(ask, other, "elect", "careful", *ENDLESS)
+        # Serf still shows the killed nodes alive, so a candidate that skips the check for a drain proposes.
+        with session_on(other) as session:
+            assert session.elect("doubtful").may_take_effect
         stood, recalled, asked, rival = stands.result(), recalls.result(), asks.result(), rivals.result()
 
     for answer, code, outcome in (
         (stood, UNKNOWN, "unknown"),
-        (rival, UNKNOWN, "unknown"),
+        (rival, NO_QUORUM, "no_quorum"),
         (recalled, NO_QUORUM, "no_quorum"),
         (asked, NO_QUORUM, "no_quorum"),
     ):
