@@ -6,6 +6,7 @@ that error, so mutual exclusion does not depend on whether the process then wait
 
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
+from math import inf
 
 from polity_cli.client.affiliations import AFFILIATION_S, read_affiliations
 from polity_cli.client.agent_records import first_pages
@@ -15,7 +16,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.term_floor import floor_of
 from polity_cli.errors import NoQuorum, TwoPolities
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.fields import Garbled
 from polity_cli.wire.rescue_notes import RESCUE, decode_notes
@@ -26,6 +27,40 @@ _OWN_AGENT_ATTEMPTS = 3
 
 class RescueUnderWay(TwoPolities):
     """A rescue has replaced a cluster, and some of its nodes have yet to join the new one."""
+
+
+class RescueWatch:
+    """Notices that the cluster was rescued while a process waited. `rescued_s` is then the `boottime_s`.
+
+    The survivors may not know the previous holder's lease, and the waiter's own is the best estimate of it.
+    It counts from the rescue, because the holder may have kept its quorum for longer than the waiter did.
+    """
+
+    def __init__(self) -> None:
+        self.rescued_s = -inf
+        self._floor: int | None = None
+
+    def observe(self, polity: bytes) -> None:
+        """Note the ID of the cluster in use. Each rescue raises its floor (`consensus/term_floor.py`)."""
+        floor = floor_of(polity)
+        if self._floor is None:
+            self._floor = floor
+        elif floor > self._floor:
+            self._floor = floor
+            self.rescued_s = boottime_s()
+
+    @contextmanager
+    def observing(self, session: Session) -> Iterator[None]:
+        """Note the cluster that an attempt has used, however it ends."""
+        try:
+            yield
+        except (NoQuorum, TwoPolities):
+            if session.records.current is None:  # any rescued cluster that appears later may be new
+                self.observe(NO_POLITY)
+            raise
+        finally:
+            if session.records.current is not None:
+                self.observe(session.records.current.polity)
 
 
 @contextmanager

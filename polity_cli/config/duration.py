@@ -16,6 +16,8 @@ _SECONDS_IN = {
 _UNITS = {unit: seconds for seconds, units in _SECONDS_IN.items() for unit in units.split()}
 _PART = r"(\d+(?:\.\d+)?) *([a-z]+) *"
 
+DEFAULT_LEASE_S = 51
+"""The lease that results from the default `Bounds` of a lock or a job (`run/job.py`)."""
 TAKE_OVER_TIMEOUT_S = 30.0
 """An election that takes over spends up to half of this confirming that the holder is gone."""
 DEFAULT_TIMEOUT_S = 15.0

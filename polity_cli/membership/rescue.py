@@ -89,6 +89,8 @@ class Inheritance(NamedTuple):
     floor: int
     registers: Mapping[str, Register]
     leased_s: int
+    knows_leases: bool
+    """Whether a voter's ledger was read. Other nodes are not told about leases."""
     sources: tuple[str, ...]
     """The nodes whose ledgers were read."""
     left_out: tuple[str, ...]

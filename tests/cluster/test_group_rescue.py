@@ -71,9 +71,11 @@ def wait_until_restored(node):
 
 
 def won_term(node, role):
-    answer = ask(node, "elect", role, "--take-over", "--wait", "--timeout", "60")
-    ok(answer)
-    return answer.data["term"]
+    def elect():
+        answer = ask(node, "elect", role, "--take-over", "--wait", "--timeout", "60")
+        return None if "has not expired" in answer.data.get("hint", "") else ok(answer).data["term"]
+
+    return wait_for(elect, TIMEOUT_S, "the lease that the rescue has assumed to expire")
 
 
 def test_one_of_several_rescues_on_spares_succeeds_and_all_nodes_follow(group):
@@ -90,6 +92,7 @@ def test_one_of_several_rescues_on_spares_succeeds_and_all_nodes_follow(group):
     assert sorted(answer.code for answer in answers) == [OK, UNFIT, UNFIT], describe(answers)
     (done,) = (answer.data for answer in answers if answer.code == OK)
     assert (done["sources"], done["left_out"]) == (["n4", "n5", "n6"], [])
+    assert {"unknown_leases", "leases"} <= {step["kind"] for step in done["pending"]}
     rescuer = made[done["node"]]
     wait_until_restored(rescuer)
     follower = next(node for node in spares if node is not rescuer)
@@ -98,7 +101,7 @@ def test_one_of_several_rescues_on_spares_succeeds_and_all_nodes_follow(group):
     unchanged = ask(follower, "dissolve", "--yes")
     assert (unchanged.code, unchanged.data["outcome"]) == (OK, "nothing_to_do")
     assert len(list(follower.state_dir.glob(f"*.before-following-*{done['polity']}"))) == 1
-    job = follower.polity("run", "backup", "--slot", "@daily", "--", "true")
+    job = follower.polity("run", "backup", "--slot", "@daily", "--", "true", timeout_s=TIMEOUT_S)
     assert job.returncode == OK, job
     assert [row["role"] for row in ask(rescuer, "roles").data["roles"]] == ["backup", "report"]
     assert "case-sensitive" in follower.polity("elect", "Report").stderr
@@ -173,7 +176,7 @@ def test_standbys_take_over_from_a_lost_holder_and_from_one_that_lost_its_quorum
         assert {"web": "n2"}.items() <= {row["role"]: row["holder"] for row in done.data["roles"]}.items()
         wait_until_followed(n4, n5)
         for role in ("web", "api"):
-            wait_for((tmp_path / f"{role}-n4").exists, TIMEOUT_S, f"{role} to start on n4")
+            wait_for((tmp_path / f"{role}-n4").exists, 2 * TIMEOUT_S, f"{role} to start on n4")
 
 
 @pytest.mark.release
@@ -241,6 +244,6 @@ def test_a_result_and_a_waiter_survive_beside_an_agent_of_the_latest_release(gro
         node.kill()
     with running(n1, "web", "--wait", "--", "touch", f"{tmp_path}/started"):
         ok(ask(n5, *RESCUE))
-        wait_for((tmp_path / "started").exists, TIMEOUT_S, "the waiter to start")
+        wait_for((tmp_path / "started").exists, 2 * TIMEOUT_S, "the waiter to start")
     assert record_of(n1).polity == record_of(n5).polity
     assert "the command ended with 42" in n5.polity("log", "backup").stdout

@@ -144,11 +144,13 @@ def test_all_work_resumes_after_a_rescue(site_of, rescuer):
         )
 
     pending = json.loads(site[rescuer].do(f"polity {RESCUE} --json", timeout_s=LIMIT_S))["pending"]
+    taken_over = "lock-db2", "waiter-db2", "block-db2"  # these need no recall, which the rescue cannot know
     assert {step["role"]: step["kind"] for step in pending if step["role"]} == {
         "service-db2": "blocked",
         "pinned-db2": "blocked",
         "election-db2": "lost_holder",
         "running-job-db2": "interrupted",
+        **dict.fromkeys(taken_over, "lost_holder"),
     }
     wait_for_voters(spare, [survivor, spare, new])
     wait_for(lambda: ask(spare, "who lock-db1")["outcome"] == "vacant", LIMIT_S, "db1 to release its lock")
@@ -156,7 +158,7 @@ def test_all_work_resumes_after_a_rescue(site_of, rescuer):
     assert starts(site, "service-db2") == ["db2"]
 
     for step in pending:
-        if step["command"]:
+        if step["command"] and step["role"] not in taken_over:
             spare.do(step["command"] + " --yes" * (step["kind"] == "blocked"))
     for role, (kind, _) in ROWS.items():
         if kind.later:

@@ -6,6 +6,7 @@ from math import ceil
 
 from polity_cli.client.remote_ledgers import LedgerExtract
 from polity_cli.client.sightings import STILL_HEARD
+from polity_cli.config.duration import DEFAULT_LEASE_S
 from polity_cli.consensus import rescue as ledger_rules
 from polity_cli.consensus import succession as rules
 from polity_cli.consensus.electorate import Electorate
@@ -144,12 +145,15 @@ class RescueCoordinator:
         self._announce(census, participants, attempt, succession)
 
         others = sorted((node, each) for node, each in census.survivors.items() if node != self._node)
+        knows_leases = any(old.node_of(census.survivors[node].voter) == node for node in extracts)
+        known_s = ceil(max((lease.left_ms for lease in leases), default=0) / 1000)
         inheritance = Inheritance(
             polity=polity,
             old=old,
             floor=floor,
             registers=registers,
-            leased_s=ceil(max((lease.left_ms for lease in leases), default=0) / 1000),
+            leased_s=known_s if knows_leases else max(known_s, DEFAULT_LEASE_S),
+            knows_leases=knows_leases,
             sources=tuple(sorted(extracts)),
             left_out=tuple(sorted(census.silent | (census.survivors.keys() - set(participants)))),
             logs=logs,
