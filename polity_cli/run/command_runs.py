@@ -5,6 +5,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
+from polity_cli.client.rescue_wait import RescueWatch
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadConfiguration, LostElection, PolityError, SlotTaken
 from polity_cli.run.frontend import Frontend
@@ -66,6 +67,7 @@ class CommandRuns:
         self._new_work = new_work
         self._load_settings = load_settings
         self._survivable_errors = failures
+        self._rescues = RescueWatch()
 
     @property
     def free_slot(self) -> Slot | None:
@@ -77,7 +79,9 @@ class CommandRuns:
 
     def execute(self, job: Job) -> Ended:
         """Create and execute one run. Raises PolityError."""
-        run = Run(job, self._new_work(), self._client, self._frontend, self._load_settings)
+        run = Run(
+            job, self._new_work(), self._client, self._frontend, self._load_settings, rescues=self._rescues
+        )
         self.latest = run
         try:
             ended = run.execute()

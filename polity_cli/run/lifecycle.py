@@ -30,7 +30,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.drains import DrainWatch
 from polity_cli.client.explain import paused, shell_word
 from polity_cli.client.gate import Caller
-from polity_cli.client.rescue_wait import RescueUnderWay, check_has_joined, recognising_rescues
+from polity_cli.client.rescue_wait import RescueUnderWay, RescueWatch, check_has_joined, recognising_rescues
 from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
@@ -96,7 +96,7 @@ class Run:
 
     `load_settings` refreshes the client's settings before each attempt (`reload.py`). `held` is set once the
     role is won, `has_started` once the work has started, and `was_released` once the role is released. A
-    `reporter` passed by the caller is not closed with the run.
+    `reporter` passed by the caller is not closed with the run. The runs of one slot share `rescues`.
     """
 
     def __init__(
@@ -107,6 +107,7 @@ class Run:
         frontend: Frontend,
         load_settings: Callable[[], Settings] | None = None,
         reporter: Reporter | None = None,
+        rescues: RescueWatch | None = None,
     ) -> None:
         self.job = job
         self.node = ""
@@ -130,6 +131,7 @@ class Run:
         self._reporter = reporter or Reporter(client, job)
         self._owns_reporter = reporter is None
         self._drain = DrainWatch()
+        self._rescues = rescues or RescueWatch()
         self._has_passed_drain_check = False
         """Whether a quorum has confirmed, since the win, that neither a drain nor a pause applies."""
         self._ended_up_to: Counter[str] = Counter()
@@ -254,6 +256,7 @@ class Run:
         with (
             self._frontend.session(self._client, self.job.timeout_s) as session,
             recognising_rescues(session, was_waiting=self._waiter.why is not None),
+            self._rescues.observing(session),
         ):
             self.node = session.node
             self.uses_hooks = not session.has_agent
@@ -561,7 +564,8 @@ class Run:
         deadline = Deadline(self.job.query_timeout_s)
         ended_up_to = self._ended_up_to[role]
         wait = wait_for_runs(session, role, held.tenure, ended_up_to=ended_up_to, deadline=deadline)
-        until_s = boottime_s() + wait.left_s
+        self._rescues.observe(held.electorate.polity)
+        until_s = max(boottime_s() + wait.left_s, self._rescues.rescued_s + self.job.bounds.lease_s)
         # Never extend the wait: an earlier holder that renews its lease from now on learns that it has lost
         # the role, and stops.
         if not self._earlier_until_s or until_s < self._earlier_until_s:

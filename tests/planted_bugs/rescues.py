@@ -207,3 +207,13 @@ def a_waiter_takes_any_second_cluster_for_a_rescue(patch):
 @bug(Rescues("Q10", rescues.waiter_without_ledger))
 def a_waiter_starts_before_its_node_has_joined(patch):
     patch.setattr(rescue_wait, "first_pages", lambda *_: ())
+
+
+@bug(Rescues("Q11", rescues.unknown_default_lease))
+def a_rescue_takes_an_unknown_lease_for_none(patch):
+    patch.setattr(coordinator, "DEFAULT_LEASE_S", 0)
+
+
+@bug(Rescues("Q11", rescues.unknown_long_lease))
+def a_waiter_relies_on_the_lease_that_a_rescue_has_assumed(patch):
+    patch.setattr(rescue_wait.RescueWatch, "observe", lambda *_: None)

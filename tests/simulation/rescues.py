@@ -13,6 +13,7 @@ and repeated much later. Only the agents' reports on their quorum and their work
     Q8  a job keeps any result that a survivor knows, and counts as interrupted only if it was seen running
     Q9  a release that failed in the outage takes effect in the new cluster, but never on a later tenure
     Q10 a waiter outlasts a rescue and starts once its node has joined, but exits if two clusters stay apart
+    Q11 if no voter survives, new work outlasts a default lease, and a waiter one as long as its own
 """
 
 import random
@@ -514,13 +515,13 @@ def failed_releases(group):
     group.do("n1", check)
 
 
-def _start_waiter(group, node, results):
+def _start_waiter(group, node, results, bounds=None):
     """Wait for a role named after the node. The result is the cluster that granted it, or the error."""
 
     def wait(session):
         frontend = Frontend()
         frontend.stop = session.stop
-        job = Job(node, CommandSpec(("true",)), Bounds(check_s=5.0), wait=True, wait_for_s=600)
+        job = Job(node, CommandSpec(("true",)), bounds or Bounds(), wait=True, wait_for_s=600)
         with closing(Run(job, Mock(), group.client(node), frontend)) as run:
             try:
                 results[node] = run.acquire().electorate.polity
@@ -593,7 +594,51 @@ def waiter_between_clusters(group):
         raise Violation(f"Q10: two clusters stay apart, but the waiter has not failed: {results}")
 
 
+def _lose_voters_under_lease(group, bounds):
+    """Let n1 run under the lock `n5`, of which the spares may have heard. Returns when its lease expires."""
+    with group.without(*group.chance.choice([(), (*SPARES, NON_VOTER)])):
+        group.do("n1", lambda s: s.elect("n5", leased=True))
+    with group.without(*SPARES, NON_VOTER):
+        group.do("n1", lambda s: s.renew("n5", 1, bounds.lease_s, deadline=Deadline(5)))
+    group.kill(*VOTERS)
+    return group.now_s + bounds.lease_s
+
+
+def _rescue_and_recall(group):
+    group.do("n4", group.rescue)
+    group.let_agents_check()
+    group.do("n4", lambda s: s.recall("n5"))
+
+
+def _check_starts_after(group, results, expiry_s):
+    if results != {"n5": group.cluster_of("n4")} or group.now_s < expiry_s:
+        raise Violation(f"Q11: the wait has ended with {results}, {expiry_s - group.now_s:.0f} s too early")
+
+
+def unknown_default_lease(group):
+    """A lock is requested just after a rescue on a spare."""
+    expiry_s = _lose_voters_under_lease(group, Bounds())
+    _rescue_and_recall(group)
+    results = {}
+    group.finish(_start_waiter(group, "n5", results))
+    _check_starts_after(group, results, expiry_s)
+
+
+def unknown_long_lease(group):
+    """A standby with a long lease waits through a rescue on a spare."""
+    bounds = Bounds.of_lease(200)
+    expiry_s = _lose_voters_under_lease(group, bounds)
+    results = {}
+    waiter = _start_waiter(group, "n5", results, bounds)
+    group.run(group.now_s + 20)
+    _rescue_and_recall(group)
+    group.finish(waiter)
+    _check_starts_after(group, results, expiry_s)
+
+
 SEEDS = {
+    unknown_default_lease: 2,
+    unknown_long_lease: 2,
     job_results: 2,
     failed_releases: 2,
     waiters: 2,

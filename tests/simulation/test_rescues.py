@@ -1,4 +1,4 @@
-"""Rescues keep the invariants Q1 to Q10 of `rescues.py`."""
+"""Rescues keep the invariants Q1 to Q11 of `rescues.py`."""
 
 import pytest
 
