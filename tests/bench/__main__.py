@@ -34,6 +34,7 @@ from polity_cli.wire import codec
 from tests.bench.autoscaling import measure_swaps
 from tests.bench.changes import measure_changes
 from tests.bench.consul import measure_beside_consul
+from tests.bench.election_time import measure_election_time
 from tests.bench.etcd import measure_beside_etcd, three_voters
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
@@ -61,6 +62,7 @@ from tests.support.sessions import session_on
 ROLE = "bench"
 _BENCHMARKS = {
     "elections": "election latency, compared with a bare Serf query (the default)",
+    "elect-time": "elections for a vacant, a held and a lost role, compared with the latest release",
     "succession": "failover time of a role without a lease (needs root)",
     "changes": "clusters with many roles, and adding voters",
     "etcd": "election latency, compared with etcd",
@@ -122,6 +124,8 @@ def main() -> None:
     report = Report()
     if options.what == "succession":
         measure_successions(report, 3 if options.quick else 10)
+    elif options.what == "elect-time":
+        measure_election_time(report, 20 if options.quick else 100)
     elif options.what == "start":
         with three_voters() as (node, _):
             measure_elect_start(report, 25 if options.quick else 100, node)

@@ -1,0 +1,73 @@
+"""Compares the duration of an election with that of the latest release, in turns on the same voters."""
+
+import subprocess
+import sys
+import tempfile
+import time
+from collections import defaultdict
+from contextlib import ExitStack
+from pathlib import Path
+
+from polity_cli import Polity
+from polity_cli.devcluster import DevCluster
+from tests.cluster.commands import founded
+from tests.support.releases import LATEST, exported
+
+_BARS = {"vacant": 2.0, "held": 1.2, "lost": 1.2}
+_SETTLE_S = 0.03
+"""Lets the voters save the previous announcement."""
+_PROGRAM = """
+import contextlib, sys, time, polity_cli
+with polity_cli.Polity() as polity:
+    for role in sys.stdin:
+        started_s = time.perf_counter()
+        with contextlib.suppress(polity_cli.LostElection):
+            polity.run_election(role.strip()).result()
+        print(time.perf_counter() - started_s, flush=True)
+"""
+
+
+def measure_election_time(report, rounds):
+    times_s = defaultdict(list)
+    with ExitStack() as stack:
+        source = exported(LATEST, Path(stack.enter_context(tempfile.TemporaryDirectory())))
+        node, other, _ = founded(stack.enter_context(DevCluster(3, voters="agent"))).nodes
+        rival = stack.enter_context(Polity(rpc_addr=other.rpc_addr, state_dir=other.state_dir))
+        rival.run_election("taken").result()
+        versions = {"now": node.env, LATEST: node.env | {"PYTHONPATH": str(source), "PYTHONSAFEPATH": "1"}}
+        callers = {}
+        for version, env in versions.items():
+            callers["run_election", version] = _program(stack, env)
+            callers["polity elect", version] = _command(env)
+        for _ in range(rounds):
+            for (caller, version), elect in callers.items():
+                for case in _BARS:
+                    time.sleep(_SETTLE_S)
+                    times_s[caller, case, version].append(elect("taken" if case == "lost" else "free"))
+                rival.run_recall_election("free").result()
+    for caller in ("run_election", "polity elect"):
+        for case, bar in _BARS.items():
+            name = f"{caller}, {case}, to that of {LATEST}"
+            report.ratio(name, times_s[caller, case, "now"], times_s[caller, case, LATEST], bar)
+
+
+def _program(stack, env):
+    pipe = subprocess.PIPE
+    argv = [sys.executable, "-c", _PROGRAM]
+    program = stack.enter_context(subprocess.Popen(argv, env=env, stdin=pipe, stdout=pipe, text=True))
+
+    def elect(role):
+        print(role, file=program.stdin, flush=True)
+        return float(program.stdout.readline())
+
+    return elect
+
+
+def _command(env):
+    def elect(role):
+        started_s = time.perf_counter()
+        code = subprocess.call([sys.executable, "-m", "polity_cli", "elect", role, "--quiet"], env=env)
+        assert code == (3 if role == "taken" else 0)
+        return time.perf_counter() - started_s
+
+    return elect
