@@ -33,7 +33,7 @@ def _more(name: str, kind: str, meaning: str = "") -> Key:
 
 OPERATION = (
     Key("votes", "votes", "the vote count"),
-    Key("round_trips", "count", "the number of message rounds with the voters"),
+    Key("round_trips", "count", "the number of message rounds with the voters about this role"),
     Key("seconds", "number", "how long the command took"),
     _more("silent", "[text]", "nodes whose voters did not answer the last query"),
     _more("may_take_effect", "yes/no", "true if the outcome is `unknown`"),
@@ -364,7 +364,12 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("answer", "count", "how many voters answered just now"),
     ),
     "step": (
-        Key("kind", "leases|pinned_node|busy_node|left_out|blocked|interrupted|lost_holder", "the cause"),
+        Key(
+            "kind",
+            "leases|unknown_leases|pinned_node|busy_node|left_out|blocked|mirror|interrupted|lost_holder|"
+            "drained",
+            "the cause",
+        ),
         Key("text", "text", "what to do, and on which node"),
         Key("node", "text?"),
         Key("role", "text?"),
