@@ -1,10 +1,9 @@
 """Runs the bootstrap protocol. `membership/founding.py` selects the voters and explains failures.
 
-A process of an earlier version may import this file after an upgrade, and pass its own kind of session.
+A process of the previous release may import this file after an upgrade, and pass its own kind of session.
 """
 
 from collections.abc import Iterable
-from contextlib import suppress
 
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.first_list import AUTOMATIC_SUFFIX
@@ -28,8 +27,7 @@ def known_record(session: Session) -> Electorate | None:
     """Return the locally known voter list, or None if there is none. Raises Unfit if that is unknown."""
     record = session.records.stored()
     if record is None:
-        with suppress(AttributeError):  # a process of 0.6.0 has failed at the read instead
-            session.ledger_reader.check_readable()
+        session.ledger_reader.check_readable()
     return record
 
 
@@ -62,8 +60,7 @@ def run_founding(
     """Bootstrap a cluster with `nodes` as its voters. Raises BadInput if the quorum rule is unsafe."""
     voters.start()
     nodes = tuple(nodes)
-    with suppress(AttributeError):  # a process of 0.4.0 sends to every tagged node anyway
-        voters.recipients.update(nodes)
+    voters.recipients.update(nodes)
     started_s = monotonic()
     first = bootstrap.start(nodes, polity, rule, now_s=monotonic(), rng=voters.rng)
     try:
@@ -84,9 +81,9 @@ def run_founding(
     assert outcome is not None
     if outcome.verdict is BootstrapVerdict.CLASH and outcome.other is None:
         # The other attempts cannot finish either while a node is missing.
-        with suppress(AttributeError):  # a process of an earlier version may not record the replies
-            if missing := _missing_nodes(voters, outcome.mine, monotonic() - started_s):
-                return outcome._replace(verdict=BootstrapVerdict.MISSING, missing=missing)
+        missing = _missing_nodes(voters, outcome.mine, monotonic() - started_s)
+        if missing:
+            return outcome._replace(verdict=BootstrapVerdict.MISSING, missing=missing)
     return outcome
 
 

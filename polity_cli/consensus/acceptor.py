@@ -240,8 +240,13 @@ def may_enter(identity: VoterIdentity, founding: Register, record: Electorate) -
     """Return whether the voter may enter the chosen `record`. `founding` is the voter's membership register.
 
     A voter that has accepted a bootstrap record may be the last voter that this bootstrap needs. So until it
-    belongs to a cluster, such a voter enters only a record that lists it.
+    belongs to a cluster, such a voter enters only a record that lists it, or a record of the cluster that it
+    has accepted, which shows that this bootstrap is over.
     """
     if identity.polity == NO_POLITY:
-        return founding.accepted == ZERO or record.node_of(identity.voter) is not None
+        return (
+            founding.accepted == ZERO
+            or founding.tenure.claim == record.polity
+            or record.node_of(identity.voter) is not None
+        )
     return record.polity == identity.polity and record.epoch > identity.epoch

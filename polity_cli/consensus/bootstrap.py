@@ -9,16 +9,19 @@
     DONE       has an outcome
 
 A record R of an earlier bootstrap may have been chosen, unless one of R's voters promised our ballot without
-having accepted R: then R can never be chosen. If R may have been chosen and has the same voters as our
-record, we complete the earlier bootstrap. If R has other voters, we stop and report both lists. So of two
-bootstraps whose voters overlap, at most one completes. Two bootstraps without a common voter may both
-complete; if their clusters are joined later, the cluster ids distinguish the two clusters.
+having accepted R: then R cannot be chosen below our ballot. If only R may have been chosen, and all of its
+voters have promised, we propose R in place of our own record. If one of them has not, or a second record may
+have been chosen, we stop: a cluster may be running out of our sight.
+
+Every phase includes all of our nodes, even those that R does not list. They accept R too, and so stop any
+other bootstrap that asks them. As long as any two bootstraps have a node in common, at most one record is
+chosen. Two without one may both complete; the cluster ids then distinguish their clusters.
 
 The value of the register is a tenure of term 1, whose holder is the record's digest in hex and whose claim is
 the cluster's id. The record itself is sent separately, because it may not fit into one message.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
 from typing import NamedTuple
 
@@ -66,7 +69,8 @@ class BootstrapOutcome(NamedTuple):
 
     `record` is the record of the new cluster. If a cluster existed already, only its `digest` and `polity`
     are known. `missing` are the nodes that did not reply; for CLONED, the nodes that share a voter id, or the
-    node that replied with two ids. `other` is the record of a conflicting bootstrap.
+    node that replied with two ids. `other` is the record of a conflicting bootstrap; `missing` and
+    `accepted_by` are then those of its `UnfinishedBootstrap`.
     """
 
     verdict: BootstrapVerdict
@@ -76,10 +80,22 @@ class BootstrapOutcome(NamedTuple):
     digest: bytes = b""
     missing: tuple[str, ...] = ()
     other: Electorate | None = None
+    accepted_by: tuple[str, ...] = ()
 
     @property
     def may_take_effect(self) -> bool:
         return self.verdict in (BootstrapVerdict.FOUNDED, BootstrapVerdict.UNKNOWN)
+
+
+class UnfinishedBootstrap(NamedTuple):
+    """A record that may have been chosen, and the nodes that have accepted it.
+
+    `missing` are the nodes of its voters that have not replied. A node with a new ledger is another voter.
+    """
+
+    record: Electorate
+    accepted_by: tuple[str, ...]
+    missing: tuple[str, ...]
 
 
 class Bootstrap(NamedTuple):
@@ -225,6 +241,38 @@ def give_up(state: Bootstrap) -> Step[Bootstrap]:
             return _done(state, BootstrapVerdict.MISSING, missing=state.waiting_for)
 
 
+def accepted_digests(replies: Mapping[str, m.State]) -> dict[str, bytes]:
+    """Return the digest of the record that each node has accepted, for the nodes that have accepted one."""
+    return {node: bytes.fromhex(r.tenure.holder) for node, r in replies.items() if r.tenure.holder}
+
+
+def possibly_chosen(
+    replies: Mapping[str, m.State], records: Mapping[bytes, Electorate]
+) -> list[UnfinishedBootstrap]:
+    """Return the accepted records that none of their own voters rules out. `records` has them by digest."""
+    accepted = accepted_digests(replies)
+    node_of = {reply.voter: node for node, reply in replies.items()}
+    unfinished = []
+    for digest in sorted(set(accepted.values())):
+        record = records[digest]
+        accepted_by = tuple(sorted(node for node in accepted if accepted[node] == digest))
+        if all(node_of[e.voter] in accepted_by for e in record.voters if e.voter in node_of):
+            missing = tuple(e.node for e in record.voters if e.voter not in node_of)
+            unfinished.append(UnfinishedBootstrap(record, accepted_by, missing))
+    return unfinished
+
+
+def clash(nodes: tuple[str, ...], unfinished: list[UnfinishedBootstrap]) -> BootstrapOutcome | None:
+    """Return the outcome of a bootstrap of `nodes` if the `unfinished` ones stop it, and otherwise None."""
+    obstacles = [earlier for earlier in unfinished if earlier.missing] or unfinished[1:]
+    if not obstacles:
+        return None
+    record, accepted_by, missing = obstacles[0]
+    return BootstrapOutcome(
+        BootstrapVerdict.CLASH, nodes, missing=missing, other=record, accepted_by=accepted_by
+    )
+
+
 def _messages(state: Bootstrap) -> tuple[m.Query, ...]:
     match state.phase:
         case BootstrapPhase.ROLL_CALL:
@@ -296,25 +344,16 @@ def _count_node(state: Bootstrap, node: str, now_s: float, rng: Randomness, code
 def _recover(state: Bootstrap, now_s: float, codec: Codec) -> Step[Bootstrap]:
     """Decide what to propose after all nodes have promised: a record accepted earlier, or our own."""
     known = dict(state.found)
-    accepted = [
-        bytes.fromhex(promise.tenure.holder)
-        for _, promise in state.promises
-        if promise.accepted != ZERO and promise.tenure.holder is not None
-    ]
-    for digest in accepted:
+    promises = dict(state.promises)
+    for digest in accepted_digests(promises).values():
         if digest not in known:
             record_fetch = epochs.RecordFetch(state.attempt, digest)
             return _enter_phase(state._replace(record_fetch=record_fetch), BootstrapPhase.LEARN, now_s)
-    answered = {promise.voter: promise for _, promise in state.promises}
-    for digest in dict.fromkeys(accepted):
-        record = known[digest]
-        members = {e.voter for e in record.voters}
-        lacking = any(answered[voter].tenure.holder != digest.hex() for voter in members if voter in answered)
-        if lacking:
-            continue
-        if members != set(answered):
-            return _done(state, BootstrapVerdict.CLASH, other=record)
-        return _propose(state, record, now_s, codec)
+    unfinished = possibly_chosen(promises, known)
+    if outcome := clash(state.nodes, unfinished):
+        return Step(state._replace(phase=BootstrapPhase.DONE, outcome=outcome))
+    if unfinished:
+        return _propose(state, unfinished[0].record, now_s, codec)
     own = first_record(
         state.polity, [Enrolled(promise.voter, node) for node, promise in state.promises], state.rule
     )
@@ -352,7 +391,6 @@ def _done(
     polity: bytes = m.NO_POLITY,
     digest: bytes = b"",
     missing: tuple[str, ...] = (),
-    other: Electorate | None = None,
 ) -> Step[Bootstrap]:
     outcome = BootstrapOutcome(
         verdict=verdict,
@@ -361,6 +399,5 @@ def _done(
         polity=record.polity if record else polity,
         digest=state.digest if record else digest,
         missing=missing,
-        other=other,
     )
     return Step(state._replace(phase=BootstrapPhase.DONE, outcome=outcome))

@@ -17,6 +17,8 @@ from polity_cli.doctor.zones import check_zones
 from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.membership.auto_bootstrap import second_cluster_error
 from polity_cli.membership.fault_tolerance import fault_tolerance_hint
+from polity_cli.membership.founding import error_of_founding
+from polity_cli.membership.unfinished_bootstrap import blocked_bootstrap
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
@@ -68,6 +70,10 @@ def check_electorate(
     if electorate is None and (existing := find_existing_cluster(session, Deadline(_TIMEOUT_S))):
         refusal = second_cluster_error(existing)
         yield Finding("electorate", FAIL, str(refusal), refusal.hint)
+        return
+    if electorate is None and (blocked := blocked_bootstrap(session)):
+        failure = error_of_founding(blocked, status, session.namespace)
+        yield Finding("electorate", FAIL, str(failure), failure.hint)
         return
     if electorate is None:
         advice = "to bootstrap it, run `polity found`"

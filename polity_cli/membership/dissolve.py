@@ -23,6 +23,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import LedgerError, NoQuorum, Unfit
 from polity_cli.membership.recovery.notes import NoteStore
 from polity_cli.membership.rescue import archive_before_following, reports_on
+from polity_cli.membership.unfinished_bootstrap import blocked_bootstrap
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
@@ -47,7 +48,8 @@ class RoleState(NamedTuple):
 class Inventory(NamedTuple):
     """What a node gives up when it leaves its cluster.
 
-    Of the nodes that answered, `same` belong to this cluster and `others` to a different cluster.
+    Of the nodes that answered, `same` belong to this cluster and `others` to a different cluster. For a
+    bootstrap that cannot finish, `epoch` is 0, `same` have accepted it, and `missing` are its absent voters.
     """
 
     polity: bytes
@@ -55,6 +57,11 @@ class Inventory(NamedTuple):
     roles: tuple[RoleState, ...]
     same: tuple[str, ...]
     others: tuple[str, ...]
+    missing: tuple[str, ...] = ()
+
+    @property
+    def is_unfinished(self) -> bool:
+        return self.epoch == 0
 
 
 class ArchivedFiles(NamedTuple):
@@ -86,7 +93,7 @@ def may_give_up_rescued(session: Session, settings: Settings, deadline: Deadline
 
 
 def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
-    """Return what this node would give up, or None if it belongs to no cluster.
+    """Return what this node would give up, or None if it belongs to no cluster and blocks no bootstrap.
 
     The tenures come from a quorum if the cluster still has one, and otherwise from this node's ledger. Raises
     Unfit if the node has no ledger.
@@ -99,7 +106,7 @@ def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
             "the same --state-dir (POLITY_STATE_DIR), and check that the disk is not full",
         )
     if me.polity == NO_POLITY:
-        return None
+        return _unfinished_inventory(session)
     session.keep_to_own_polity()
     pages = roll_call(session, deadline.within(_ROLL_CALL_S))
     same = tuple(sorted(name for name, page in pages.items() if page.polity == me.polity))
@@ -108,6 +115,13 @@ def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
     present = {page.voter for name, page in pages.items() if electorate.node_of(page.voter) == name}
     has_quorum = electorate.polity == me.polity and electorate.is_quorum(frozenset(present))
     return Inventory(me.polity, me.epoch, _roles(session, deadline, ask=has_quorum), same, others)
+
+
+def _unfinished_inventory(session: Session) -> Inventory | None:
+    blocked = blocked_bootstrap(session)
+    if blocked is None or blocked.other is None or session.node not in blocked.accepted_by:
+        return None
+    return Inventory(blocked.other.polity, 0, (), blocked.accepted_by, (), blocked.missing)
 
 
 def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
@@ -145,7 +159,9 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
             hint=f"nothing was changed; free some space for {archived.roles}",
         ) from error
     try:
-        replace_voter(ledger, archived.ledger, polity=inventory.polity)
+        replace_voter(
+            ledger, archived.ledger, polity=NO_POLITY if inventory.is_unfinished else inventory.polity
+        )
     except LedgerError:
         os.unlink(archived.roles)
         raise

@@ -12,6 +12,7 @@ from polity_cli.client.starting_agents import MIN_VOTERS
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumRule, SimpleMajority
+from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import (
     BadInput,
     FoundingRefused,
@@ -51,6 +52,8 @@ def found(
     default is the minimum of the rule, but at least 3. Without a `rule`, the plan of `polity init` applies,
     or else `default_rule`, or else a plain majority. Raises FoundingRefused, which lists the nodes that do
     not reply or that conflict, and OutcomeUnknown if the bootstrap may still complete later.
+
+    An interrupted bootstrap is finished with its own voters and rule, whatever the arguments say.
 
     `existing` is called just before the bootstrap. If it returns a voter list, that is the result.
     """
@@ -180,18 +183,34 @@ def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], name
                 hint="wait for it, or run `polity found` again",
             )
         case BootstrapVerdict.CLASH:
-            theirs = ", ".join(e.node for e in outcome.other.voters) if outcome.other else ""
-            return FoundingRefused(
-                f"the cluster may already have been bootstrapped with different voters: {theirs}; this "
-                f"attempt uses {', '.join(outcome.mine)}",
-                hint="join all of those nodes to this Serf cluster and run `polity found` again, or move "
-                "away the ledgers of the nodes that took part in the earlier attempt (`polity doctor` "
-                "on each node shows the path of this file)",
-            )
+            return _unfinished_error(outcome, status)
     return FoundingRefused(
         f"no answer from {with_status(outcome.missing)}; all {len(outcome.mine)} nodes with the voter tag "
         "must be reachable to bootstrap the cluster",
         hint="start `polity agent --vote --detach` there, or run `polity doctor` there to see what is "
         f"missing. If a node should not vote, remove its tag {namespace}=voter. If it is permanently down, "
         "remove it from Serf with `serf force-leave -prune NODE`",
+    )
+
+
+def _unfinished_error(outcome: BootstrapOutcome, status: Mapping[str, str]) -> FoundingRefused:
+    """Return the error for an earlier bootstrap that can be neither finished nor ignored."""
+    assert outcome.other is not None
+    voters = ", ".join(entry.node for entry in outcome.other.voters)
+    text = f"an interrupted bootstrap with the voters {voters} cannot finish"
+    steps = (
+        f"`polity dissolve` on {', '.join(outcome.accepted_by)}. The next election or `polity found` then "
+        "bootstraps the cluster"
+    )
+    if not outcome.missing:
+        return FoundingRefused(
+            f"{text}, because other nodes have accepted a different voter list", hint=f"run {steps}"
+        )
+    missing = ", ".join(outcome.missing)
+    dead = [node for node in outcome.missing if status.get(node) == MemberStatus.FAILED]
+    prunes = "".join(f"`serf force-leave -prune {shell_word(node)}`, then " for node in dead)
+    return FoundingRefused(
+        f"{text} without {missing} (unreachable, not set up as a voter, or using a new ledger)",
+        hint=f"bring {missing} back if you can, because the cluster may already be running there. If each "
+        f"of these nodes or its ledger (its record of votes) is permanently lost, run {prunes}{steps}",
     )

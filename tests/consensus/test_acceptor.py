@@ -314,12 +314,14 @@ def electorate(*voters: str, polity: bytes = POLITY, epoch: int = 1) -> Electora
     return Electorate(polity, epoch, (VoterSet(listed, SimpleMajority),))
 
 
-def test_a_voter_adopts_a_bootstrap_voter_list_unless_it_accepted_one_that_omits_it() -> None:
+def test_a_voter_adopts_a_bootstrap_voter_list_that_omits_it_unless_it_accepted_another_cluster() -> None:
     voted = Register(B1, B1, RECORD_OF_ALL)
     assert may_enter(UNFOUNDED, FRESH, electorate("voter001"))
     assert may_enter(UNFOUNDED, Register(B1), electorate("voter001"))
-    assert may_enter(UNFOUNDED, voted, electorate("voter000", "voter001"))
-    assert not may_enter(UNFOUNDED, voted, electorate("voter001"))
+    for epoch in (1, 3):
+        assert may_enter(UNFOUNDED, voted, electorate("voter001", epoch=epoch))
+        assert may_enter(UNFOUNDED, voted, electorate("voter000", polity=b"another!", epoch=epoch))
+        assert not may_enter(UNFOUNDED, voted, electorate("voter001", polity=b"another!", epoch=epoch))
 
 
 def test_a_member_adopts_newer_voter_lists_only_from_its_own_cluster() -> None:

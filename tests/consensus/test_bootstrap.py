@@ -10,7 +10,7 @@ import pytest
 
 from polity_cli.client.broadcast import Sent, Waiting
 from polity_cli.client.founding import run_founding
-from polity_cli.consensus import bootstrap
+from polity_cli.consensus import bootstrap, epochs
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.bootstrap import Bootstrap, BootstrapOutcome
@@ -20,11 +20,12 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.quorum import QuorumPercentage, SimpleMajority
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.wire import codec, electorate_codec
+from tests.simulator.bootstraps import accept
 from tests.simulator.calls import TIMEOUT_S, operations
 from tests.simulator.cluster import Cluster, node_names, unreliable
 from tests.simulator.electorates import POLITY, voter_id
@@ -48,23 +49,6 @@ def found(cluster, nodes=(), *, polity=MINE, timeout_s=TIMEOUT_S, **options):
 def entered(cluster: Cluster) -> set[bytes]:
     """The polities that the voters have entered, with NO_POLITY for none."""
     return {ledger.me().polity for ledger in cluster.ledgers()}
-
-
-def accept(cluster: Cluster, record: Electorate, nodes: Iterable[str], *, round_: int = 1) -> bytes:
-    """Make voters accept a record without entering it, as an unfinished founding does. Returns its digest."""
-    data = electorate_codec.encode_record(record)
-    digest = electorate_codec.digest(data)
-    attempt = b"earlier!"
-    for node in nodes:
-        ledger = cluster.ledger(node)
-        for at, page in enumerate(pages := electorate_codec.pages(data)):
-            handler.handle(ledger, m.Offer(attempt, digest, at, len(pages), page, False))
-        value = Tenure(1, digest.hex(), record.polity)
-        ballot = Ballot(round_, attempt)
-        reply = handler.handle(ledger, m.Accept(attempt, m.NO_POLITY, 0, ELECTORATE, ballot, value))
-        assert isinstance(reply, m.State)
-        assert reply.accepted == ballot
-    return digest
 
 
 # Foundings without other proposers.
@@ -179,7 +163,7 @@ def test_answers_of_other_nodes_do_not_count() -> None:
     outcome = found(cluster, node_names(3))
     assert outcome.record is not None
     assert [e.node for e in outcome.record.voters] == node_names(3)
-    assert cluster.ledger("stranger").me().polity == m.NO_POLITY
+    assert cluster.ledger("stranger").me().polity == MINE, "it has overheard the bootstrap"
 
 
 def test_an_unsafe_rule_is_refused_before_any_message() -> None:
@@ -257,8 +241,70 @@ def test_an_earlier_voter_list_that_cannot_be_chosen_any_more_is_replaced() -> N
 def test_a_voter_that_accepted_another_bootstrap_voter_list_does_not_adopt_ours() -> None:
     cluster = Cluster([*node_names(3), "m1", "m2"])
     accept(cluster, cluster.record_of(["m1", "m2"], polity=OTHER, rule=ONE_IS_ENOUGH), ["m1"])
-    assert found(cluster, node_names(3)).verdict is Verdict.FOUNDED
+    with cluster.without("m1"):
+        record = found(cluster, node_names(3)).record
+    for offer in epochs.offers(b"attempt!", record, electorate_codec, chosen=True):
+        cluster.send_query("m1", offer)
     assert cluster.ledger("m1").me().polity == m.NO_POLITY
+
+
+def interrupted(size: int = 4) -> tuple[Cluster, Electorate]:
+    """Return nodes of which the first three have accepted a list of themselves, and that list."""
+    cluster = Cluster(size)
+    earlier = cluster.record_of(node_names(3), polity=OTHER)
+    accept(cluster, earlier, node_names(3))
+    return cluster, earlier
+
+
+def test_an_interrupted_bootstrap_finishes_although_more_nodes_have_arrived() -> None:
+    cluster, earlier = interrupted(5)
+    outcome = found(cluster)
+    assert (outcome.verdict, outcome.record) == (Verdict.FOUNDED, earlier)
+    assert {ledger.me()[1:4] for ledger in cluster.ledgers()} == {(OTHER, 1, outcome.digest)}
+
+
+@pytest.mark.parametrize(
+    ("kind", "verdict"),
+    [(m.Prepare, Verdict.MISSING), (m.Offer, Verdict.MISSING), (m.Accept, Verdict.UNKNOWN)],
+)
+def test_finishing_needs_the_new_nodes_in_every_phase(kind: type, verdict: Verdict) -> None:
+    cluster, _ = interrupted()
+    cluster.on_ask = lambda message: isinstance(message, kind) and cluster.kill("n4")
+    outcome = found(cluster)
+    assert (outcome.verdict, outcome.missing) == (verdict, ("n4",))
+    assert entered(cluster) == {m.NO_POLITY}
+
+
+@pytest.mark.parametrize("asked", [4, 6])
+def test_a_second_list_that_may_be_chosen_stops_a_bootstrap(asked: int) -> None:
+    cluster, _ = interrupted(6)
+    accept(cluster, cluster.record_of(["n4", "n5", "n6"], polity=b"polity-3"), ["n4", "n5", "n6"])
+    outcome = found(cluster, node_names(asked))
+    assert (outcome.verdict, outcome.missing) == (Verdict.CLASH, tuple(node_names(6)[asked:]))
+    assert outcome.accepted_by + outcome.missing == tuple(e.node for e in outcome.other.voters)
+    assert not any(isinstance(message, m.Accept) for message in cluster.sent)
+
+
+def test_a_second_list_that_cannot_be_chosen_is_no_obstacle() -> None:
+    cluster, earlier = interrupted(5)
+    accept(cluster, cluster.record_of(["n3", "n4", "n5"], polity=b"polity-3"), ["n4"], round_=2)
+    assert found(cluster, node_names(4)).record == earlier
+    assert cluster.ledger("n4").me().polity == OTHER
+
+
+def test_a_node_with_a_new_ledger_neither_confirms_nor_rules_out_a_list() -> None:
+    cluster, earlier = interrupted()
+    cluster.add("n3", MemoryLedger(voter_id(9)))
+    outcome = found(cluster)
+    assert (outcome.verdict, outcome.other) == (Verdict.CLASH, earlier)
+    assert (outcome.accepted_by, outcome.missing) == (("n1", "n2"), ("n3",))
+
+
+def test_a_node_that_accepted_a_list_without_being_on_it_stops_another_bootstrap() -> None:
+    cluster, earlier = interrupted(6)
+    accept(cluster, earlier, ["n4"])
+    outcome = found(cluster, ["n4", "n5", "n6"])
+    assert (outcome.verdict, outcome.accepted_by) == (Verdict.CLASH, ("n4",))
 
 
 def test_an_unreadable_earlier_voter_list_stops_a_bootstrap_with_a_hint() -> None:
@@ -385,6 +431,153 @@ def test_a_finished_bootstrap_ignores_all_events() -> None:
     assert on_reply(over, 1, promise(over, 1)) == Step(over)
     assert bootstrap.wake(over, 9.0, RNG) == Step(over)
     assert bootstrap.give_up(over) == Step(over)
+
+
+def confirmation(f: Bootstrap, number: int) -> m.Reply:
+    """Return the reply with which a node completes the current phase."""
+    holding = m.Holding(f.attempt, voter_id(number), m.NO_POLITY, 0, b"", True)
+    return {
+        Phase.ROLL_CALL: promise(f, number),
+        Phase.OFFER: holding,
+        Phase.ACCEPT: promise(f, number)._replace(accepted=f.ballot),
+        Phase.ENTER: holding._replace(polity=MINE, epoch=1, digest=f.digest),
+    }[f.phase]
+
+
+def confirmed(f: Bootstrap, numbers: Iterable[int] = (1, 2, 3)) -> Bootstrap:
+    for number in numbers:
+        f = on_reply(f, number, confirmation(f, number)).state
+    return f
+
+
+PHASES = [Phase.ROLL_CALL, Phase.OFFER, Phase.ACCEPT, Phase.ENTER]
+HIGH = Ballot(41, b"somebody")
+
+
+def reached(phase: Phase) -> Bootstrap:
+    f = begun()
+    for _ in range(PHASES.index(phase)):
+        f = confirmed(f)
+    assert f.phase is phase
+    return f
+
+
+def woken(f: Bootstrap) -> Bootstrap:
+    return bootstrap.wake(f, f.wake_at_s, RNG).state
+
+
+def retried(f: Bootstrap) -> Bootstrap:
+    return woken(on_reply(f, 1, promise(f, 1, HIGH)).state)
+
+
+def refusal(f: Bootstrap, reason: int, digest: bytes = b"") -> m.Refusal:
+    return m.Refusal(f.attempt, voter_id(1), OTHER, 1, digest, reason)
+
+
+@pytest.mark.parametrize("phase", PHASES)
+def test_each_phase_needs_every_node(phase: Phase) -> None:
+    f = confirmed(reached(phase), [1, 3, 3])
+    assert f.progress == (phase.value, 2, 3, ("n2",))
+    assert confirmed(f, [2]).phase is [*PHASES, Phase.DONE][PHASES.index(phase) + 1]
+
+
+@pytest.mark.parametrize(
+    ("phase", "flaw"),
+    [
+        (Phase.OFFER, {"complete": False}),
+        (Phase.ACCEPT, {"accepted": Ballot(0, b"earlier!")}),
+        (Phase.ENTER, {"digest": b""}),
+    ],
+)
+def test_a_reply_counts_only_if_the_node_did_what_was_asked(phase: Phase, flaw: dict) -> None:
+    f = reached(phase)
+    assert not on_reply(f, 1, confirmation(f, 1)._replace(**flaw)).state.done_by
+
+
+def test_only_replies_of_its_nodes_to_its_attempt_matter() -> None:
+    f = begun()
+    assert f.counts("n1", promise(f, 1))
+    assert not f.counts("n9", promise(f, 9))
+    assert not f.counts("n1", promise(begun(), 1))
+
+
+@pytest.mark.parametrize("phase", PHASES)
+def test_a_higher_promise_interrupts_only_the_phases_that_use_the_ballot(phase: Phase) -> None:
+    f = reached(phase)
+    expected = Phase.YIELD if phase in (Phase.ROLL_CALL, Phase.ACCEPT) else phase
+    assert on_reply(f, 1, promise(f, 1, HIGH)).state.phase is expected
+
+
+def test_a_retry_needs_new_promises_but_does_not_send_the_same_list_again() -> None:
+    f = retried(reached(Phase.ACCEPT))
+    assert (f.promises, f.waiting_for) == ((), f.nodes)
+    assert bootstrap.give_up(f).state.outcome.verdict is Verdict.UNKNOWN
+    assert confirmed(f).phase is Phase.ACCEPT
+
+
+@pytest.mark.parametrize("phase", PHASES)
+def test_a_node_of_another_cluster_ends_the_bootstrap(phase: Phase) -> None:
+    f = reached(phase)
+    outcome = on_reply(f, 1, refusal(f, m.FOUNDED, b"theirs")).state.outcome
+    assert outcome == BootstrapOutcome(Verdict.ALREADY, f.nodes, polity=OTHER, digest=b"theirs")
+
+
+def test_a_refusal_that_shows_our_list_counts_only_as_entering() -> None:
+    f = reached(Phase.ENTER)
+    assert on_reply(f, 1, refusal(f, m.FOUNDED, f.digest)).state.done_by == {"n1"}
+    f = reached(Phase.ACCEPT)
+    assert on_reply(f, 1, refusal(f, m.FOUNDED, f.digest)).state.outcome.verdict is Verdict.ALREADY
+
+
+@pytest.mark.parametrize(
+    ("phase", "reason"),
+    [(Phase.ROLL_CALL, m.NO_RECORD), (Phase.ENTER, m.NO_RECORD), (Phase.ACCEPT, m.UNUSABLE)],
+)
+def test_other_refusals_are_ignored(phase: Phase, reason: int) -> None:
+    f = reached(phase)
+    assert on_reply(f, 1, refusal(f, reason)) == Step(f)
+
+
+def test_a_second_ledger_on_a_node_stops_a_bootstrap_until_it_has_proposed_and_never_counts() -> None:
+    f = reached(Phase.OFFER)
+    outcome = on_reply(f, 1, confirmation(f, 9)).state.outcome
+    assert (outcome.verdict, outcome.missing) == (Verdict.CLONED, ("n1",))
+    f = reached(Phase.ACCEPT)
+    assert on_reply(f, 1, confirmation(f, 9)) == Step(f)
+
+
+@pytest.mark.parametrize(
+    ("phase", "verdict", "may_take_effect"),
+    [
+        (Phase.ROLL_CALL, Verdict.MISSING, False),
+        (Phase.OFFER, Verdict.MISSING, False),
+        (Phase.ACCEPT, Verdict.UNKNOWN, True),
+        (Phase.ENTER, Verdict.FOUNDED, True),
+    ],
+)
+def test_a_timeout_reports_how_far_the_bootstrap_got(
+    phase: Phase, verdict: Verdict, may_take_effect: bool
+) -> None:
+    over = bootstrap.give_up(reached(phase)).state
+    assert (over.outcome.verdict, over.outcome.may_take_effect) == (verdict, may_take_effect)
+    assert bootstrap.give_up(over) == Step(over)
+
+
+def test_after_a_rival_nodes_count_as_missing_only_once_they_were_asked_three_times() -> None:
+    f = woken(retried(begun()))
+    assert bootstrap.give_up(f).state.outcome.verdict is Verdict.CLASH
+    assert bootstrap.give_up(woken(f)).state.outcome.verdict is Verdict.MISSING
+
+
+@pytest.mark.parametrize("phase", PHASES)
+def test_requests_are_repeated_and_only_the_last_phase_may_end_without_replies(phase: Phase) -> None:
+    f = reached(phase)
+    for _ in range(bootstrap.ENTER_ASKS - 1):
+        step = bootstrap.wake(f, f.wake_at_s, RNG)
+        assert (len(step.send), step.again) == (1, True)
+        assert step.state.wake_at_s > f.wake_at_s
+        f = step.state
+    assert woken(f).phase is (Phase.DONE if phase is Phase.ENTER else phase)
 
 
 # Concurrent foundings.

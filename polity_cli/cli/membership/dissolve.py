@@ -36,6 +36,8 @@ def dissolve(yes: bool, options: Options) -> int:
     to no cluster. No restart is needed. Run it on each node of the cluster that you are giving up, and then
     run `polity voters sync` on a node of the cluster that you are keeping.
 
+    It also abandons an interrupted bootstrap that cannot finish. `polity doctor` lists the nodes for that.
+
     On a node that has joined a rescued cluster by itself, the command changes nothing, unless that cluster
     has lost its quorum or conflicts with an unrelated one.
     """
@@ -79,7 +81,7 @@ def dissolve(yes: bool, options: Options) -> int:
         elif kept is None:
             outcome = "planned"
             text = _describe(inventory)
-            hint = f"{_consequences(inventory)}. {LOST_LOCKS}"
+            hint = _consequences(inventory)
             error = BadInput(
                 "nothing was changed: leaving the cluster cannot be undone, so it needs --yes", hint=hint
             )
@@ -107,6 +109,8 @@ def dissolve(yes: bool, options: Options) -> int:
 
 def _describe(inventory: Inventory) -> str:
     nodes = ", ".join(inventory.same) or "no node"
+    if inventory.is_unfinished:
+        return printable(f"unfinished bootstrap of cluster {inventory.polity.hex()}, accepted by {nodes}")
     lines = [f"cluster {inventory.polity.hex()}, voter list version {inventory.epoch}, answered by {nodes}"]
     if inventory.others:
         lines.append(f"in another cluster: {', '.join(inventory.others)}")
@@ -117,21 +121,31 @@ def _describe(inventory: Inventory) -> str:
 
 
 def _consequences(inventory: Inventory) -> str:
+    if inventory.is_unfinished:
+        text = "with --yes, this node abandons that bootstrap"
+        if inventory.missing:
+            text += (
+                f". First make sure that this cluster is not running on {', '.join(inventory.missing)}, or "
+                "there will be two clusters (split brain)"
+            )
+        return text
     if not inventory.others:
         return (
             "no node of another cluster answers. If there is no other cluster, --yes gives up your only "
-            "cluster and all its roles"
+            f"cluster and all its roles. {LOST_LOCKS}"
         )
     return (
         "with --yes, this node leaves its cluster, whose roles are lost once all of its nodes "
         f"({', '.join(inventory.same)}) have left. The cluster of {', '.join(inventory.others)} keeps its "
-        "roles"
+        f"roles. {LOST_LOCKS}"
     )
 
 
 def _next_steps(node: str, inventory: Inventory) -> str:
     rest = [name for name in inventory.same if name != node]
     first = f"Now run `polity dissolve --yes` on {', '.join(rest)}, then" if rest else "Now run"
+    if inventory.is_unfinished:
+        return f"{first} an election or `polity found`, to bootstrap a new cluster."
     other = inventory.others[0] if inventory.others else "a node of the other cluster"
     return (
         f"{first} `polity voters sync` on {other}. Terms in the other cluster may be lower than those "

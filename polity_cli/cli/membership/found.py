@@ -76,9 +76,11 @@ def found(
         electorate, is_new = invocation.with_retries(
             lambda: founding.found(session, expect=expect, rule=given_rule, deadline=invocation.deadline)
         )
-        if not is_new:
-            has_minimum = context.get_parameter_source("min_votes") is not ParameterSource.DEFAULT
-            _check_match(electorate, expect, given_rule, has_minimum=has_minimum)
+        if is_new and ManagedService.all():
+            terminal.say(f"warning: {LOST_LOCKS}")
+        # Even a new cluster may not match, if this command has finished an interrupted bootstrap.
+        has_minimum = context.get_parameter_source("min_votes") is not ParameterSource.DEFAULT
+        _check_match(electorate, expect, given_rule, has_minimum=has_minimum)
         voter_set = electorate.current
         data = {
             "outcome": "founded" if is_new else "already_founded",
@@ -92,8 +94,6 @@ def found(
             "hint": advice(electorate),
             "seconds": invocation.seconds(),
         }
-        if is_new and ManagedService.all():
-            terminal.say(f"warning: {LOST_LOCKS}")
         return invocation.report(Answer(data, founded(electorate, is_new=is_new), note=advice(electorate)))
 
 

@@ -1,0 +1,55 @@
+"""Finds out whether an interrupted bootstrap can still finish, for `polity doctor` and `polity dissolve`.
+
+It only reads, because a roll call would interrupt a bootstrap that is in progress.
+"""
+
+from collections.abc import Collection
+
+from polity_cli.client.queries import learn_record
+from polity_cli.client.session import Session
+from polity_cli.consensus import bootstrap
+from polity_cli.consensus import messages as m
+from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
+from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.membership.founding import future_voters
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.port import ANSWER_S
+
+_READ_S = 2 * ANSWER_S
+"""The timeout of each step. It is fixed, because a shorter one would take a slow voter for a lost one."""
+
+
+def blocked_bootstrap(session: Session) -> BootstrapOutcome | None:
+    """Return how the next attempt would fail, if a bootstrap has begun and is known to be blocked."""
+    nodes = tuple(sorted(node.name for node in future_voters(session.members())))
+    replies = _read_registers(session, nodes)
+    if all(reply.promised == ZERO for reply in replies.values()):
+        return None
+    records = {}
+    for digest in set(bootstrap.accepted_digests(replies).values()):
+        record = learn_record(session.voters, digest, deadline=Deadline(_READ_S))
+        if record is None:
+            return None
+        records[digest] = record
+    if clash := bootstrap.clash(nodes, bootstrap.possibly_chosen(replies, records)):
+        return clash
+    silent = tuple(node for node in nodes if node not in replies)
+    return BootstrapOutcome(BootstrapVerdict.MISSING, nodes, missing=silent) if silent else None
+
+
+def _read_registers(session: Session, nodes: Collection[str]) -> dict[str, m.State]:
+    """Return the membership register of each node that answers, or nothing if one knows a cluster."""
+    voters = session.voters
+    voters.start()
+    voters.recipients.update(nodes)
+    replies: dict[str, m.State] = {}
+    read = m.Read(voters.rng.id(), m.NO_POLITY, 0, ELECTORATE)
+    for node, reply in voters.answers(read, Deadline(_READ_S), lambda _: not nodes):
+        if reply.polity != m.NO_POLITY:
+            return {}
+        if node in nodes and isinstance(reply, m.State):
+            replies[node] = reply
+        if len(replies) == len(nodes):
+            break
+    return {} if session.stop.is_set() else replies
