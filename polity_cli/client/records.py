@@ -100,7 +100,7 @@ class ElectorateRecords:
         if not any(node.auto for node in members):
             return set()
         if self.current is None:
-            # A late node that accepted a bootstrap without being on its list could not join as a spare.
+            # A late node that accepted a bootstrap which then failed could not join as a spare.
             return set(self._voters.recipients)
         tagged = {node.name for node in members if node.is_live_voter}
         listed = {entry.node for entry in self.current.voters}

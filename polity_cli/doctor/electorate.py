@@ -17,8 +17,7 @@ from polity_cli.doctor.zones import check_zones
 from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.membership.auto_bootstrap import second_cluster_error
 from polity_cli.membership.fault_tolerance import fault_tolerance_hint
-from polity_cli.membership.founding import error_of_founding
-from polity_cli.membership.unfinished_bootstrap import blocked_bootstrap
+from polity_cli.membership.founding import blocked_bootstrap, error_of_founding
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page

@@ -9,6 +9,7 @@ from polity_cli.client.founding import found_with, known_record, record_of_other
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.client.starting_agents import MIN_VOTERS
+from polity_cli.client.unfinished_bootstrap import predict_failure
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumRule, SimpleMajority
@@ -91,6 +92,11 @@ def found(
     if outcome.verdict is not BootstrapVerdict.ALREADY:
         raise error_of_founding(outcome, {node.name: node.status for node in candidates}, session.namespace)
     return record_of_others(session, deadline), False
+
+
+def blocked_bootstrap(session: Session) -> BootstrapOutcome | None:
+    """Return how the next attempt would fail, if a bootstrap has begun and is known to be blocked."""
+    return predict_failure(session, tuple(sorted(node.name for node in future_voters(session.members()))))
 
 
 def _await_voters(

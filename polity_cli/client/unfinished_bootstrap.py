@@ -12,7 +12,6 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.consensus.tenure import ELECTORATE
-from polity_cli.membership.founding import future_voters
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
@@ -20,9 +19,8 @@ _READ_S = 2 * ANSWER_S
 """The timeout of each step. It is fixed, because a shorter one would take a slow voter for a lost one."""
 
 
-def blocked_bootstrap(session: Session) -> BootstrapOutcome | None:
-    """Return how the next attempt would fail, if a bootstrap has begun and is known to be blocked."""
-    nodes = tuple(sorted(node.name for node in future_voters(session.members())))
+def predict_failure(session: Session, nodes: tuple[str, ...]) -> BootstrapOutcome | None:
+    """Return how a bootstrap of `nodes` would fail. Returns None if none has begun, or that is unknown."""
     replies = _read_registers(session, nodes)
     if all(reply.promised == ZERO for reply in replies.values()):
         return None
