@@ -7,6 +7,7 @@ from typing import ClassVar
 from polity_cli.client import large_groups, records
 from polity_cli.membership import bootstrapper, first_election, reconcile
 from tests.checkers.operation import Violation
+from tests.planted_bugs import bootstraps
 from tests.planted_bugs.checks import Finding
 from tests.planted_bugs.registry import bug
 from tests.simulation import group_start as simulation
@@ -42,6 +43,11 @@ def a_bootstrap_also_goes_to_late_nodes(patch):
         "choose_nodes",
         lambda self, members: self.current and shipped(self, members),
     )
+
+
+@bug(GroupStart("GS1", simulation.interrupted))
+def late_nodes_block_an_interrupted_bootstrap(patch):
+    bootstraps.finishing_needs_the_same_nodes(patch)
 
 
 @bug(GroupStart("GS2", simulation.failed_coordinator))

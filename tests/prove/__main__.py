@@ -18,6 +18,8 @@ from typing import NamedTuple
 
 import pytest
 
+from tests.model.bootstraps import cases as bootstrap_cases
+from tests.model.bootstraps.space import check as check_bootstraps
 from tests.model.drains import cases as drain_cases
 from tests.model.drains.space import check as check_drains
 from tests.model.heartbeats import cases as heartbeat_cases
@@ -64,6 +66,7 @@ def _models(args: argparse.Namespace) -> Iterator[Row]:
     yield from modelled("T1-T4", "take-over", takeover_cases, check_takeover, args)
     yield from modelled("B1, B2", "beats", heartbeat_cases, check_heartbeats, args)
     yield from modelled("H1-H3", "rescues", rescue_cases, check_rescues, args)
+    yield from modelled("BS1-BS4", "bootstraps", bootstrap_cases, check_bootstraps, args)
 
 
 def _protocol(args: argparse.Namespace) -> Iterator[Row]:

@@ -19,6 +19,7 @@ import pytest
 
 from polity_cli.client.client import Client
 from polity_cli.client.electorate import fetch_electorate
+from polity_cli.client.first_list import AUTOMATIC_SUFFIX
 from polity_cli.client.local import entered_record
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import AskEnd
@@ -35,6 +36,7 @@ from polity_cli.voter import handler
 from tests.checkers.operation import Violation
 from tests.simulation.runs.process import Process, current
 from tests.simulation.take_over import ProcessPort, ProcessStop
+from tests.simulator.bootstraps import accept
 from tests.simulator.cluster import unreliable
 from tests.simulator.electorates import MAJORITY
 from tests.simulator.sessions import SessionCluster
@@ -209,6 +211,19 @@ def latecomers(group, seed):
     group.show_tags_at_once(NODES[-2:])
     group.start_agents(NODES[-2:])
     group.check_settles(NODES)
+    if group.ledger(NODES[-1]).register(ELECTORATE).tenure.term == 1:
+        raise Violation("GS1: a late node has accepted the bootstrap, and would be stranded if that failed")
+
+
+def interrupted(group, seed):
+    """Some nodes have accepted a list of themselves before the others arrive."""
+    early = group.chance.sample(NODES, (3, 12)[seed % 2])
+    record = group.record_of(early, b"first" + AUTOMATIC_SUFFIX, MAJORITY)
+    accept(group, record, early)
+    group.start_agents(NODES)
+    group.check_settles(NODES, coordinators=2)  # the first agent may not be a voter, and then another trims
+    if group.record_on(_FIRST).polity != record.polity:
+        raise Violation("GS1: the accepted list was replaced")
 
 
 def cron_meanwhile(group, seed):
@@ -265,7 +280,16 @@ def second_cluster(group, seed):
         raise Violation(f"GS4: {node} has overlooked the second cluster: {result!r}")
 
 
-SCENARIOS = together, batches, latecomers, cron_meanwhile, scale_out, failed_coordinator, second_cluster
+SCENARIOS = (
+    together,
+    batches,
+    latecomers,
+    interrupted,
+    cron_meanwhile,
+    scale_out,
+    failed_coordinator,
+    second_cluster,
+)
 
 
 @contextmanager
