@@ -14,7 +14,7 @@ voters have promised, we propose R in place of our own record. If one of them ha
 have been chosen, we stop: a cluster may be running out of our sight.
 
 Every phase includes all of our nodes, even those that R does not list. They accept R too, and so stop any
-other bootstrap that asks them. As long as any two bootstraps have a node in common, at most one record is
+other bootstrap that asks them. If every pair of bootstraps has a node in common, at most one record is
 chosen. Two without one may both complete; the cluster ids then distinguish their clusters.
 
 The value of the register is a tenure of term 1, whose holder is the record's digest in hex and whose claim is
