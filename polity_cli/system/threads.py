@@ -7,8 +7,9 @@ process from exiting. Daemon threads do not.
 import _thread
 import atexit
 import os
+import signal
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from typing import TypeVar
 
@@ -20,13 +21,29 @@ T = TypeVar("T")
 _LONGEST_START_S = 1.0
 _starting: set[object] = set()
 """Has an entry for each thread that exists, but has not run yet."""
+_reserved_signals: set[int] = set()
+
+
+def reserve_signals(numbers: Iterable[int]) -> None:
+    """Make all threads that start from now on block these signals, so that the main thread receives them."""
+    _reserved_signals.update(numbers)
+
+
+def unblock_reserved_signals() -> None:
+    """Prepare a short-lived thread for starting a program, which would inherit the blocked signals."""
+    if _reserved_signals:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, _reserved_signals)
+
+
+def _run(pid: int, function: Callable[..., object], *args: object) -> None:
+    if _reserved_signals:
+        signal.pthread_sigmask(signal.SIG_BLOCK, _reserved_signals)
+    run_until_fork(pid, function, *args)
 
 
 def start_thread(name: str, function: Callable[..., object], *args: object) -> threading.Thread:
     """Call `function` in a new daemon thread. An exception goes to `threading.excepthook`."""
-    thread = threading.Thread(
-        target=run_until_fork, args=(os.getpid(), function, *args), name=name, daemon=True
-    )
+    thread = threading.Thread(target=_run, args=(os.getpid(), function, *args), name=name, daemon=True)
     try:
         _starting.add(thread)
         thread.start()
