@@ -74,6 +74,8 @@ class RunRecord(NamedTuple):
     """Whether the work of this term is over, or cannot start before a quorum answers."""
     exit_code: int | None = None
     """The result of a job, if the voters could not be told."""
+    is_on_terminal: bool = False
+    """Whether the command shares its caller's process group, which the kernel does not kill with polity."""
 
 
 class RunLock:
@@ -95,6 +97,7 @@ class RunLock:
         """The name of `node_socket`, for `showing_command`."""
         self.is_block = False
         self.is_lent = False
+        self.is_on_terminal = False
         self._is_closed = False
 
     @property
@@ -108,7 +111,8 @@ class RunLock:
         Only term 0 is synced to disk, which is enough to release the role after a crash. Raises
         BadConfiguration.
         """
-        self._save(RunRecord(role, term, self.is_block, self.is_lent), is_durable=not term)
+        record = RunRecord(role, term, self.is_block, self.is_lent, is_on_terminal=self.is_on_terminal)
+        self._save(record, is_durable=not term)
 
     def note_free(self, role: str, term: int, polity: bytes) -> None:
         """Record that all previous commands have stopped.
@@ -149,6 +153,7 @@ class RunLock:
                 is_tried="tried" in fields,
                 is_idle="idle" in fields,
                 exit_code=int(fields["exit"]) % 256 if "exit" in fields else None,
+                is_on_terminal="tty" in fields,
             )
         return None
 
@@ -177,6 +182,8 @@ class RunLock:
             fields["block"] = record.free_in.hex()
         if record.is_tried:
             fields["tried"] = 1
+        if record.is_on_terminal:
+            fields["tty"] = 1
         if record.is_idle:
             fields["idle"] = 1
         if record.exit_code is not None:
