@@ -10,14 +10,14 @@ from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Verdict
-from polity_cli.errors import NoQuorum, NotFounded, OutcomeUnknown, PolityError
+from polity_cli.errors import Busy, NoQuorum, NotFounded, OutcomeUnknown, PolityError
 from polity_cli.run.held_role import check_released
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.reasons import LEFT_HELD, ended_with
 from polity_cli.run.run_locks import RunLock, RunRecord, orphans
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger, occurrence
-from polity_cli.system.processes import of_environment, variable_of
+from polity_cli.system.processes import describe, family, of_environment, variable_of
 from polity_cli.system.stop import Stop
 
 _CHECK_INTERVAL_S = 1.0
@@ -102,6 +102,9 @@ def release_abandoned(session: Session, settings: Settings, roles: Container[str
         record = lock.record()
         if record is None or (roles is not None and role not in roles):
             continue
+        if survivors := _survivors(session, record):
+            logger.debug("%s: not releasing, because its command has left %s", role, describe(survivors))
+            continue
         try:
             with session.ignoring_other_polities():
                 was_held = _recall(session, record, Deadline(QUERY_TIMEOUT_S))
@@ -124,6 +127,12 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
     record = lock.record()
     if record is None:
         return 0
+    if survivors := _survivors(session, record):
+        raise Busy(
+            f"an earlier `polity run` of {record.role} was killed, but its command is still running on "
+            f"{session.node}: {describe(survivors)}",
+            hint=f"wait for it to finish, or stop it with `kill {' '.join(map(str, survivors))}`",
+        )
     has_ended = False
     with suppress(NotFounded):
         _recall(session, record, deadline)
@@ -132,6 +141,19 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
         has_ended = not _may_have_processes(session, record, deadline)
     lock.clear()
     return record.term if has_ended else 0
+
+
+def _survivors(session: Session, record: RunRecord) -> list[int]:
+    """Return the processes that a run on a terminal has left, as far as this user can identify them.
+
+    If its watchdog was killed too, the kernel has killed only the first process, and nothing stops the rest.
+    """
+    if not record.is_on_terminal or record.is_idle:
+        return []
+    pids = of_environment(
+        f"POLITY_ROLE={record.role}", f"POLITY_NODE={session.node}", f"POLITY_TERM={record.term}"
+    )
+    return list(set(pids).difference(family(os.getpid())))  # the command may have started its own successor
 
 
 def _may_have_processes(session: Session, record: RunRecord, deadline: Deadline) -> bool:
@@ -156,10 +178,10 @@ def _can_search_for_command(lock: RunLock, record: RunRecord) -> bool:
 
     Only root can read the environment of all processes, and another user's command may have called sudo(8),
     which removes these variables. A run that borrows the run file may be in a container, and a block has no
-    such variables.
+    such variables. On a terminal, even a direct child that has cleared its environment outlives polity.
     """
     are_both_root = os.geteuid() == 0 and os.fstat(lock.fd).st_uid == 0
-    return are_both_root and not (lock.is_lent or record.is_lent or record.is_block)
+    return are_both_root and not (lock.is_lent or record.is_lent or record.is_block or record.is_on_terminal)
 
 
 def _is_ended_block(session: Session, record: RunRecord, deadline: Deadline) -> bool:

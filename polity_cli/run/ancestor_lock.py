@@ -19,7 +19,8 @@ from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import is_locked_by
 from polity_cli.run.seats import SeatState
 from polity_cli.system.clock import Deadline
-from polity_cli.system.process_stat import ancestors_in_session, stat_field
+from polity_cli.system.process_stat import ancestors, stat_field
+from polity_cli.system.processes import children
 
 GRACE_S = 20.0
 """How long an ancestor may keep the lock. A script may start its successor with `&`, and then exit."""
@@ -68,11 +69,13 @@ def _holding_ancestor(session: Session, job: Job, role: str) -> int | None:
     )
     lineage = [os.getpid()]
     with suppress(OSError):  # an ancestor has exited, or /proc hides it
-        for pid in ancestors_in_session():
-            if has_lock(pid, is_block=False) and _passes_through_command(lineage):
-                return pid
-            if has_lock(pid, is_block=True) and not _is_python_worker(job):
-                return pid
+        for pid in ancestors():
+            # Another session does not end the search, because a watchdog on a terminal has its own.
+            if os.getsid(pid) == os.getsid(0):
+                if has_lock(pid, is_block=False) and _passes_through_command(lineage):
+                    return pid
+                if has_lock(pid, is_block=True) and not _is_python_worker(job):
+                    return pid
             lineage.append(pid)
     return None
 
@@ -88,6 +91,6 @@ def _is_python_worker(job: Job) -> bool:
 def _passes_through_command(lineage: Sequence[int]) -> bool:
     """Return False for an orphan, which the run's watchdog has adopted. `lineage` ends with that watchdog.
 
-    Of the watchdog's children, the command is the one that leads a process group.
+    The command is the watchdog's first child: it is reaped last, and Linux appends orphans to the list.
     """
-    return len(lineage) < 2 or os.getpgid(lineage[-2]) == lineage[-2]
+    return len(lineage) < 2 or next(children(lineage[-1]), None) == lineage[-2]

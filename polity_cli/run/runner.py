@@ -19,7 +19,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S, KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
-from polity_cli.run.process.terminal import reclaim_terminal
+from polity_cli.run.process.terminal import SharedTerminal, is_in_foreground
 from polity_cli.run.process.watchdog import POLL_S, WatchdogEvent, WatchdogOrder, cannot_kill_message
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
@@ -42,7 +42,7 @@ UNHEALTHY = 123
 """The exit code of a run whose command has failed its health checks."""
 _EXIT_CODE_BY_ERRNO = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
 _INSPECT_EVERY_S = 0.5
-"""How often to reap unrelated orphans, and to retry starting the confirmer."""
+"""How often to reap unrelated orphans, to retry starting the confirmer, and to check for `fg`."""
 _WAKE_BYTE = b"\0"
 """The wake-up byte for other threads. Signal numbers use the same pipe, but no signal has the number 0."""
 _WATCHDOG_LATE_S = 0.25
@@ -108,6 +108,9 @@ class Runner:
         self._previous_wakeup_fd = -1
         self._ignored_signals: list[int] = []
         """The signals that this runner has begun to ignore."""
+        self._terminal: SharedTerminal | None = None
+        self._awaits_foreground = False
+        """Whether the watchdog has resumed this process, while the command is still suspended."""
         self._pid = 0
         """The command's first process, or 0 before its start."""
         self._ended: Ended | None = None
@@ -140,14 +143,16 @@ class Runner:
             self._orphans = Orphans(self._watchdog.pid)
             self._alarm = Alarm()
             self._start_checks()
+            if self._held.lock.is_on_terminal:  # after the forks, which would inherit the blocked signals
+                self._terminal = SharedTerminal()
+                self._poller.register(self._terminal.signals.fd, select.POLLIN)
         except OSError as error:  # too little memory, or too many processes or open files
             self._ended = self._report_start_failure(error.errno or 0)
             return
-        # Ctrl-Z would stop only this process, while the command runs on. So would writing to the terminal
-        # while the command has it and `stty tostop` is set.
-        for number in (signal.SIGTSTP, signal.SIGTTOU):
-            if signal.signal(number, signal.SIG_IGN) is signal.SIG_DFL:
-                self._ignored_signals.append(number)
+        if self._terminal is None:  # these would suspend only this process, while the command runs on
+            for number in (signal.SIGTSTP, signal.SIGTTOU):
+                if signal.signal(number, signal.SIG_IGN) is signal.SIG_DFL:
+                    self._ignored_signals.append(number)
         self._order(f"{WatchdogOrder.UNTIL} {self._holder.deadline_s}")
         if cancelling := cancelled_by():
             self._watchdog.order(f"{WatchdogOrder.SIGNAL} {cancelling}")
@@ -164,6 +169,8 @@ class Runner:
                     self._wait_for_events(self._orphans)
         self._stop_checks()
         self._renewals.confirmer.stop()
+        if self._terminal is not None:
+            self._terminal.close()
         signal.set_wakeup_fd(self._previous_wakeup_fd, warn_on_full_buffer=False)
         if self._held.job.has_retries:  # the command of the next attempt would ignore them too
             for number in self._ignored_signals:
@@ -186,6 +193,8 @@ class Runner:
             self._read_events(orphans)
         if self._checker is not None and self._checker.results in ready:
             self._holder.on_checks(self._checker.read(), boottime_s())
+        if self._awaits_foreground and is_in_foreground():
+            self._resume_command()
         if self._failure:
             self._holder.fail(self._failure, boottime_s())
         if self._ended is None and self._obey() is HolderOrder.KILL:
@@ -199,9 +208,20 @@ class Runner:
         left_s = wake_s - boottime_s()
         if left_s <= 0:
             return POLL_S
-        if not has_confirmer or orphans.may_be_unrelated:
+        if not has_confirmer or orphans.may_be_unrelated or self._awaits_foreground:
             return min(left_s, _INSPECT_EVERY_S)
         return left_s
+
+    def _resume_command(self) -> None:
+        """Complete an `fg`, for which bash sends no SIGCONT if it has seen this process running again.
+
+        Unlike the watchdog, this process is in the command's session, so it may resume any user's processes.
+        """
+        self._awaits_foreground = False
+        command = processes.family(self._watchdog.pid)
+        processes.signal_all(
+            [pid for pid in command if processes.group_of(pid) == os.getpgrp()], signal.SIGCONT
+        )
 
     def _read_events(self, orphans: Orphans) -> None:
         events = os.read(self._watchdog.events, 4096)
@@ -286,6 +306,11 @@ class Runner:
                 if number in _SIGNALS:
                     self._watchdog.order(f"{WatchdogOrder.SIGNAL} {number}")
                     self._note_signal(number)
+        if self._terminal is not None:
+            for order, number in self._terminal.new_signals():
+                self._watchdog.order(f"{order} {number}")
+                self._on_signal(number, None)
+                self._note_signal(number, is_from_terminal=order is not WatchdogOrder.SIGNAL)
 
     def _note_signal(self, number: int, *, is_from_terminal: bool = False) -> None:
         # A job must not be retried after Ctrl-C, however long its clean-up takes.
@@ -316,18 +341,17 @@ class Runner:
                 name = signal.Signals(int(rest[0])).name
                 logger.warning(
                     "cannot forward %s, because the command runs as another user. To stop it, run `sudo "
-                    "kill -- -%d`",
+                    "kill -- %d`",
                     name,
-                    self._pid,
+                    -self._pid if self._terminal is None else self._pid,
                 )
             case WatchdogEvent.INTERRUPTED:
                 process_exit.note_signal(signal.SIGINT)
-            case WatchdogEvent.TERMINAL:
-                number = int(rest[0])
-                if number == signal.SIGINT:
-                    self._on_signal(number, None)
-                self._note_signal(number, is_from_terminal=True)
-                process_exit.signal_own_group(number)
+            case WatchdogEvent.EXITED:
+                self._forward_signals()
+                self._watchdog.order(WatchdogOrder.SYNCED)
+            case WatchdogEvent.RESUMED:
+                self._awaits_foreground = True
             case WatchdogEvent.STOPPING:
                 self._holder.on_deadline(boottime_s())
                 self._obey()
@@ -423,22 +447,20 @@ class Runner:
             return
         # A working watchdog may still wait for killed processes to disappear.
         is_frozen = processes.state_of(pid) == "T" or late_s >= KILL_TAKES_S
-        command = [member for member in processes.family(pid) if member != pid] if self._pid else []
+        if self._pid:
+            processes.kill_descendants(pid)
         if is_frozen:
-            processes.signal_all([pid, *command], signal.SIGKILL)
+            processes.signal_all([pid], signal.SIGKILL)
             self._end_without_watchdog(orphans)
-        else:
-            processes.signal_all(command, signal.SIGKILL)
 
     def _end_without_watchdog(self, orphans: Orphans) -> None:
         """Give up the role, and kill what is left of the command, because the watchdog is dead.
 
-        The kernel has killed the command with its watchdog, but nothing confirms that all of it has ended.
+        The kernel has killed the command's group or first process, but nothing confirms that all has ended.
         """
         self._watchdog.wait()  # This process adopts the watchdog's children only after it has exited.
         self._lose(WATCHDOG_KILLED)
         survivors = orphans.kill()
-        reclaim_terminal(os.getpgrp())
         if survivors:
             logger.error("%s", cannot_kill_message(survivors))
         # The watchdog may have been killed before it could report the start.

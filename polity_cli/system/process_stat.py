@@ -13,10 +13,10 @@ def stat_field(pid: int, number: int) -> int:
         return int(file.read().rpartition(b")")[2].split()[number - 3])
 
 
-def ancestors_in_session() -> Iterator[int]:
-    """Yield this process's ancestors, up to the one that has called setsid(2). Raises OSError."""
+def ancestors() -> Iterator[int]:
+    """Yield this process's ancestors, starting with its parent. Raises OSError."""
     pid = os.getppid()
-    while pid and os.getsid(pid) == os.getsid(0):
+    while pid:
         yield pid
         pid = stat_field(pid, 4)
 

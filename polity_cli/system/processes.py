@@ -6,7 +6,7 @@ import os
 import shlex
 import signal
 import stat
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 
 from polity_cli.errors import NotStarted
@@ -21,6 +21,8 @@ _GONE_OR_HIDDEN = (FileNotFoundError, ProcessLookupError, PermissionError)
 """The process has exited, or /proc hides it from this user (`hidepid`, systemd's `ProtectProc=`)."""
 EXIT_POLL_S = 0.005
 """The polling interval while waiting for a process to exit. Most exit immediately."""
+_LONGEST_SWEEP_S = 1.0
+"""How long `kill_descendants` chases new processes. Those of another user may never stop appearing."""
 
 
 def adopt_orphans() -> None:
@@ -57,18 +59,42 @@ def signal_group(group: int, number: int) -> bool:
 def members(group: int) -> Iterator[int]:
     """Yield the processes of a group."""
     for name in filter(str.isdecimal, os.listdir("/proc")):
-        with suppress(ProcessLookupError):
-            if os.getpgid(int(name)) == group:
-                yield int(name)
+        if group_of(int(name)) == group:
+            yield int(name)
 
 
-def family(pid: int) -> Iterator[int]:
-    """Yield a process and all its descendants."""
+def group_of(pid: int) -> int | None:
+    """Return the process group: None if the process is gone, 0 if the group is in another PID namespace."""
+    try:
+        return os.getpgid(pid)
+    except ProcessLookupError:
+        return None
+
+
+def family(pid: int, includes: Callable[[int], bool] = lambda _: True) -> Iterator[int]:
+    """Yield a process and its descendants, parents first, without the branches that `includes` rejects."""
     pending = [pid]
     while pending:
         parent = pending.pop()
-        yield parent
-        pending += children(parent)
+        if includes(parent):
+            yield parent
+            pending += children(parent)
+
+
+def kill_descendants(subreaper: int, spared: Iterable[int] = ()) -> None:
+    """Kill the descendants of a process that adopts orphans, except the families of its `spared` children.
+
+    Each process is killed before its children are listed. It can then neither fork nor reap a child, whose
+    ID could be reused. The children of one that has exited first are found in the next round.
+    """
+    seen = set(spared)
+    until_s = boottime_s() + _LONGEST_SWEEP_S
+    while new := [child for child in children(subreaper) if child not in seen]:
+        seen.update(new)
+        for child in reversed(new):  # the latest is the most likely to be alive
+            signal_all(family(child), signal.SIGKILL)
+        if boottime_s() >= until_s:
+            return
 
 
 def children(pid: int) -> Iterator[int]:
@@ -148,6 +174,15 @@ def signal_all(pids: Iterable[int], number: int) -> None:
             os.kill(pid, number)
 
 
+def refuses_signals(pid: int) -> bool:
+    """Return whether a process exists that this user may not signal."""
+    try:
+        os.kill(pid, 0)
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return False
+
+
 def describe(pids: Iterable[int]) -> str:
     """Return the names and IDs of processes for a message, with the owner of any that we may not signal."""
     return ", ".join(map(_describe, sorted(pids)))
@@ -157,13 +192,9 @@ def _describe(pid: int) -> str:
     name = user = ""
     with suppress(*_GONE_OR_HIDDEN), open(f"/proc/{pid}/comm", encoding="utf-8", errors="replace") as file:
         name = f"{file.read().strip()} "
-    try:
-        os.kill(pid, 0)
-    except PermissionError:
+    if refuses_signals(pid):
         with suppress(*_GONE_OR_HIDDEN, KeyError):
             user = f", user {pwd.getpwuid(os.stat(f'/proc/{pid}').st_uid).pw_name}"
-    except ProcessLookupError:
-        pass
     return f"{name}(process {pid}{user})"
 
 

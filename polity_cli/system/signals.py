@@ -1,9 +1,10 @@
 """Defines the signals that ask a process to stop, and lets long-running processes wait for them."""
 
+import ctypes
 import os
 import signal
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from queue import SimpleQueue  # noqa: TID251 - its `put` is reentrant, and `get` has no timeout here
 
@@ -16,11 +17,14 @@ STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 """The signals that ask a command to stop."""
 SERVICE_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 """The signals that ask the agent or the supervisor of a service to stop."""
+TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
+"""The stop signals that a terminal can send."""
 SAME_REQUEST_S = 0.25
 """Identical signals within this time are one request: timeout(1) signals its child, and then its group."""
 _WAKE_SIGNAL = signal.SIGURG
 """Ignored by default, so it is harmless if it is still pending when the process executes another program."""
 _WAKE_AGAIN_S = 0.05
+_SIGSET_BYTES = 128
 
 
 class _MainThreadWaker:
@@ -65,6 +69,35 @@ class _MainThreadWaker:
 
 
 wake_main_thread_on_signals = _MainThreadWaker().start
+
+
+class SignalReader:
+    """Receives signals together with their origin, which a Python handler does not learn. Raises OSError.
+
+    `fd` is readable while one is pending. Ignored signals stay ignored. All other threads must block the
+    signals (`threads.reserve_signals`), or the kernel calls the handler in one of them instead.
+    """
+
+    def __init__(self, numbers: Iterable[int]) -> None:
+        self._numbers = {number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN}
+        libc = ctypes.CDLL(None, use_errno=True)
+        sigset = ctypes.create_string_buffer(_SIGSET_BYTES)
+        for number in self._numbers:
+            libc.sigaddset(sigset, number)
+        self.fd: int = libc.signalfd(-1, sigset, os.O_CLOEXEC)
+        if self.fd < 0:
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        self._previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._numbers)
+
+    def read(self) -> Iterator["signal.struct_siginfo"]:
+        """Yield the pending signals."""
+        while received := signal.sigtimedwait(self._numbers, 0):
+            yield received
+
+    def close(self) -> None:
+        """Leave the signals to their handlers again."""
+        os.close(self.fd)
+        signal.pthread_sigmask(signal.SIG_SETMASK, self._previous_mask)
 
 
 def handle_stop_signals(

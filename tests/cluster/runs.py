@@ -27,7 +27,7 @@ def running(node: DevNode, *args: str, user: Sequence[str] = ()) -> Iterator[sub
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        process_group=0,  # in the foreground of the tests' terminal, SIGINT would change the exit status
+        start_new_session=True,  # without the terminal on which the tests may run
     )
     try:
         yield process

@@ -10,6 +10,7 @@ from polity_cli.devcluster import wait_for
 from tests.cluster.holds import nodes as nodes
 from tests.cluster.holds import polities as polities
 from tests.cluster.holds import role as role
+from tests.support.terminals import tty as tty
 
 pytestmark = pytest.mark.slow
 
@@ -36,14 +37,17 @@ SUCCESSORS = {
 }
 
 
-def under_lock(nodes, role, script, *options):
-    return nodes["n1"].polity("run", role, *options, "--", "sh", "-c", script, role, timeout_s=100)
+def under_lock(nodes, role, script, *options, tty=()):
+    line = [*tty, sys.executable, "-m", "polity_cli", "run", role, *options, "--", "sh", "-c", script, role]
+    return subprocess.run(
+        line, env=nodes["n1"].env, capture_output=True, text=True, timeout=100, start_new_session=True
+    )
 
 
 @pytest.mark.parametrize("kind", NESTED)
-def test_a_nested_lock_fails_with_the_reason(nodes, polities, role, kind):
+def test_a_nested_lock_fails_with_the_reason(nodes, polities, role, kind, tty):
     script, code = NESTED[kind]
-    done = under_lock(nodes, role, script)
+    done = under_lock(nodes, role, script, tty=tty)
     assert (done.returncode, REASON in done.stderr) == (code, True), done.stderr
     assert polities[1].query_role(role) is None
 
@@ -56,10 +60,10 @@ def test_a_free_seat_is_taken_until_there_is_none(nodes, polities, role):
 
 
 @pytest.mark.parametrize("kind", SUCCESSORS)
-def test_a_successor_may_wait(nodes, role, tmp_path, kind):
+def test_a_successor_may_wait(nodes, role, tmp_path, kind, tty):
     log, ran = tmp_path / "log", tmp_path / "ran"
     script = f"{SUCCESSORS[kind]} -- touch {ran} >{log} 2>&1 & {UNTIL_QUEUED}; sleep 2"
-    assert under_lock(nodes, role, script, "--leave-running").returncode == 0
+    assert under_lock(nodes, role, script, "--leave-running", tty=tty).returncode == 0
     wait_for(ran.exists, 60, "the successor", seen=log.read_text)
 
 

@@ -35,6 +35,7 @@ from tests.netns.supervised_runs import BEHIND_A_SHELL
 from tests.support.clusters import ClusterFactory
 from tests.support.privileges import AS_NOBODY
 from tests.support.shapes import mismatches
+from tests.support.terminals import tty as tty
 
 pytestmark = pytest.mark.slow
 
@@ -230,17 +231,19 @@ def test_runs_with_other_settings_on_the_same_node_exclude_each_other(
         assert first.poll() is None
 
 
-def test_a_recall_stops_the_command_immediately(shared: DevCluster, tmp_path: Path) -> None:
+def test_a_recall_stops_the_command_immediately(
+    shared: DevCluster, tmp_path: Path, tty: tuple[str, ...]
+) -> None:
     n1, n2, _ = shared.nodes
     started, report = tmp_path / "started", tmp_path / "report"
     # The next query comes after the test's time-out, so the run must learn of the recall from its voter.
     bounds = ("--check", "600", "--grace", "1800", "--kill-grace", "1")
-    with running(n1, "ousted", *bounds, "--report", str(report), "--", *clock(started)) as run:
+    with running(n1, "ousted", *bounds, "--report", str(report), "--", *clock(started), user=tty) as run:
         pid_in(started)
         assert ask(n2, "recall", "ousted").code == OK
         code, _, err = end(run)
     assert code == LOST
-    assert "n1 has lost ousted (term 1): it is vacant (term 2). The command is being stopped" in err
+    assert re.search(r"n1 has lost ousted \(term \d\): it is vacant \(term \d\). The command is being", err)
     assert not is_running(pid_in(started))
     outcome = json.loads(report.read_text())
     assert (outcome["outcome"], outcome["given_back"]) == ("lost", False)
@@ -254,14 +257,14 @@ def test_a_recall_stops_the_command_immediately(shared: DevCluster, tmp_path: Pa
     ],
 )
 def test_the_command_starts_on_another_node_after_the_first_one_ended(
-    nodes: DevCluster, tmp_path: Path, words: str, term: int
+    nodes: DevCluster, tmp_path: Path, words: str, term: int, tty: tuple[str, ...]
 ) -> None:
     n1, n2, n3 = nodes.nodes
     first, second = tmp_path / "first", tmp_path / "second"
     line = ("job", "--wait", "--check", "0.5", "--grace", "60", "--", *starts(second))
     with ExitStack() as stack:
         run = stack.enter_context(
-            running(n1, "job", "--grace", "600", "--kill-grace", "3", "--", *clock(first))
+            running(n1, "job", "--grace", "600", "--kill-grace", "3", "--", *clock(first), user=tty)
         )
         pid_in(first)
         other = stack.enter_context(running(n2, *line))
@@ -314,12 +317,12 @@ def test_without_new_privileges_a_command_can_always_be_killed(
 
 @pytest.mark.release
 def test_a_command_that_the_user_may_not_kill_is_reported(
-    nodes: DevCluster, tmp_path: Path, sudo: str
+    nodes: DevCluster, tmp_path: Path, sudo: str, tty: tuple[str, ...]
 ) -> None:
     n1, n2, _ = nodes.nodes
     left = tmp_path / "left"
     line = ("job", "--kill-grace", "1", "--", *sudo.split(), *clock(left))
-    with running(n1, *line, user=AS_NOBODY) as run:
+    with running(n1, *line, user=(*tty, *AS_NOBODY)) as run:
         pid = pid_in(left)
         try:
             run.send_signal(signal.SIGTERM)
@@ -331,19 +334,19 @@ def test_a_command_that_the_user_may_not_kill_is_reported(
         _, _, err = end(run)
     assert (
         f"cannot forward SIGTERM, because the command runs as another user. "
-        f"To stop it, run `sudo kill -- -{pid}`" in err
+        f"To stop it, run `sudo kill -- {pid if tty else -pid}`" in err
     )
     assert re.search(rf"cannot kill .*sh \(process {pid}, user root\).* running on two nodes", err), err
 
 
 def test_other_nodes_wait_for_processes_that_could_not_be_killed(
-    nodes: DevCluster, tmp_path: Path, sudo: str
+    nodes: DevCluster, tmp_path: Path, sudo: str, tty: tuple[str, ...]
 ) -> None:
     n1, n2, _ = nodes.nodes
     left = tmp_path / "left"
     text = f"{sudo} sh -c 'echo $$ >{left}; exec sleep 60' >&- 2>&- & until [ -s {left} ]; do :; done"
     line = ("job", *TIGHT, "--new-privileges", "--", "/bin/sh", "-c", text)
-    with running(n1, *line, user=AS_NOBODY) as run:
+    with running(n1, *line, user=(*tty, *AS_NOBODY)) as run:
         code, _, err = end(run)
     try:
         assert (code, "cannot kill sleep (process" in err) == (OK, True), err
@@ -355,7 +358,7 @@ def test_other_nodes_wait_for_processes_that_could_not_be_killed(
 
 
 def test_a_users_next_run_waits_for_root_processes_left_by_a_killed_run(
-    cluster: ClusterFactory, tmp_path: Path, sudo: str
+    cluster: ClusterFactory, tmp_path: Path, sudo: str, tty: tuple[str, ...]
 ) -> None:
     """This user cannot see whether there are any, and sudo(8) removes the variables that would tell."""
     n1, *_ = founded(
@@ -363,7 +366,7 @@ def test_a_users_next_run_waits_for_root_processes_left_by_a_killed_run(
     ).nodes  # no agent gives the role back
     first, second = tmp_path / "first", tmp_path / "second"
     line = ("job", *TIGHT, "--", *sudo.split(), "env", "-i", *clock(first))
-    with running(n1, *line, user=AS_NOBODY) as run:
+    with running(n1, *line, user=(*tty, *AS_NOBODY)) as run:
         pid = pid_in(first)
         try:
             os.kill(watchdog_of(run), signal.SIGKILL)
@@ -379,11 +382,11 @@ def test_a_users_next_run_waits_for_root_processes_left_by_a_killed_run(
 
 
 def test_after_a_holder_died_the_next_run_waits_for_its_time_limits(
-    cluster: ClusterFactory, tmp_path: Path
+    cluster: ClusterFactory, tmp_path: Path, tty: tuple[str, ...]
 ) -> None:
     n1, n2, *_ = founded(cluster(5, voters="agent")).nodes
     first, second = tmp_path / "first", tmp_path / "second"
-    with running(n1, "job", *TIGHT, "--timeout", "4", "--", *clock(first)) as run:
+    with running(n1, "job", *TIGHT, "--timeout", "4", "--", *clock(first), user=tty) as run:
         pid_in(first)
         n1.kill()
         assert ask(n2, "recall", "job").code == OK
@@ -493,11 +496,13 @@ def test_the_end_of_one_run_is_not_mistaken_for_the_end_of_the_next(
     assert start_in(second)[1] > last_alive(first)
 
 
-def test_without_a_quorum_the_command_is_stopped(nodes: DevCluster, tmp_path: Path) -> None:
+def test_without_a_quorum_the_command_is_stopped(
+    nodes: DevCluster, tmp_path: Path, tty: tuple[str, ...]
+) -> None:
     """`tests/netns/test_take_over.py` shows that it ends before a successor starts."""
     n1, n2, n3 = nodes.nodes
     started = tmp_path / "started"
-    with running(n1, "job", *TIGHT, "--timeout", "4", "--", *clock(started)) as run:
+    with running(n1, "job", *TIGHT, "--timeout", "4", "--", *clock(started), user=tty) as run:
         pid_in(started)
         n2.kill()
         n3.kill()
@@ -562,17 +567,26 @@ def test_a_foreign_cluster_on_the_same_serf_does_not_stop_a_command(
 @pytest.mark.parametrize("victim", ["runner", pytest.param("runner and watchdog", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("voters", KINDS)
 def test_killing_the_runner_stops_its_command_and_releases_the_role(
-    cluster: ClusterFactory, tmp_path: Path, victim: str, voters: str
+    cluster: ClusterFactory, tmp_path: Path, victim: str, voters: str, tty: tuple[str, ...]
 ) -> None:
     n1, n2, _ = founded(cluster(3, voters=voters, env={"POLITY_TEND": "2"})).nodes
     started = tmp_path / "started"
     bounds = ("--grace", "600", "--kill-grace", "1")  # it is not the deadline that ends the command
-    with running(n1, "job", *bounds, "--", *BEHIND_A_SHELL, *clock(started)) as run:
+    with running(n1, "job", *bounds, "--", *BEHIND_A_SHELL, *clock(started), user=tty) as run:
         pid_in(started)
         if victim == "runner and watchdog":
+            run.send_signal(signal.SIGSTOP)  # or it would clean up after the watchdog
             os.kill(watchdog_of(run), signal.SIGKILL)
         run.kill()
         killed = time.time()
+        if tty and victim == "runner and watchdog":
+            try:
+                refused = n1.polity("run", "job", "--", "true")
+                assert (refused.returncode, f"(process {pid_in(started)})" in refused.stderr) == (NO, True)
+                assert n2.polity("run", "job", "--wait-for", "5", "--", "true").returncode == NO
+                assert ask(n2, "who", "job").data["holder"] == "n1"
+            finally:
+                os.killpg(run.pid, signal.SIGKILL)
         wait_for(lambda: not is_running(pid_in(started)), 30, "the command to end")
         if (voters, victim) == ("hook", "runner and watchdog"):
             # Hooks ignore lock files that were written a moment ago.
@@ -601,27 +615,29 @@ def test_a_signal_ends_the_wait_for_a_quorum_to_release_the_role(nodes: DevClust
         assert run.wait(10) == 5
 
 
-def test_the_command_of_a_paused_runner_is_stopped(shared: DevCluster, tmp_path: Path) -> None:
+def test_the_command_of_a_paused_runner_is_stopped(
+    shared: DevCluster, tmp_path: Path, tty: tuple[str, ...]
+) -> None:
     n1, n2, _ = shared.nodes
     started = tmp_path / "started"
-    with running(n1, "frozen", *TIGHT, "--", *clock(started)) as run:
+    with running(n1, "frozen", *TIGHT, "--", *clock(started), user=tty) as run:
         pid_in(started)
         run.send_signal(signal.SIGSTOP)
         assert start_of_successor(n2, "frozen", tmp_path / "next") > last_alive(started)
         run.send_signal(signal.SIGCONT)
         code, _, err = end(run)
         assert code == LOST
-        assert "n1 has lost frozen (term 1)" in err
+        assert "n1 has lost frozen (term " in err
     assert ask(n2, "who", "frozen").code == VACANT
 
 
 def test_a_signal_to_the_runner_stops_the_command_and_releases_the_role(
-    shared: DevCluster, tmp_path: Path
+    shared: DevCluster, tmp_path: Path, tty: tuple[str, ...]
 ) -> None:
     n1, n2, _ = shared.nodes
     up = tmp_path / "up"
     text = f"trap 'exit 9' TERM; echo $$ >{up}; while :; do sleep 0.05; done"
-    with running(n1, "halted", "--", "/bin/sh", "-c", text) as run:
+    with running(n1, "halted", "--", "/bin/sh", "-c", text, user=tty) as run:
         pid_in(up)
         run.send_signal(signal.SIGTERM)
         assert end(run)[0] == 9

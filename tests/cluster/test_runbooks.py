@@ -2,6 +2,7 @@
 
 import os
 import shlex
+import shutil
 import signal
 import sys
 from contextlib import ExitStack, closing
@@ -15,9 +16,10 @@ from polity_cli.devcluster import wait_for
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S
 from polity_cli.system.processes import children, is_running, state_of
 from tests.cluster.commands import VACANT, ask, founded
-from tests.cluster.runs import pid_in
+from tests.cluster.runs import TIGHT, clock, last_alive, pid_in, start_of_successor
 from tests.support.commands import listener
 from tests.support.needs import demand
+from tests.support.privileges import AS_NOBODY
 from tests.support.terminals import CTRL_BACKSLASH, CTRL_C, CTRL_Z, TIMEOUT_S, LoginShell
 
 pytestmark = pytest.mark.slow
@@ -62,12 +64,15 @@ class Runbook:
     def finish_step(self):
         self._finish.write(b"\n")
 
-    def after(self, event):
-        self.wait_for_step()
+    def send(self, event):
         if event == HANG_UP:
             self.terminal.hang_up()
         elif event:
             self.terminal.type(event)
+
+    def after(self, event):
+        self.wait_for_step()
+        self.send(event)
         return self.result()
 
     def signals(self):
@@ -78,6 +83,7 @@ class Runbook:
     def result(self):
         """Wait until no process is left. Return the status with which the script continued, or ENDS."""
         self.terminal.wait_until_idle()
+        wait_for(lambda: not is_running(self.pid), TIMEOUT_S, "a script that has replaced the shell")
         status = self._folder / "status"
         return int(status.read_text()) if status.exists() else ENDS
 
@@ -96,7 +102,7 @@ def role(tmp_path):
 def start(node, role, tmp_path_factory):
     with ExitStack() as stack:
 
-        def start(line, step, shell="bash", typed="{shell} runbook"):
+        def start(line, step, shell="bash", typed="{shell} runbook", node=node):
             folder = tmp_path_factory.mktemp("runbook")
             (folder / "step").write_text(step)
             (folder / "runbook").write_text(f"echo $$ >runbook.pid\n{line}\necho $? >status\n")
@@ -149,7 +155,7 @@ SCENARIOS = {
     ),
     "background job": Scenario(IN_FOREGROUND, None, (1, 1), typed="{shell} runbook &"),
     **{
-        f"foreground {name}": Scenario(IN_FOREGROUND, None, (0, 0), (1, 1), "is not interactive", typed)
+        f"foreground {name}": Scenario(IN_FOREGROUND, None, (0, 0), typed=typed)
         for name, typed in {
             "with redirected input": REDIRECTED,
             "with redirected output": "{shell} runbook >log",
@@ -191,44 +197,195 @@ def test_a_script_behaves_as_with_flock(start, node, role, scenario, shell):
         assert scenario.difference in MANUAL.read_text()
 
 
+SUDO = "sudo --preserve-env"
+PROMPTS = 'echo Proceed >&2; read answer; [ "$answer" = yes ] && touch confirmed'
+ANSWER = (("Proceed", "yes\n"),)
+SUSPEND = (("Proceed", CTRL_Z), ("Stopped", "fg\nyes\n"))
+UNTIL_STARTED = "until [ -s step.pid ]; do sleep 0.05; done"
+CONFIRMED = "; [ -e confirmed ]"
+MAKE = """printf 'all: a b\\na:;@%s sh step\\nb:;@%s sh step\\n' "{lock}" "{inner}" >Makefile; make -j2"""
+
+
+class Dialogue(NamedTuple):
+    """A script that must have the same `result` with both tools."""
+
+    line: str
+    """`{lock}` and `{inner}` stand for two different locks."""
+    step: str = PROMPTS
+    keys: tuple = ANSWER
+    """Pairs of a text to wait for and what to type then."""
+    result: int | str = 0
+    typed: str = "dash runbook"
+    needs: str = "sh"
+
+
+DIALOGUES = {
+    "ctrl-c in a locked shell": Dialogue(
+        "{lock} env PS1='locked$?' dash -i",
+        "",
+        (("locked0", "tpyo"), ("tpyo", CTRL_C), ("locked130", "exit 0\n")),
+    ),
+    "caller prompts": Dialogue(
+        f"{{lock}} sh step </dev/tty & {UNTIL_STARTED}; {PROMPTS}; echo >finish; wait{CONFIRMED}", WORKS
+    ),
+    "caller works": Dialogue(
+        "trap 'echo >finish; exit' INT; env --default-signal {lock} sh step </dev/tty & wait",
+        f"trap '' INT; echo Proceed; {WORKS}",
+        (("Proceed", CTRL_C),),
+        ENDS,
+    ),
+    "caller dies first": Dialogue(
+        f"{{lock}} sh step </dev/tty & {UNTIL_STARTED}; exit",
+        "echo $$ >step.pid; read _ <finish; read answer; echo $? >status",
+        (),
+        1,
+        "dash runbook; echo >finish",
+    ),
+    "sudo outside": Dialogue(f"{SUDO} {{lock}} sh step", needs="sudo"),
+    "sudo outside and tee": Dialogue(f"{SUDO} {{lock}} sh step | tee log{CONFIRMED}", needs="sudo"),
+    "sudo inside": Dialogue(f"{{lock}} {SUDO} sh step", needs="sudo"),
+    "sudo inside and tee": Dialogue(f"{{lock}} {SUDO} sh step | tee log{CONFIRMED}", needs="sudo"),
+    "tee": Dialogue(f"{{lock}} sh step | tee log{CONFIRMED}"),
+    "less": Dialogue("{lock} sh step | less", "echo Proceed; exec yes", (("Proceed", "q"),), needs="less"),
+    "prompt and pager": Dialogue(
+        "{lock} sh step | (read _; echo More; read key </dev/tty; echo >finish)",
+        f"{PROMPTS}; echo; {WORKS}",
+        (*ANSWER, ("More", "q\n")),
+    ),
+    "nested": Dialogue("{lock} {inner} sh step"),
+    "nested and redirected": Dialogue("{lock} {inner} sh step >log"),
+    "ctrl-z and fg": Dialogue("{lock} sh step", keys=SUSPEND),
+    "ctrl-z and fg without a script": Dialogue("exec {lock} sh step", f"{PROMPTS}; echo $? >status", SUSPEND),
+    "ctrl-z and fg in nested locks": Dialogue("{lock} {inner} sh step", keys=SUSPEND),
+    "ctrl-z in an editor": Dialogue(
+        "{lock} vim.tiny -u NONE step", keys=(("Proceed", CTRL_Z), ("Stopped", "fg\n:q\n")), needs="vim.tiny"
+    ),
+    "ctrl-z without a shell": Dialogue(
+        "{lock} sh step", keys=(("Proceed", CTRL_Z), ("^Z", "yes\n")), typed="exec dash runbook"
+    ),
+    "command substitution": Dialogue('[ "$({lock} sh step)" = yes ]', f"{PROMPTS}; echo $answer"),
+    "prompt in the background": Dialogue(
+        "{lock} sh step", keys=(("Stopped", "fg\nyes\n"),), typed="set -b; dash runbook &"
+    ),
+    "nohup": Dialogue(
+        "{lock} sh step",
+        "echo Proceed >/dev/tty; while true </dev/tty; do sleep 0.1; done; sleep 1",
+        (("Proceed", HANG_UP),),
+        typed="nohup dash runbook &",
+    ),
+    "closed terminal after ctrl-z": Dialogue(
+        "{lock} sh step", keys=(("Proceed", CTRL_Z), ("Stopped", HANG_UP)), result=ENDS
+    ),
+    "make -j": Dialogue(MAKE, IN_FOREGROUND, (), needs="make"),
+    "make -j and ctrl-c": Dialogue(
+        MAKE, f"echo Proceed; {WORKS}", (("Proceed", CTRL_C),), ENDS, needs="make"
+    ),
+    "kill 0": Dialogue("{lock} sh step", "kill 0", (), ENDS),
+    "kill 0 under setsid": Dialogue("setsid -w {lock} sh step || [ -e confirmed ]", f"{PROMPTS}; kill 0"),
+    "timeout as the command": Dialogue("{lock} timeout 600 sh step", IN_FOREGROUND, (), 1),
+    "prompt after ctrl-c has ended the caller": Dialogue(
+        "{lock} sh step",
+        f"trap 'read _ <finish; read answer; echo $? >status; exit' INT; echo Proceed; {LOOPS}",
+        (("Proceed", CTRL_C), ("^C", "echo >finish\n")),
+        1,
+        "flock outer dash runbook",
+    ),
+}
+LOCKS = {
+    "flock": {"lock": "flock lock", "inner": "flock inner"},
+    "polity": {"lock": f"{POLITY} run $role --", "inner": f"{POLITY} run $role.inner --"},
+}
+
+
+def demand_program(name):
+    demand(None if shutil.which(name) else f"there is no {name} here; `scripts/setup --all` installs it")
+    demand("sudo may ask for a password" if name == "sudo" and os.geteuid() else None)
+
+
+@pytest.mark.parametrize("tool", LOCKS)
+@pytest.mark.parametrize("dialogue", DIALOGUES.values(), ids=DIALOGUES)
+def test_a_dialogue_goes_as_with_flock(start, dialogue, tool):
+    demand_program(dialogue.needs)
+    runbook = start(dialogue.line.format(**LOCKS[tool]), dialogue.step, typed=dialogue.typed)
+    for text, keys in dialogue.keys:
+        runbook.terminal.see(text)
+        runbook.send(keys)
+    assert runbook.result() == dialogue.result, runbook.terminal.screen
+
+
 class StopRequest(NamedTuple):
     line: str
     event: str | None
     """None lets timeout(1) expire."""
     signal: str
     typed: str = "bash runbook"
+    may_repeat: bool = False
 
 
 STOP_REQUESTS = {
     "ctrl-c": StopRequest("{lock}", CTRL_C, "SIGINT"),
     "ctrl-c with redirected input": StopRequest("{lock} </dev/null", CTRL_C, "SIGINT"),
-    "hang-up": StopRequest("{lock}", HANG_UP, "SIGHUP"),
+    "ctrl-c under sudo and tee": StopRequest(f"{SUDO} {{lock}} | tee log", CTRL_C, "SIGINT"),
+    "ctrl-c in nested locks": StopRequest("{inner} {lock}", CTRL_C, "SIGINT"),
+    "hang-up": StopRequest("{lock}", HANG_UP, "SIGHUP", may_repeat=True),  # from bash and from the kernel
+    "hang-up of a script": StopRequest("{lock}", HANG_UP, "SIGHUP", "exec bash runbook"),
+    "hang-up of nested locks": StopRequest("exec {inner} {lock}", HANG_UP, "SIGHUP", "exec bash runbook"),
     "hang-up of the session leader": StopRequest("exec {lock}", HANG_UP, "SIGHUP", "exec bash runbook"),
-    "timeout": StopRequest("exec timeout 600 {lock}", None, "SIGTERM"),
+    "timeout": StopRequest("exec timeout 600 {lock}", None, "SIGTERM", may_repeat=True),
+    "timeout with setsid": StopRequest("exec setsid -w timeout 600 {lock}", None, "SIGTERM"),
 }
 
 
 @pytest.mark.parametrize("stop", STOP_REQUESTS.values(), ids=STOP_REQUESTS)
 def test_one_request_to_stop_arrives_as_one_signal(start, stop):
+    if SUDO in stop.line:
+        demand_program("sudo")
     received = {}
     for tool, lock in LINES.items():
-        runbook = start(stop.line.format(lock=lock), CLEANS_UP, typed=stop.typed)
+        runbook = start(stop.line.format(lock=lock, inner=LOCKS[tool]["inner"]), CLEANS_UP, typed=stop.typed)
         runbook.wait_for_step()
         if stop.event is None:
-            os.kill(runbook.pid, signal.SIGALRM)
+            (timeout,) = children(runbook.pid) if "setsid" in stop.line else [runbook.pid]
+            os.kill(timeout, signal.SIGALRM)
         runbook.after(stop.event)
         received[tool] = runbook.signals()
-    assert received["polity"] == [stop.signal]
-    assert set(received["flock"]) == {stop.signal}  # both bash and the kernel send it a hang-up
+    assert set(received["polity"]) == set(received["flock"]) == {stop.signal}
+    assert stop.may_repeat or len(received["polity"]) == 1
 
 
-def test_ansible_waits_for_a_confirmation(start, tmp_path):
+@pytest.mark.parametrize("name", ["SIGINT", "SIGHUP", "SIGTERM"])
+def test_a_signal_to_polity_reaches_a_nested_command_once_and_spares_the_pipeline(start, name):
+    runbook = start(f"{LOCKS['polity']['inner']} {LINES['polity']} | cat", CLEANS_UP)
+    runbook.wait_for_step()
+    os.kill(next(children(runbook.pid)), signal.Signals[name])
+    assert (runbook.signals(), runbook.result()) == ([name], 0)
+
+
+def test_every_key_arrives_once_and_the_lock_is_kept(start, node, role):
+    program = (
+        "import signal; keys = {signal.SIGINT, signal.SIGQUIT}; signal.pthread_sigmask(0, keys)\n"
+        "for n in range(20): print(f'<{n}>'); assert signal.sigwaitinfo(keys).si_pid == 0\n"
+        "print('over'); input(); assert not signal.sigpending()"
+    )
+    runbook = start(LINES["polity"], f"exec {shlex.join([sys.executable, '-c', program])}")
+    for count in range(20):
+        runbook.terminal.see(f"<{count}>")
+        runbook.send(CTRL_C if count % 2 else CTRL_BACKSLASH)
+    runbook.terminal.see("over")
+    assert ask(node, "who", role).data["holder"] == node.name
+    runbook.send("\n")
+    assert runbook.result() == 0
+
+
+@pytest.mark.parametrize("tool", LINES)
+@pytest.mark.parametrize("pipe", [pytest.param("", marks=pytest.mark.release), " | tee log"])
+def test_ansible_waits_for_a_confirmation(start, tmp_path, tool, pipe):
     demand(None if find_spec("ansible") else "there is no Ansible here; `scripts/setup --all` installs it")
     playbook = tmp_path / "drop.yml"
     tasks = f"[pause: {{prompt: Proceed}}, raw: touch {tmp_path}/dropped]"
     playbook.write_text(f"- {{hosts: localhost, gather_facts: false, tasks: {tasks}}}")
     ansible = f"LC_ALL=C.UTF-8 ANSIBLE_HOME={tmp_path} {shlex.quote(sys.executable)} -m ansible playbook"
-    runbook = start(LINES["polity"], f"{ansible} -i localhost, -c local {playbook}")
+    runbook = start(LINES[tool] + pipe, f"{ansible} -i localhost, -c local {playbook}")
     runbook.terminal.see("Proceed")
     assert not (tmp_path / "dropped").exists()
 
@@ -243,12 +400,12 @@ def test_ansible_waits_for_a_confirmation(start, tmp_path):
 
 
 def test_a_command_can_prompt_again_after_ctrl_c(start, tmp_path):
-    again = f"sleep 0.5; echo sure?; read answer; echo $answer >{tmp_path}/answer; exit"
-    runbook = start(LINES["polity"], f"trap '{again}' INT; {LOOPS}", "dash", "flock outer dash runbook")
+    again = f"sleep 0.5; echo sure?; read answer; echo $answer >{tmp_path}/answer; exit 0"
+    runbook = start(LINES["polity"], f"trap '{again}' INT; {LOOPS}")
     runbook.wait_for_step()
     runbook.terminal.type(CTRL_C)
     runbook.terminal.see("sure?")
-    assert runbook.after("no\n") == ENDS
+    assert runbook.after("no\n") == 0
     assert (tmp_path / "answer").read_text() == "no\n"
 
 
@@ -267,92 +424,70 @@ def test_a_job_that_cleans_up_slowly_after_ctrl_c_is_not_retried(start):
     assert start(line, step).after(CTRL_C) == 7
 
 
-def test_a_hang_up_at_a_prompt_ends_the_script(start):
-    assert (
-        start(LINES["polity"], "trap '' HUP; echo $$ >step.pid; read answer", "dash").after(HANG_UP) == ENDS
-    )
-
-
-def test_nested_locks_pass_the_terminal_in_and_ctrl_c_out(start):
-    line = f"{POLITY} run $role -- {POLITY} run $role.inner -- sh step"
-    assert start(line, IN_FOREGROUND).result() == 0
-    assert start(line, HANDLES, "dash").after(CTRL_C) == ENDS
-
-
 def test_a_command_with_a_health_check_is_interactive(start):
     assert start(f"{POLITY} run $role --health-cmd true -- sh step", IN_FOREGROUND).result() == 0
-
-
-def test_ctrl_z_does_not_leave_a_child_of_the_command_suspended(start):
-    runbook = start(LINES["polity"], f"trap '' TSTP; env --default-signal sh -c '{WORKS}'; true")
-    runbook.wait_for_step()
-    runbook.terminal.type(CTRL_Z)
-    runbook.terminal.see("^Z")
-    runbook.finish_step()
-    assert runbook.result() == 0
 
 
 @pytest.mark.parametrize(
     "line",
     [
-        f"{POLITY} run $role -- sh -c 'kill -KILL 0'",
         f"{POLITY} run $role -- sh -c 'kill -KILL $PPID; sleep 600'",
         f"{POLITY} run $role -- sh -mc 'sh -c \"kill -KILL $$\"; true'",
         f"cp /bin/true busy; {POLITY} run $role -- ./busy 3>>busy",
     ],
-    ids=["group killed", "watchdog killed", "nested shell killed", "not started"],
+    ids=["watchdog killed", "nested shell killed", "not started"],
 )
 def test_the_script_gets_the_terminal_back_after_a_failure(start, line):
     assert start(f"{line} && exit; sh step", IN_FOREGROUND).result() == 0
 
 
-@pytest.mark.parametrize("shell", SHELLS)
-@pytest.mark.parametrize(
-    ("tool", "reads", "redirect", "suspends_script", "suspends_command"),
-    [
-        ("flock", False, "", True, True),
-        ("flock", True, "", True, True),
-        ("polity", False, " </dev/null", True, False),
-        ("polity", False, "", False, False),
-        ("polity", True, "", False, False),
-    ],
-)
-def test_ctrl_z_suspends_the_command_only_with_flock(
-    start, shell, tool, reads, redirect, suspends_script, suspends_command
-):
-    runbook = start(LINES[tool] + redirect, ASKS + WORKS if reads else WORKS, shell)
+def test_a_long_ctrl_z_kills_the_command_before_a_successor_starts(start, shared_cluster, role, tmp_path):
+    n1, n2, _ = founded(shared_cluster(3, voters="agent")).nodes
+    first = tmp_path / "first"
+    line = f"{POLITY} run $role {shlex.join(TIGHT)} -- sh step"
+    runbook = start(line, f"setsid -w {shlex.join(clock(first))}; true", node=n1)
+    pid_in(first)
+    runbook.send(CTRL_Z)
+    runbook.terminal.see("Stopped")
+    assert start_of_successor(n2, role, tmp_path / "next") > last_alive(first)
+    assert state_of(runbook.pid) == "T"
+    runbook.send("fg\n")
+    assert runbook.result() == 122
+
+
+@pytest.mark.parametrize("how", ["", "exec"], ids=["script", "typed"])
+def test_ctrl_z_keeps_the_lock_of_a_command_that_cannot_be_killed(start, sudo, how):
+    line = f"{how} {shlex.join(AS_NOBODY)} {POLITY} run $role {shlex.join(TIGHT)} -- {sudo} sh step"
+    runbook = start(line, f"echo $$ >step.pid; {PROMPTS}")
     step = runbook.wait_for_step()
-    runbook.terminal.type(CTRL_Z)
-    runbook.terminal.see("Stopped" if suspends_script else "^Z")
-    if suspends_command:
-        wait_for(lambda: state_of(step) == "T", TIMEOUT_S, "the command to be suspended")
-        runbook.finish_step()
-    else:
-        runbook.finish_step()
-        wait_for(lambda: not is_running(step), TIMEOUT_S, "the command to finish")
-    if suspends_script:
-        runbook.terminal.type("fg\n")
-    assert runbook.result() == 0
+    runbook.send(CTRL_Z)
+    runbook.terminal.see("Stopped")
+    runbook.send("sleep 6; echo slept$?\n")  # longer than the command could run without a renewal
+    runbook.terminal.see("slept0")
+    assert state_of(step) == "T"
+    runbook.send("fg; echo status=$?\nyes\n")
+    assert runbook.result() == (ENDS if how else 0)
+    runbook.terminal.see("status=0")
 
 
-def test_a_pager_shares_the_terminal_with_the_command_only_with_flock(start):
-    pager = " | { read shown; read key </dev/tty; }"
-    step = f"{ASKS} echo text; {WORKS}"
-    runbook = start(LINES["flock"] + pager, step)
-    runbook.finish_step()
-    assert runbook.after("q\n") == 0
-    start(LINES["polity"] + pager, step).terminal.see("Stopped")
+def test_killing_the_whole_job_stops_its_daemons_and_releases_the_role(start, node, role):
+    runbook = start(LINES["polity"], f"setsid -w sh -c '{WORKS}'; true")
+    runbook.wait_for_step()
+    os.killpg(runbook.pid, signal.SIGKILL)
+    assert runbook.result() == ENDS
+    assert ask(node, "who", role).code == VACANT
 
 
-def test_a_nested_command_can_read_only_if_the_outer_one_has_the_terminal(start):
-    step = f"echo $$ >step.pid; {ASKS}"
-    inner = f"{POLITY} run $role.inner -- sh step"
-    assert start("flock outer flock inner sh step", step).result() == 0
-    assert start(f"{POLITY} run $role -- {inner}", step).result() == 0
-    assert start(f"{POLITY} run $role -- sh -c 'read first; {inner}' >log", step).after("yes\n") == 0
-    runbook = start(f"{POLITY} run $role -- {inner} >log", step)
-    wait_for(lambda: state_of(runbook.wait_for_step()) == "T", TIMEOUT_S, "the command to be suspended")
-    assert runbook.after(CTRL_C) == ENDS
+@pytest.mark.parametrize(("prefix", "status"), [("", "SIGINT"), ("setsid -w", "SIGTERM")])
+def test_a_process_left_running_gets_later_keys_unless_polity_has_its_own_session(start, prefix, status):
+    line = f"{prefix} {POLITY} run $role --leave-running -- sh step; echo Next; read _"
+    runbook = start(line, f"{CLEANS_UP} & {UNTIL_STARTED}")
+    runbook.terminal.see("Next")
+    runbook.send(CTRL_C)
+    if prefix:
+        runbook.terminal.see("^C")
+        os.kill(runbook.wait_for_step(), signal.SIGTERM)
+    assert runbook.signals() == [status]
 
 
 @pytest.mark.parametrize("options", ["", "--leave-running"])
@@ -390,8 +525,13 @@ def test_the_stop_signal_of_polity_is_not_mistaken_for_ctrl_c(start, node, role)
         ("run $role --leave-running -- sh step", f"sleep 600 & {ASKS}{WORKS}"),
         (f"run $role -- bash -c '{POLITY} run $role.inner -- sh step; true'", WORKS),
         ("watch $role --exec 'sh step'", WORKS),
+        ("run $role -- timeout 600 sh step", WORKS),
+        (
+            "run $role --leave-running -- sh step",
+            f"sleep 600 & trap 'exit 130' INT; {WORKS.replace('exec ', '')}",
+        ),
     ],
-    ids=["guard", "retries", "leave-running", "nested", "watch"],
+    ids=["guard", "retries", "leave-running", "nested", "watch", "timeout", "leave-running and a trap"],
 )
 def test_ctrl_c_ends_the_script_and_all_its_processes(start, node, role, command, step):
     ask(node, "elect", role)

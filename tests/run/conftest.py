@@ -7,8 +7,17 @@ from collections.abc import Iterator
 
 import pytest
 
+from polity_cli.run.process import watchdog_link
 from polity_cli.run.runner import _SIGNALS
+from tests.run.process.watchdogs import callers_group as callers_group
 from tests.run.process.watchdogs import start as start
+
+
+@pytest.fixture(autouse=True)
+def has_terminal(request, monkeypatch):
+    """Decides whether runners see a terminal, however the tests were started. By default they do not."""
+    group = 1 if getattr(request, "param", False) else None
+    monkeypatch.setattr(watchdog_link, "foreground_group", lambda: group)
 
 
 @pytest.fixture(autouse=True)

@@ -149,3 +149,27 @@ def test_an_agent_releases_dead_holds_immediately_and_commands_later_with_backof
         replace_source(monkeypatch, monotonic=lambda now_s=now_s: now_s)
         due.append(orphans.due())
     assert due == [{"block"}, {"block"}, set(), {"block"}, {"command"}]
+
+
+@pytest.mark.parametrize("has_finished", [False, True], ids=["killed", "left running on purpose"])
+def test_the_survivors_of_a_run_on_a_terminal_keep_its_role(tmp_path, monkeypatch, has_finished):
+    monkeypatch.setattr("polity_cli.run.abandoned_roles.family", lambda pid: [pid])  # ours is a child
+    role = tmp_path.name
+    place = str(tmp_path), "polity", "n1"
+    with closing(run_locks.lock_run(*place, role, agent=str(tmp_path))) as lock:
+        lock.is_on_terminal = True
+        lock.write(role, 7)
+        if has_finished:
+            lock.note_idle()
+    variables = {"POLITY_ROLE": role, "POLITY_NODE": "n1", "POLITY_TERM": "7"}
+    survivor = ["sh", "-c", "echo; read x"]
+    with subprocess.Popen(survivor, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()
+        release_abandoned(session_of(**{role: Verdict.RECALLED}), SETTINGS._replace(state_dir=str(tmp_path)))
+    assert len(list(run_locks.orphans(*place))) == (0 if has_finished else 1)
+
+
+def test_after_a_run_on_a_terminal_even_root_waits_for_the_lease(lock, tmp_path):
+    lock.is_on_terminal = True
+    lock.write(tmp_path.name, 7)
+    assert clear(session_of(**{tmp_path.name: Verdict.RECALLED}), lock, Deadline(1.0)) == 0

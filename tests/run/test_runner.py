@@ -30,6 +30,7 @@ from tests.simulator.source import replace_source
 
 BRIEF = Bounds(check_s=0.2, grace_s=3.0, kill_grace_s=0.5)
 """Limits for commands that soon lose their role. On a busy machine a command takes over a second to start."""
+WITH_AND_WITHOUT_TERMINAL = pytest.mark.parametrize("has_terminal", [False, True], indirect=True)
 
 
 def hear(runner, asked_s, answer):
@@ -38,6 +39,7 @@ def hear(runner, asked_s, answer):
 
 
 @pytest.mark.parametrize("when", ["before", "meanwhile"])
+@WITH_AND_WITHOUT_TERMINAL
 def test_a_signal_before_the_start_cancels_it(caplog, tmp_path: Path, when: str) -> None:
     def cancelled_by() -> int:
         if when == "before":
@@ -116,6 +118,7 @@ def test_the_command_has_the_limits_of_polity(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@WITH_AND_WITHOUT_TERMINAL
 def test_without_an_agent_the_command_is_stopped_after_its_grace_period(caplog, tmp_path: Path) -> None:
     began_s = boottime_s()
     text = "trap '' TERM; sleep 30; sleep 30"
@@ -130,6 +133,7 @@ def test_without_an_agent_the_command_is_stopped_after_its_grace_period(caplog, 
 
 
 @pytest.mark.slow
+@WITH_AND_WITHOUT_TERMINAL
 def test_a_stopped_watchdog_cannot_keep_the_command_running(tmp_path: Path) -> None:
     runner = make_runner(tmp_path, "/bin/sh", "-c", f"echo $$ >{tmp_path}/pid; exec sleep 60", bounds=BRIEF)
 
@@ -155,6 +159,7 @@ def test_a_stopped_watchdog_cannot_keep_the_command_running(tmp_path: Path) -> N
     wait_for(lambda: not is_running(int((tmp_path / "pid").read_text())), 20, "the command to end")
 
 
+@WITH_AND_WITHOUT_TERMINAL
 def test_a_stopped_watchdog_is_killed_a_moment_after_the_kill_grace(tmp_path: Path, monkeypatch) -> None:
     """The runner's clock stands still at that moment, so any further patience would last for ever."""
     runner = make_runner(tmp_path, *shell(f"echo $$ >{tmp_path}/pid; exec sleep 600"))
@@ -169,6 +174,7 @@ def test_a_stopped_watchdog_is_killed_a_moment_after_the_kill_grace(tmp_path: Pa
     wait_for(lambda: not is_running(pid), 20, "the command to end")
 
 
+@WITH_AND_WITHOUT_TERMINAL
 def test_when_the_watchdog_is_killed_the_runner_kills_the_rest_of_the_command(
     tmp_path: Path,
 ) -> None:
@@ -193,6 +199,7 @@ def test_when_the_watchdog_is_killed_the_runner_kills_the_rest_of_the_command(
         another.kill()
 
 
+@WITH_AND_WITHOUT_TERMINAL
 def test_a_watchdog_that_is_killed_before_it_reports_the_start_may_leave_processes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -291,6 +298,7 @@ def test_signals_are_passed_on_to_the_command(tmp_path: Path) -> None:
     assert ended == Ended(0, stopped_by=signal.SIGINT), "HUP and QUIT may ask for something else"
 
 
+@WITH_AND_WITHOUT_TERMINAL
 def test_nothing_is_started_after_the_deadline(tmp_path: Path) -> None:
     runner = make_runner(tmp_path, "/bin/sh", "-c", f"touch {tmp_path}/started", ago_s=31.0)
     ended = run(runner)
@@ -354,6 +362,7 @@ def test_the_first_renewal_of_a_short_lease_comes_in_time(tmp_path: Path, monkey
 
 
 @pytest.mark.slow
+@WITH_AND_WITHOUT_TERMINAL
 def test_a_watchdog_that_hangs_does_not_let_the_command_outlive_a_short_lease(tmp_path, monkeypatch) -> None:
     """It is not stopped, but obeys no order. Errors keep arriving, so the runner is never idle."""
     runner = make_runner(tmp_path, "sleep", "5", bounds=Bounds.of_lease(2))
@@ -378,6 +387,7 @@ def test_a_quorum_that_comes_and_goes_does_not_flood_the_log(caplog, tmp_path: P
 
 
 @pytest.mark.parametrize("cause", ["lost role", "TERM"])
+@WITH_AND_WITHOUT_TERMINAL
 def test_the_stop_signal_replaces_sigterm_even_if_polity_ignores_it(tmp_path: Path, cause: str) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # as in a background job of a shell
     text = f"trap 'exit 42' INT; echo up >{tmp_path}/up; while :; do sleep 0.05; done"

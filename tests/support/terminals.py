@@ -7,14 +7,29 @@ import os
 import select
 import signal
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+import pytest
+
 from polity_cli.devcluster import wait_for
-from polity_cli.system.processes import of_environment, signal_all
+from polity_cli.system.processes import describe, of_environment, signal_all, state_of
 
 CTRL_C, CTRL_Z, CTRL_BACKSLASH = "\x03", "\x1a", "\x1c"
 TIMEOUT_S = 60
+
+
+@pytest.fixture(params=["no terminal", "terminal"])
+def tty(request: pytest.FixtureRequest) -> Iterator[tuple[str, ...]]:
+    """A command prefix that gives a session leader a terminal, or an empty one.
+
+    SIGHUP is ignored, because the leader's death would otherwise stop processes that polity has missed.
+    """
+    ours, theirs = os.openpty()
+    prefix = "sh", "-c", """trap '' HUP; : <>"$0"; : </dev/tty; exec "$@" """, os.ttyname(theirs)
+    yield prefix if request.param == "terminal" else ()
+    os.close(ours)
+    os.close(theirs)
 
 
 class LoginShell:
@@ -28,7 +43,7 @@ class LoginShell:
         options = ["--norc", "--noediting"] if shell == "bash" else []
         self._shell = subprocess.Popen(
             ["setsid", "--ctty", "env", "--default-signal", self._mark, shell, *options, "-i"],
-            env={**env, "HISTFILE": os.devnull},
+            env={**env, "HISTFILE": os.devnull, "TERM": "vt100"},
             cwd=folder,
             stdin=theirs,
             stdout=theirs,
@@ -43,14 +58,22 @@ class LoginShell:
     def see(self, text: str) -> None:
         while text not in self.screen:
             assert select.select([self._terminal], [], [], TIMEOUT_S)[0], self.screen
-            self.screen += self._terminal.read(4096).decode()
+            self.screen += self._terminal.read(4096).decode(errors="replace")
 
     def hang_up(self) -> None:
         self._terminal.close()
 
     def wait_until_idle(self) -> None:
         """Wait until all processes that the shell has started are gone."""
-        wait_for(lambda: set(of_environment(self._mark)) <= {self._shell.pid}, TIMEOUT_S, "all jobs to end")
+        wait_for(
+            lambda: set(of_environment(self._mark)) <= {self._shell.pid},
+            TIMEOUT_S,
+            "all jobs to end",
+            seen=self._processes,
+        )
+
+    def _processes(self) -> str:
+        return ", ".join(f"{describe([pid])} in state {state_of(pid)}" for pid in of_environment(self._mark))
 
     def close(self) -> None:
         signal_all(of_environment(self._mark), signal.SIGKILL)

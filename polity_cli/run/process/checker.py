@@ -179,8 +179,8 @@ def _wait_for_check(command: RunningCommand, output: int, results: int, until_s:
 
 def _kill(command: RunningCommand) -> None:
     until_s = boottime_s() + KILL_TAKES_S
-    while (running := command.running()) and boottime_s() < until_s:
-        command.kill(running)
+    while command.running() and boottime_s() < until_s:
+        command.kill()
         sleep(processes.EXIT_POLL_S)
 
 

@@ -2,7 +2,6 @@
 
 import os
 import signal
-from collections.abc import Iterable
 from contextlib import suppress
 from math import inf
 
@@ -28,7 +27,7 @@ class RunningCommand:
 
     This process must be a subreaper (`processes.adopt_orphans`). Descendants of the command that lose their
     parent, as daemons do, then become its children, which is how they are found. So this process must start
-    no other children, except for `listener_pid`.
+    no other children.
 
     The command gets `stop_signal` in place of every TERM.
     """
@@ -45,8 +44,6 @@ class RunningCommand:
         """When each signal was last sent to the group, by `signal` or by the terminal."""
         self._forwarded_s: dict[int, float] = {}
         """When `signal` was last called with each signal, before TERM was replaced."""
-        self.listener_pid: int | None = None
-        """A process of polity in the group (`key_listener.py`), which is neither awaited nor reaped here."""
         self.got_stop_signal = False
 
     def has_ended(self) -> bool:
@@ -79,18 +76,34 @@ class RunningCommand:
         self._parent_death.disarm()
 
     def running(self) -> list[int]:
-        """Return all processes of the command that still run."""
-        while True:
-            children = set(processes.children(os.getpid()))
-            pids = set(processes.members(self.pid))
-            for child in children:
-                pids.update(processes.family(child))
-            if self.has_ended():
-                pids.discard(self.pid)  # /proc may hide from this user that it is a zombie
-            running = [pid for pid in pids if pid != self.listener_pid and processes.is_running(pid)]
-            # If there are new children, a process may have started one and ended during the search.
-            if running or children.issuperset(processes.children(os.getpid())):
-                return running
+        """Return all processes of the command that may still run."""
+        children = set(processes.children(os.getpid()))
+        pids = set(processes.members(self.pid))
+        for child in children:
+            pids.update(processes.family(child))
+        if self.has_ended():
+            pids.discard(self.pid)  # /proc may hide from this user that it is a zombie
+        running = list(filter(processes.is_running, pids))
+        # If there are new children, a process may have started one and ended during the search.
+        return running or list(set(processes.children(os.getpid())) - children)
+
+    def may_survive_kill(self) -> bool:
+        """Return whether a process belongs to another user, or /proc hides it and thus its children."""
+        return any(processes.refuses_signals(pid) or processes.state_of(pid) == "?" for pid in self.running())
+
+    def resume_after_tstp(self) -> None:
+        """Undo SIGTSTP. No shell would resume this group, so it would hold the role while idle."""
+        with suppress(ChildProcessError):  # it has just ended
+            stopped = os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT)
+            if stopped is not None and stopped.si_status == signal.SIGTSTP:
+                self._signal_group(signal.SIGCONT)
+
+    def _members(self) -> list[int]:
+        """Return the command's processes that a signal to its group reaches."""
+        return list(processes.members(self.pid))
+
+    def _signal_group(self, number: int) -> bool:
+        return processes.signal_group(self.pid, number)
 
     def signal(self, number: int) -> bool:
         """Send a signal to the process group. Return False if all its processes belong to other users.
@@ -103,11 +116,9 @@ class RunningCommand:
         if self._is_stop_request(number) and self.has_received(number, within_s=signals.SAME_REQUEST_S):
             return True
         self.note_signal(number)
-        is_allowed = processes.signal_group(self.pid, number)
-        if self.listener_pid is not None:  # killpg(2) succeeds even if it reaches only the listener
-            is_allowed = any(map(_may_signal, {self.pid, *processes.members(self.pid)} - {self.listener_pid}))
+        is_allowed = self._signal_group(number)
         if self._is_stop_request(number):
-            processes.signal_group(self.pid, signal.SIGCONT)  # a stopped process would not handle it
+            self._signal_group(signal.SIGCONT)  # a stopped process would not handle it
         return is_allowed
 
     def note_signal(self, number: int) -> None:
@@ -130,7 +141,7 @@ class RunningCommand:
         for number in (signal.SIGINT, signal.SIGQUIT):
             if self.has_received(number, within_s=recent_s):
                 # The user is waiting, and a script's background jobs never react to the keys.
-                in_group = set(self.running()).intersection(processes.members(self.pid))
+                in_group = set(self.running()).intersection(self._members())
                 if not all(ignores_signal(pid, number) for pid in in_group):
                     return True
         return False
@@ -149,17 +160,17 @@ class RunningCommand:
         recent_s = signals.SAME_REQUEST_S if is_unclear else grace_s
         self.got_stop_signal = True
         running = self.running()
-        outside = set(running) - set(processes.members(self.pid))
+        outside = set(running) - set(self._members())
         if not self.has_received(self._stop_signal, within_s=recent_s):
             # Signal the group in one call: a shell whose child exited first would not run its trap.
-            processes.signal_group(self.pid, self._stop_signal)
+            self._signal_group(self._stop_signal)
         processes.signal_all(sorted(outside), self._stop_signal)  # parents mostly have the lower IDs
         processes.signal_all(running, signal.SIGCONT)
 
-    def kill(self, running: Iterable[int]) -> None:
-        """Kill the process group and these processes."""
+    def kill(self) -> None:
+        """Kill the group that the command leads, if any, and all its other processes."""
         processes.signal_group(self.pid, signal.SIGKILL)
-        processes.signal_all(running, signal.SIGKILL)
+        processes.kill_descendants(os.getpid())
 
     def reap_orphans(self) -> None:
         """Reap the adopted processes that have ended."""
@@ -167,7 +178,7 @@ class RunningCommand:
             if os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
                 return  # much cheaper than reading /proc, which an idle watchdog would do at each wake-up
         for pid in processes.children(os.getpid()):
-            if pid not in (self.pid, self.listener_pid):
+            if pid != self.pid:
                 reap(pid)
 
     def reap(self) -> int:
@@ -183,12 +194,40 @@ class RunningCommand:
         return status if pid else signal.SIGKILL
 
 
-def _may_signal(pid: int) -> bool:
-    try:
-        os.kill(pid, 0)
-    except OSError:
-        return False
-    return True
+class SharedGroupCommand(RunningCommand):
+    """A command in the caller's process `group`, whose processes must be signalled one by one.
+
+    Its first process may still create a group of its own, as timeout(1) and interactive shells do.
+    """
+
+    def __init__(self, pid: int, parent_death: ParentDeathSignal, stop_signal: int, group: int) -> None:
+        super().__init__(pid, parent_death, stop_signal)
+        self._group = group
+
+    def on_terminal_signal(self, number: int, *, is_delivered: bool) -> None:
+        """Send a terminal's signal to those who lack it, given whether it `is_delivered` to the group."""
+        self.note_signal(number)
+        members = self._members()
+        if is_delivered:
+            processes.signal_group(self.pid, number)
+        else:
+            processes.signal_all(members, number)
+        processes.signal_all(members, signal.SIGCONT)  # a stopped process would not handle it
+
+    def _is_member(self, pid: int) -> bool:
+        return pid == self.pid or processes.group_of(pid) in (self._group, self.pid)
+
+    def _members(self) -> list[int]:
+        return list(filter(self._is_member, processes.family(os.getpid())))
+
+    def _signal_group(self, number: int) -> bool:
+        # The search ends at the watchdog of a nested run, whose runner forwards the signal. It finishes
+        # before the first signal is sent, to spare the processes that a trap starts.
+        pids: list[int] = []
+        for child in processes.children(os.getpid()):
+            pids += processes.family(child, self._is_member)
+        processes.signal_all(pids, number)
+        return not all(map(processes.refuses_signals, pids))
 
 
 def exit_code_of(status: int) -> int:

@@ -14,10 +14,12 @@ Mask = Collection[int]
 warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning, __name__)
 
 
-def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int, group: int = 0) -> int:
+def fork(
+    serve: Callable[[Mask], object], keep: Collection[int], drop: int, *, shares_group: bool = False
+) -> int:
     """Call `serve` in a child, and return the child's ID. Raises OSError.
 
-    By then the child is in the process `group`, or by default in a new one.
+    By then the child leads a new process group, unless it `shares_group` with this process.
 
     Starting a new interpreter would take ten times as long. `serve` must not acquire a lock that another
     thread may hold, such as the logging lock, because nothing in the child would release it.
@@ -29,15 +31,17 @@ def fork(serve: Callable[[Mask], object], keep: Collection[int], drop: int, grou
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
     try:
         if pid := os.fork():
-            with suppress(OSError):  # the child may have exited
-                os.setpgid(pid, group)
+            if not shares_group:
+                with suppress(OSError):  # the child may have exited
+                    os.setpgid(pid, 0)
             return pid
         try:
             signal.set_wakeup_fd(-1)
             gc.freeze()  # collecting the runner's garbage could close descriptor numbers that are reused here
             os.close(drop)
             _close_other_fds(keep)
-            os.setpgid(0, group)
+            if not shares_group:
+                os.setpgid(0, 0)
             serve(mask)
         except BaseException:  # noqa: BLE001 - the frames below belong to the runner
             sys.excepthook(*sys.exc_info())

@@ -2,26 +2,40 @@
 
 import ctypes
 import os
+import select
 import signal
 from collections.abc import Callable, Collection, Sequence
-from typing import NoReturn
+from functools import partial
+from typing import NamedTuple, NoReturn
 
-from polity_cli.run.process.command import RunningCommand
+from polity_cli.run.process.command import RunningCommand, SharedGroupCommand
 from polity_cli.run.process.parent_death import ParentDeathSignal, die_with_parent
 from polity_cli.system import precedence
+from polity_cli.system.clock import boottime_s
 from polity_cli.system.signals import STOP_SIGNALS
+
+_LONGEST_POLL_MS = 2**31 - 1
+
+
+class GroupSharing(NamedTuple):
+    """How to start a command in the process group of a watchdog that has blocked all signals."""
+
+    mask: Collection[int]
+    """The signals that the command blocks."""
+    deadline_s: float
+    """When to stop waiting for the start, which Ctrl-Z can suspend."""
 
 
 def launch(
     argv: Sequence[str],
     ignored: Collection[int],
     stop_signal: int = signal.SIGTERM,
-    prepare: Callable[[int], object] | None = None,
+    sharing: GroupSharing | None = None,
 ) -> RunningCommand:
-    """Start a command in a process group of its own.
+    """Start a command in a process group of its own, or with `sharing` in the one that this process leaves.
 
     The command ignores the signals that were `ignored` when polity started, except a `stop_signal` other than
-    TERM. `prepare` is called with the ID of the new group, before the program is executed.
+    TERM.
 
     Raises OSError if it cannot be started. `subprocess` is not suitable: it neither runs a script without a
     #! line, nor leaves the child unreaped (`RunningCommand.has_ended`).
@@ -33,24 +47,43 @@ def launch(
     parent = os.getpid()
     parent_death = ParentDeathSignal()
     failure_r, failure_w = os.pipe()
-    gate = os.pipe() if prepare else None
+    group = os.getpgrp()
+    enter_group: Callable[[], None] = os.setpgrp
+    if sharing:
+        gate_r, gate_w = os.pipe()
+        enter_group = partial(_wait_at_gate, gate_r, sharing.mask)
     pid = os.fork()
     if pid == 0:
-        _exec(c_argv, parent, parent_death, ignored, failure_w, gate[0] if gate else None)
+        _exec(c_argv, parent, parent_death, ignored, failure_w, enter_group)
     parent_death.close_parents_copy()
     os.close(failure_w)
-    if prepare and gate:
-        os.setpgid(pid, pid)  # the child may not have run yet
-        prepare(pid)
-        os.write(gate[1], b".")
-        for fd in gate:
-            os.close(fd)
-    failure = os.read(failure_r, 16)
+    limit_ms = None
+    if sharing:
+        # A new group is not enough. With a parent elsewhere in its session, the command's group would never
+        # count as orphaned, so the kernel would suspend it even when no shell is left to resume it.
+        os.setsid()
+        for number in signal.sigpending().intersection(STOP_SIGNALS):
+            os.kill(pid, number)  # if the signal came after the fork, it is pending there too, and merges
+        os.write(gate_w, b".")
+        os.close(gate_r)
+        os.close(gate_w)
+        limit_ms = min(max(0.0, sharing.deadline_s - boottime_s()) * 1000, _LONGEST_POLL_MS)
+    started = select.poll()
+    started.register(failure_r, select.POLLIN)
+    failure = os.read(failure_r, 16) if started.poll(limit_ms) else b""
     os.close(failure_r)
     if failure:
         os.waitpid(pid, 0)
         raise OSError(int(failure), os.strerror(int(failure)))
+    if sharing:
+        return SharedGroupCommand(pid, parent_death, stop_signal, group)
     return RunningCommand(pid, parent_death, stop_signal)
+
+
+def _wait_at_gate(gate: int, mask: Collection[int]) -> None:
+    """Wait until signals to the group can no longer kill or suspend the watchdog."""
+    os.read(gate, 1)
+    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
 def _exec(
@@ -59,23 +92,18 @@ def _exec(
     parent_death: ParentDeathSignal,
     ignored: Collection[int],
     failure: int,
-    gate: int | None,
+    enter_group: Callable[[], None],
 ) -> NoReturn:
-    """Execute the command in the forked child, once `gate` is readable.
-
-    On error, write the errno to the descriptor `failure`.
-    """
+    """Execute the command in the forked child. On error, write the errno to the descriptor `failure`."""
     libc = ctypes.CDLL(None, use_errno=True)
     try:
         # This covers the time until `arm` is called. It is the only protection in a service that may not use
         # unix sockets.
         die_with_parent(parent)
-        os.setpgid(0, 0)
-        parent_death.arm()
         restore_signals(ignored)
+        enter_group()
+        parent_death.arm()
         precedence.give_up()
-        if gate is not None:
-            os.read(gate, 1)
         # Like env(1), execvp has /bin/sh run a script that has no #! line.
         libc.execvp(c_argv[0], c_argv)
         os.write(failure, str(ctypes.get_errno()).encode())

@@ -1,7 +1,6 @@
 """Finds and kills the processes of a command whose watchdog was killed."""
 
 import os
-import signal
 
 from polity_cli.run.process.command import KILL_TAKES_S, reap
 from polity_cli.system import processes
@@ -28,6 +27,8 @@ class Orphans:
     def note_unrelated(self) -> None:
         """Record the current children as unrelated, and reap them. The watchdog must be alive."""
         children = set(processes.children(os.getpid())) - {self._watchdog}
+        if processes.state_of(self._watchdog) == "Z":
+            return  # it has just died, so the list may include the command
         for child in children - self._preexisting:
             reap(child)
         self._unrelated = self._unrelated | children
@@ -41,8 +42,8 @@ class Orphans:
             if not pids:
                 return [] if orphans else None
             orphans = pids
+            processes.kill_descendants(os.getpid(), self._unrelated)
             for child in orphans:
-                processes.signal_all(processes.family(child), signal.SIGKILL)
                 reap(child)
             sleep(EXIT_POLL_S)  # next, this process adopts the children of the killed processes
         return [pid for child in orphans for pid in processes.family(child) if processes.is_running(pid)]

@@ -44,9 +44,13 @@ class ParentDeathSignal:
             self._group_end.sendmsg([b"."], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, descriptor)])
 
     def arm(self) -> None:
-        """Make the calling process's group the one to kill. Call this in the child, which leads the group."""
+        """Make the calling child the one to kill, together with its group if it leads one.
+
+        A group that it merely belongs to may contain the user's shell.
+        """
         if self._group_end is not None:
-            fcntl.fcntl(self._group_end, fcntl.F_SETOWN, -os.getpid())
+            pid = os.getpid()
+            fcntl.fcntl(self._group_end, fcntl.F_SETOWN, -pid if os.getpgrp() == pid else pid)
             fcntl.fcntl(self._group_end, fcntl.F_SETSIG, signal.SIGKILL)
             fcntl.fcntl(self._group_end, fcntl.F_SETFL, os.O_ASYNC)
 

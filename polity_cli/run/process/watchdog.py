@@ -4,14 +4,13 @@
 
     runner                      watchdog
     until SECONDS    ────►                         sets the deadline, by CLOCK_BOOTTIME
-    go TERM          ────►                         starts the command in a process group of its own
+    go TERM          ────►                         starts the command
                      ◄────      started PID        or `failed ERRNO`
                      ◄────      cancelled NUMBER   not started: a stop signal came first
                      ◄────      late               not started: the deadline has passed
-    signal NUMBER    ────►                         sends the signal to the whole process group
-                     ◄────      refused NUMBER     not sent: all processes of the group belong to other users
+    signal NUMBER    ────►                         sends the signal to the command's processes in its group
+                     ◄────      refused NUMBER     not sent: all of them belong to other users
                      ◄────      interrupted        SIGINT came too late for the command to handle it
-                     ◄────      terminal NUMBER    the terminal has sent this signal to the command only
     stop             ────►                         stops the command: TERM to all of its processes, and KILL
                                                    to any that still run after the kill grace
     end              ────►                         like `stop`, but the role is still held
@@ -30,7 +29,16 @@ The watchdog enforces the deadline, so the command cannot overrun it even if the
 was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command at once, and
 then releases the role, unless some processes could not be killed. If the runner dies before `go`, the
 watchdog knows no term to release, and just exits. If the watchdog itself is killed, the kernel kills the
-command's process group (`parent_death.py`).
+command's process group, or on a terminal its first process (`parent_death.py`).
+
+Without a terminal, the command leads a new process group. With one, it stays in the caller's group, which the
+watchdog leaves and never signals. There are then more lines (`terminal.py`):
+
+    delivered NUMBER ────►                         the caller's whole group has received this signal
+    broadcast NUMBER ────►                         the terminal has sent this signal to the runner only
+                     ◄────      exited             the first process has exited, possibly because of a key
+    synced           ────►                         all signals from before `exited` have been reported
+                     ◄────      resumed            the runner was suspended, but has to renew the lease
 """
 
 import os
@@ -39,12 +47,11 @@ import signal
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import StrEnum
-from math import ceil, inf
+from math import ceil
 from typing import NamedTuple, NoReturn
 
-from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand
-from polity_cli.run.process.launch import launch, restore_signals
-from polity_cli.run.process.terminal import LISTENER_REPLY_S, CommandTerminal
+from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand, SharedGroupCommand
+from polity_cli.run.process.launch import GroupSharing, launch, restore_signals
 from polity_cli.run.run_locks import showing_command
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
@@ -62,11 +69,8 @@ _LEFTOVER_EXIT_WAIT_S = 0.3
 
 They get half of the kill grace at most, so that the stop signal reaches them before KILL.
 """
-_HANG_UP_WAIT_S = 0.5
-"""How long to wait for the kernel's SIGHUP before forwarding one, if the command's terminal has been closed.
-
-The login shell sends SIGHUP to polity, and the kernel sends it to the command once that shell has exited.
-"""
+_RUNNER_REPLY_S = 1.0
+"""How long the runner may take to reply on a busy machine."""
 
 
 class WatchdogOrder(StrEnum):
@@ -75,9 +79,15 @@ class WatchdogOrder(StrEnum):
     UNTIL = "until"
     GO = "go"
     SIGNAL = "signal"
+    DELIVERED = "delivered"
+    BROADCAST = "broadcast"
+    SYNCED = "synced"
     STOP = "stop"
     END = "end"
     DONE = "done"
+
+
+_TERMINAL_ORDERS = (WatchdogOrder.DELIVERED, WatchdogOrder.BROADCAST)
 
 
 class WatchdogEvent(StrEnum):
@@ -89,7 +99,8 @@ class WatchdogEvent(StrEnum):
     LATE = "late"
     REFUSED = "refused"
     INTERRUPTED = "interrupted"
-    TERMINAL = "terminal"
+    EXITED = "exited"
+    RESUMED = "resumed"
     ENDING = "ending"
     STOPPING = "stopping"
     LEFT = "left"
@@ -115,6 +126,7 @@ class Assignment(NamedTuple):
     """How long background processes may keep running after the command exits, while the role is held."""
     leaves_running: bool = False
     """Whether background processes are spared if the command exits by itself."""
+    is_on_terminal: bool = False
 
     def release_command(self, term: str) -> list[str]:
         """Return the command line that releases the role if the runner has died."""
@@ -132,11 +144,13 @@ def serve(assignment: Assignment, orders: int, events: int, mask: Collection[int
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if ignored, waitpid(2) would not return the exit status
     for number in STOP_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
-    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+    # On a terminal, this process is in the caller's group until the command starts.
+    signal.pthread_sigmask(signal.SIG_SETMASK, signal.valid_signals() if assignment.is_on_terminal else mask)
     os.environ.update(assignment.environment)
     processes.adopt_orphans()
-    watchdog = _CommandWatchdog(assignment, orders, events, ignored)
+    watchdog = _CommandWatchdog(assignment, orders, events, ignored, mask)
     watchdog.serve()
+    signal.pthread_sigmask(signal.SIG_SETMASK, mask)
     if watchdog.is_runner_dead and watchdog.survivors:
         _warn(cannot_kill_message(watchdog.survivors))
     elif watchdog.is_runner_dead and watchdog.term:
@@ -161,20 +175,26 @@ def _release_role(assignment: Assignment, term: str, ignored: Collection[int]) -
 class _CommandWatchdog:
     """Serves one runner and starts one command, which inherits neither `orders` nor `events`."""
 
-    def __init__(self, assignment: Assignment, orders: int, events: int, ignored: Collection[int]) -> None:
+    def __init__(
+        self,
+        assignment: Assignment,
+        orders: int,
+        events: int,
+        ignored: Collection[int],
+        mask: Collection[int] = (),
+    ) -> None:
         self._assignment = assignment
         self._orders = orders
         self._events = events
         self._ignored = ignored
-        self._terminal = CommandTerminal(os.getpgid(os.getppid()), ignored)
+        self._mask = mask
+        self._runner = os.getppid()
         self._buffer = b""
         self._deadline_s = 0.0
         self._must_stop = False
         self._is_done = False
         self._is_exit_seen = False
         """Whether the first process had exited before any key that is reported from now on."""
-        self._hang_up_s = inf
-        """When the runner received a SIGHUP that has not been forwarded yet."""
         self.term = ""
         """The term in which the runner holds the role; empty until `go`."""
         self.is_runner_dead = False
@@ -198,10 +218,8 @@ class _CommandWatchdog:
         if command is None:
             return None
         self._wait_while_running(command)
-        if command.has_ended():  # possibly from a key that the listener has yet to report
-            limit_s = 0.0 if self._must_stop else min(LISTENER_REPLY_S, self._deadline_s - boottime_s())
-            self._on_terminal_signals(command, self._terminal.new_signals(limit_s))
-            self._is_exit_seen = True
+        if self._assignment.is_on_terminal and command.has_ended():
+            self._collect_keys(command)
         ended_by_itself = command.has_ended() and not command.got_stop_signal
         if self._assignment.leaves_running and not self._must_stop and command.has_exited_by_itself():
             command.disown()
@@ -210,11 +228,14 @@ class _CommandWatchdog:
             self._end(command, report_leftovers=False)
         else:
             self._end(command, report_leftovers=ended_by_itself)
-        self._on_terminal_signals(command, self._terminal.close())
-        # At a hang-up, a prompt fails at once, so the command can exit before the kernel sends the signal.
-        if self._terminal.has_hung_up() and signal.SIGHUP not in (*command.sent_s, *self._ignored):
-            self._report(WatchdogEvent.TERMINAL, signal.SIGHUP)
         return command.reap()
+
+    def _collect_keys(self, command: RunningCommand) -> None:
+        """Wait for the runner to report any key that has made the command exit."""
+        self._report(WatchdogEvent.EXITED)
+        until_s = min(boottime_s() + _RUNNER_REPLY_S, self._deadline_s)
+        while not (self._is_exit_seen or self._must_stop) and (left_s := until_s - boottime_s()) > 0:
+            self._follow_orders(command, left_s)
 
     def _may_start(self) -> bool:
         """Wait for `go`. Return False if a signal cancels the start, or `go` is late or never arrives."""
@@ -225,7 +246,7 @@ class _CommandWatchdog:
                 if order == WatchdogOrder.GO:
                     self.term = rest[0]
                     os.environ["POLITY_TERM"] = self.term
-                elif order == WatchdogOrder.SIGNAL and int(rest[0]) in STOP_SIGNALS:
+                elif order in (WatchdogOrder.SIGNAL, *_TERMINAL_ORDERS) and int(rest[0]) in STOP_SIGNALS:
                     cancelled_by = rest[0]
             if self._is_done or self.is_runner_dead:
                 return False
@@ -238,14 +259,12 @@ class _CommandWatchdog:
         return True
 
     def _start(self) -> RunningCommand | None:
+        sharing = GroupSharing(self._mask, self._deadline_s) if self._assignment.is_on_terminal else None
         try:
-            prepare = self._terminal.lend if self._terminal.is_interactive() else None
-            command = launch(self._assignment.argv, self._ignored, self._assignment.stop_signal, prepare)
+            command = launch(self._assignment.argv, self._ignored, self._assignment.stop_signal, sharing)
         except OSError as error:
-            self._terminal.close()
             self._report(WatchdogEvent.FAILED, error.errno)
             return None
-        command.listener_pid = self._terminal.listener_pid
         self._report(WatchdogEvent.STARTED, command.pid)
         return command
 
@@ -257,8 +276,8 @@ class _CommandWatchdog:
                 self._report(WatchdogEvent.STOPPING)
                 return
             command.reap_orphans()
-            self._terminal.continue_if_stopped(command.pid)
-            command.listener_pid = self._terminal.listener_pid
+            if not self._assignment.is_on_terminal:
+                command.resume_after_tstp()
             delay_s = POLL_S if command.exit_pidfd is None else _CHECK_STOPPED_S
             self._follow_orders(command, min(left_s, delay_s), command.exit_pidfd)
 
@@ -323,13 +342,13 @@ class _CommandWatchdog:
         """Return whether the stop signal can wait, because it would repeat the user's request to stop."""
         if self._must_stop or boottime_s() >= self._deadline_s:
             return False
-        return self._hang_up_s < inf or command.may_be_cleaning_up(self._assignment.kill_grace_s)
+        return command.may_be_cleaning_up(self._assignment.kill_grace_s)
 
     def _kill(self, command: RunningCommand, running: list[int], search_s: float) -> None:
         """Send SIGKILL until none of the command's processes are left, and report any that survive."""
         give_up_at_s = boottime_s() + KILL_TAKES_S
         while running:
-            command.kill(running)
+            command.kill()
             self._wait_for_end(command, max(EXIT_POLL_S, search_s))
             if self._is_done:
                 return
@@ -351,11 +370,11 @@ class _CommandWatchdog:
         exit_pidfd: int | None = None,
     ) -> None:
         """Carry out the next orders. Waits for `limit_s` at most, or until `exit_pidfd` is readable."""
-        orders = list(self._next_orders(limit_s, exit_pidfd))
-        if command is not None:
-            self._on_terminal_signals(command, self._terminal.new_signals())
-            self._forward_hang_up(command)
-        for order, *rest in orders:
+        if isinstance(command, SharedGroupCommand) and limit_s is not None:
+            self._keep_runner_renewing(command)
+            # Even with a short lease, a suspended runner must be noticed while it still has time to renew.
+            limit_s = min(limit_s, max(POLL_S, (self._deadline_s - boottime_s()) / 4))
+        for order, *rest in list(self._next_orders(limit_s, exit_pidfd)):
             if order == WatchdogOrder.STOP:
                 self._must_stop = True
             elif order == WatchdogOrder.END and command is not None:
@@ -363,11 +382,13 @@ class _CommandWatchdog:
                 if not command.has_ended():
                     self._report(WatchdogEvent.ENDING)
             elif order == WatchdogOrder.SIGNAL and command is not None:
-                number = int(rest[0])
-                if number == signal.SIGHUP and self._terminal.has_hung_up():
-                    self._hang_up_s = min(self._hang_up_s, boottime_s())
-                else:
-                    self._forward(command, number)
+                self._forward(command, int(rest[0]))
+            elif order == WatchdogOrder.SYNCED:
+                self._is_exit_seen = True
+            elif order in _TERMINAL_ORDERS and isinstance(command, SharedGroupCommand):
+                command.on_terminal_signal(int(rest[0]), is_delivered=order == WatchdogOrder.DELIVERED)
+                if int(rest[0]) == signal.SIGINT and self._is_exit_seen:
+                    self._report(WatchdogEvent.INTERRUPTED)
 
     def _forward(self, command: RunningCommand, number: int) -> None:
         if number == signal.SIGINT and command.has_ended():
@@ -375,21 +396,15 @@ class _CommandWatchdog:
         if not command.signal(number):
             self._report(WatchdogEvent.REFUSED, number)
 
-    def _forward_hang_up(self, command: RunningCommand) -> None:
-        """Forward a delayed SIGHUP once it is due, unless the kernel has sent one at about the same time."""
-        waited_s = boottime_s() - self._hang_up_s
-        if waited_s >= _HANG_UP_WAIT_S:
-            self._hang_up_s = inf
-            if not command.has_received(signal.SIGHUP, within_s=waited_s + _HANG_UP_WAIT_S):
-                self._forward(command, signal.SIGHUP)
+    def _keep_runner_renewing(self, command: RunningCommand) -> None:
+        """Resume a suspended runner if the command could outlive the lease.
 
-    def _on_terminal_signals(self, command: RunningCommand, numbers: Iterable[int]) -> None:
-        for number in numbers:
-            command.note_signal(number)
-            processes.signal_group(command.pid, signal.SIGCONT)  # a stopped process would not handle it
-            self._report(WatchdogEvent.TERMINAL, number)
-            if number == signal.SIGINT and self._is_exit_seen:
-                self._report(WatchdogEvent.INTERRUPTED)
+        The runner cannot just ignore Ctrl-Z, because the shell shows its prompt only once it has stopped.
+        """
+        is_suspended = os.getppid() == self._runner and processes.state_of(self._runner) == "T"
+        if is_suspended and command.may_survive_kill():
+            processes.signal_all([self._runner], signal.SIGCONT)
+            self._report(WatchdogEvent.RESUMED)
 
     def _next_orders(
         self, limit_s: float | None = None, exit_pidfd: int | None = None
@@ -399,7 +414,8 @@ class _CommandWatchdog:
         This method also handles `until`, `done` and the death of the runner.
         """
         wake = [] if self.is_runner_dead else [self._orders]
-        wake += [fd for fd in (exit_pidfd, self._terminal.listener_fd) if fd is not None]
+        if exit_pidfd is not None:
+            wake.append(exit_pidfd)
         if self._orders not in _wait_for(wake, limit_s):
             return
         data = os.read(self._orders, 4096)

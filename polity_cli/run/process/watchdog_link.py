@@ -15,6 +15,7 @@ from polity_cli.run.process import watchdog
 from polity_cli.run.process.forking import fork
 from polity_cli.run.reasons import KILLED
 from polity_cli.run.run_locks import RunLock
+from polity_cli.system.process_exit import foreground_group
 
 
 class WatchdogLink:
@@ -31,6 +32,7 @@ class WatchdogLink:
 
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
         """Fork a watchdog for this job, unless one is already waiting. Raises OSError."""
+        lock.is_on_terminal = foreground_group() is not None
         assignment = assignment_of(job, node, lock)
         if assignment != self._assignment or self._is_in_state(os.WEXITED | os.WSTOPPED):
             self.dismiss()
@@ -78,7 +80,8 @@ class WatchdogLink:
             watchdogs_ends.callback(os.close, events_w)
             own_ends.callback(os.close, events_r)
             serve = partial(watchdog.serve, assignment, orders_r, events_w)
-            pid = fork(serve, {orders_r, events_w, *assignment.locks}, drop=orders_w)
+            keep = {orders_r, events_w, *assignment.locks}
+            pid = fork(serve, keep, drop=orders_w, shares_group=assignment.is_on_terminal)
             os.set_blocking(orders_w, False)  # a frozen watchdog does not read
             own_ends.pop_all()  # they are closed only after a failure
         self.pid = pid
@@ -112,4 +115,5 @@ def assignment_of(job: Job, node: str, lock: RunLock) -> watchdog.Assignment:
         lock_name=lock.name,
         linger_s=job.command.linger_s,
         leaves_running=job.command.leaves_running,
+        is_on_terminal=lock.is_on_terminal,
     )

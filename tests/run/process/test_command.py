@@ -12,7 +12,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.system.processes import is_running, state_of
-from tests.run.process.watchdogs import TIMEOUT_S, Start, shell, written
+from tests.run.process.watchdogs import TIMEOUT_S, WITHOUT_TERMINAL, Start, shell, written
 from tests.support.needs import demand
 from tests.support.privileges import AS_NOBODY
 
@@ -174,3 +174,29 @@ def test_signals_reach_the_whole_group(start: Start, tmp_path: Path) -> None:
     runner.order(f"signal {signal.SIGUSR1.value}")
     assert runner.ended() == 3
     assert written(tmp_path / "heard") == "inner"
+
+
+@WITHOUT_TERMINAL
+def test_a_command_that_no_shell_would_resume_is_continued(start: Start) -> None:
+    runner = start(*shell("kill -TSTP $$; exit 7"))
+    runner.go()
+    assert runner.ended() == 7
+
+
+@pytest.mark.slow
+def test_a_process_that_keeps_replacing_itself_is_killed(start: Start, tmp_path: Path) -> None:
+    """Each process forks and exits at once, so any list of them is outdated when it is complete."""
+    program = (
+        "import os, signal, time; signal.signal(signal.SIGTERM, signal.SIG_IGN); print(flush=True)\n"
+        "until = time.time() + 15\n"
+        "while time.time() < until and not os.fork(): pass\n"
+        "os._exit(0)"
+    )
+    text = f'flock {tmp_path}/held "$@" >{tmp_path}/up; sleep 60'
+    runner = start(*shell(text), "-", sys.executable, "-S", "-c", program, kill_grace_s=0.3)
+    runner.go()
+    written(tmp_path / "up")
+    runner.order("stop")
+    runner.ended()
+    with open(tmp_path / "held", "rb") as held:
+        fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)

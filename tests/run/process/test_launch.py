@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.system.clock import boottime_s
-from tests.run.process.watchdogs import Runner, Start, shell, written
+from tests.run.process.watchdogs import ON_TERMINAL, Runner, Start, shell, written
 
 
 @pytest.mark.parametrize(("program", "number"), [("/none/such", 2), ("/etc/passwd", 13)])
@@ -45,15 +45,41 @@ def test_ignored_signals_stay_ignored(tmp_path: Path) -> None:
     assert not ignored & 1 << (signal.SIGTERM - 1)
 
 
-def test_the_command_has_its_own_signals_and_descriptors(start: Start, tmp_path: Path) -> None:
+def test_the_command_has_its_own_signals_and_descriptors(
+    start: Start, tmp_path: Path, callers_group: int
+) -> None:
     program = (
         "import os, signal, sys; n = signal.getsignal; "
         "fds = sorted(map(int, os.listdir('/proc/self/fd')))[:4]; "
         f"open({str(tmp_path / 'seen')!r}, 'w').write(repr((fds, "
-        "n(signal.SIGTERM) == n(signal.SIGHUP) == signal.SIG_DFL, os.getpgid(0) == os.getpid())) + '\\n')"
+        "n(signal.SIGTERM) == n(signal.SIGHUP) == signal.SIG_DFL, os.getpgrp())) + '\\n')"
     )
     runner = start(sys.executable, "-S", "-c", program)
-    runner.go()
+    pid = runner.go()
     assert runner.ended() == 0
     # The last descriptor is that of the folder itself, or of the file.
-    assert written(tmp_path / "seen") == "([0, 1, 2, 3], True, True)"
+    assert written(tmp_path / "seen") == f"([0, 1, 2, 3], True, {callers_group or pid})"
+
+
+def start_with_hook(start: Start, hook: str, *argv: str) -> Runner:
+    """Start a watchdog that passes the arguments in `hook` to `os.register_at_fork`."""
+    program = (
+        f"import os, runpy, signal, sys; os.register_at_fork({hook}); del sys.argv[:3]; "
+        "runpy.run_module('tests.run.process.watchdog_process', run_name='__main__')"
+    )
+    return start(*argv, user=("env", "--default-signal", sys.executable, "-c", program))
+
+
+@ON_TERMINAL
+def test_a_key_just_before_the_fork_is_not_lost(start: Start) -> None:
+    runner = start_with_hook(start, "before=lambda: signal.raise_signal(signal.SIGINT)", "true")
+    runner.go()
+    assert runner.ended() == -signal.SIGINT
+
+
+@ON_TERMINAL
+def test_a_command_that_is_suspended_before_exec_is_stopped_at_the_deadline(start: Start) -> None:
+    runner = start_with_hook(start, "after_in_child=lambda: signal.raise_signal(signal.SIGTSTP)", "true")
+    runner.go(for_s=5)
+    runner.next("stopping")
+    assert runner.ended() == -signal.SIGTERM

@@ -36,8 +36,13 @@ def test_a_child_that_takes_too_long_is_reported_and_terminated(start: Start, tm
 
 
 @pytest.mark.parametrize("order", ["stop", "end", f"signal {signal.SIGTERM:d}"])
-def test_a_stop_request_ends_the_wait_for_a_child(start: Start, tmp_path: Path, order: str) -> None:
+def test_a_stop_request_ends_the_wait_for_a_child(
+    start: Start, tmp_path: Path, order: str, callers_group: int
+) -> None:
     runner, child = with_child(start, tmp_path, linger_s=600)
+    if callers_group:
+        runner.next("exited")
+        runner.order("synced")
     runner.order(f"until {boottime_s() + 600}")
     wait_until_lingering(runner)
     runner.order(order)

@@ -9,9 +9,12 @@ import sys
 from pathlib import Path
 
 from polity_cli.system.processes import is_running
-from tests.run.process.watchdogs import TIMEOUT_S, Start, wait_until_gone, written
+from tests.run.process.watchdogs import TIMEOUT_S, WITHOUT_TERMINAL, Start, wait_until_gone, written
+from tests.support.needs import demand
+from tests.support.privileges import AS_NOBODY
 
 
+@WITHOUT_TERMINAL
 def test_when_the_watchdog_is_killed_the_command_dies_with_its_group(start: Start, tmp_path: Path) -> None:
     # The command closes all inherited descriptors, and ignores all signals that can be ignored.
     program = (
@@ -28,6 +31,15 @@ def test_when_the_watchdog_is_killed_the_command_dies_with_its_group(start: Star
     runner.watchdog.kill()
     wait_until_gone(pid)
     wait_until_gone(child)
+
+
+def test_the_first_process_dies_even_if_it_has_changed_its_user(start: Start, tmp_path: Path) -> None:
+    demand("only root changes its user" if os.geteuid() else None)
+    runner = start(*AS_NOBODY, "sh", "-c", f"echo up >{tmp_path}/up; exec sleep 60")
+    pid = runner.go()
+    written(tmp_path / "up")
+    runner.watchdog.kill()
+    wait_until_gone(pid)
 
 
 def test_without_sockets_the_command_itself_dies_with_the_watchdog(start: Start) -> None:

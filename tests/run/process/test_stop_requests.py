@@ -36,7 +36,7 @@ class ScriptWithTool(RunningCommand):
     def running(self):
         return [] if any(number == SIGKILL for _, number in self.received) else [TOOL]
 
-    reap = reap_orphans = Mock(return_value=0)
+    reap = reap_orphans = resume_after_tstp = Mock(return_value=0)
 
 
 @pytest.fixture
@@ -63,7 +63,6 @@ def signals_for(monkeypatch):
         replace_source(monkeypatch, boottime_s=lambda: script.now_s)
         monkeypatch.setattr(watchdog, "_wait_for", wait)
         monkeypatch.setattr(watchdog, "launch", lambda *_: script)
-        monkeypatch.setattr(watchdog.CommandTerminal, "continue_if_stopped", lambda *_: None)
         monkeypatch.setattr(command, "processes", Mock(signal_group=script.receive, members=lambda _: [TOOL]))
         monkeypatch.setattr(command, "ignores_signal", lambda *_: ignores)
         with ours, theirs:

@@ -10,8 +10,6 @@ import socket
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -136,13 +134,12 @@ def test_each_signal_is_sent_on_time(monkeypatch, order, wakes_s, expected) -> N
         has_ended=lambda: "KILL" in sent,
         running=lambda: [] if "KILL" in sent else [77],
         send_stop_signal=lambda _: sent.setdefault("TERM", now_s),
-        kill=lambda _: sent.setdefault("KILL", now_s),
+        kill=lambda: sent.setdefault("KILL", now_s),
     )
     monkeypatch.setenv("POLITY_TERM", "")  # the watchdog sets it
     replace_source(monkeypatch, boottime_s=lambda: now_s)
     monkeypatch.setattr(watchdog, "_wait_for", wait)
     monkeypatch.setattr(watchdog, "launch", lambda *_: command)
-    monkeypatch.setattr(watchdog.CommandTerminal, "continue_if_stopped", Mock())
     with ours, theirs:
         ours.sendall(b"until 10\ngo 7\n")
         assignment = watchdog.Assignment("job", (), {}, 3.0, (), [])
@@ -194,11 +191,8 @@ def test_a_command_that_ends_just_before_the_wait_is_noticed_at_once(monkeypatch
     """Otherwise a run of `true` would often take half a second longer."""
     waited: list[Sequence[int]] = []
     monkeypatch.setattr(watchdog, "_wait_for", lambda fds, _: waited.append(fds) or [])
-    monkeypatch.setattr(watchdog.CommandTerminal, "continue_if_stopped", lambda *_: None)
     has_ended = iter((False, True))
-    command: Any = SimpleNamespace(
-        pid=0, exit_pidfd=77, has_ended=lambda: next(has_ended, True), reap_orphans=lambda: None
-    )
+    command = Mock(exit_pidfd=77, has_ended=lambda: next(has_ended, True))
     one = watchdog._CommandWatchdog(watchdog.Assignment("job", (), {}, 1.0, (), []), 5, 6, set())
     one._deadline_s = boottime_s() + 60
     one._wait_while_running(command)

@@ -1,7 +1,7 @@
 """A watchdog as a program. Its arguments are `ORDERS,EVENTS,LOCK KILL_GRACE LINGER RELEASE CMD...`.
 
 `polity run` forks its watchdog. In a process of its own it can run as another user or in a namespace. The
-first words are descriptors, RELEASE is Python code.
+first words are descriptors, RELEASE is Python code. With $SHARES_GROUP, it acts as on a terminal.
 """
 
 from __future__ import annotations
@@ -16,4 +16,5 @@ orders, events, lock = map(int, fds.split(","))
 for fd in (orders, events, lock):
     os.set_inheritable(fd, False)
 assignment = Assignment("job", argv, {}, float(kill_grace_s), [lock], [sys.executable, "-c", release])
-serve(assignment._replace(linger_s=float(linger_s)), orders, events)
+is_on_terminal = bool(os.environ["SHARES_GROUP"])
+serve(assignment._replace(linger_s=float(linger_s), is_on_terminal=is_on_terminal), orders, events)

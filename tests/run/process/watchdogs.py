@@ -33,6 +33,7 @@ class Runner:
         kill_grace_s: float = 5.0,
         user: Sequence[str] = (),
         linger_s: float = 0.0,
+        group: int = 0,
     ) -> None:
         orders, self.orders = os.pipe()
         self.events, events = os.pipe()
@@ -54,7 +55,8 @@ class Runner:
                 *argv,
             ],
             pass_fds=(orders, events, lock),
-            process_group=0,
+            process_group=group,
+            env=os.environ | {"SHARES_GROUP": "yes" if group else ""},
         )
         for fd in (orders, events, lock):
             os.close(fd)
@@ -78,6 +80,9 @@ class Runner:
             self._heard += data
         line, _, self._heard = self._heard.partition(b"\n")
         said, _, rest = line.decode().partition(" ")
+        if said == "exited" and word != "exited":
+            self.order("synced")
+            return self.next(word)
         if said == "left" and word != "left":
             return self.next(word)
         assert said == word, line
@@ -102,14 +107,40 @@ class Runner:
         self.watchdog.wait(TIMEOUT_S)
 
 
+WITHOUT_TERMINAL = pytest.mark.parametrize("callers_group", ["no terminal"], indirect=True)
+ON_TERMINAL = pytest.mark.parametrize("callers_group", ["terminal"], indirect=True)
+
+
+@pytest.fixture(params=["no terminal", pytest.param("terminal", marks=pytest.mark.slow)])
+def callers_group(request: pytest.FixtureRequest) -> Iterator[int]:
+    """The group that the command shares with a caller, whom no signal may reach. 0 without a terminal."""
+    if request.param == "no terminal":
+        yield 0
+        return
+    with subprocess.Popen(
+        ["env", "--default-signal", "cat"], stdin=subprocess.PIPE, process_group=0
+    ) as caller:
+        yield caller.pid
+    assert caller.returncode == 0
+
+
 @pytest.fixture
-def start(tmp_path: Path) -> Iterator[Start]:
+def start(tmp_path: Path, callers_group: int) -> Iterator[Start]:
     runners: list[Runner] = []
 
     def make(
         *argv: str, kill_grace_s: float = 5.0, user: Sequence[str] = (), linger_s: float = 0.0
     ) -> Runner:
-        runners.append(Runner(tmp_path, list(argv), kill_grace_s=kill_grace_s, user=user, linger_s=linger_s))
+        runners.append(
+            Runner(
+                tmp_path,
+                list(argv),
+                kill_grace_s=kill_grace_s,
+                user=user,
+                linger_s=linger_s,
+                group=callers_group,
+            )
+        )
         return runners[-1]
 
     yield make
