@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import NoReturn, Protocol, TypeVar
 
 from polity_cli.system.clock import SYSTEM
-from polity_cli.system.threads import run_in_thread
+from polity_cli.system.threads import run_in_thread, unblock_reserved_signals
 
 _LONGEST_START_S = 2.0
 """How long the exit waits for a child that is starting. Its program may be on a disk that hangs."""
@@ -42,7 +42,7 @@ def foreground_group() -> int | None:
 
 def _receives_ctrl_c() -> bool:
     group = foreground_group()
-    # An enclosing `polity run` may keep the terminal, and forward Ctrl-C to its command.
+    # An enclosing `polity run` forwards Ctrl-C to a command that has left the foreground, like timeout(1).
     return group is not None and (group == os.getpgrp() or "POLITY_SEAT" in os.environ)
 
 
@@ -53,8 +53,6 @@ class ProcessExit:
         self._started_in_foreground = False
         self._is_interrupted = False
         self._has_forwarded_sigint = False
-        self._has_received_hang_up = False
-        self._group_signals: set[int] = set()
         self._children: set[GroupLeader] = set()
         self._starting: set[object] = set()
         self._is_exiting = False
@@ -69,22 +67,12 @@ class ProcessExit:
 
     def note_signal(self, number: int, *, is_forwarded: bool = False) -> None:
         """Record a signal. If it `is_forwarded` to the user's command, that command may handle it."""
-        if number == signal.SIGHUP:
-            self._has_received_hang_up = True
         if number != signal.SIGINT:
             return
         if is_forwarded:
             self._has_forwarded_sigint = True
         else:
             self._is_interrupted = True
-
-    def signal_own_group(self, number: int) -> None:
-        """At the exit, send the calling script a signal that it missed while a child had the terminal.
-
-        If the script died any earlier, the user's shell would take the terminal back. A command that handles
-        the signal would then be suspended at its next prompt, and keep its lock.
-        """
-        self._group_signals.add(number)
 
     def start_child(self, start: Callable[[], _Child]) -> _Child:
         """Start a child, and kill its process group at the exit unless it has been reaped by then.
@@ -103,6 +91,7 @@ class ProcessExit:
         try:
             if self._is_exiting:
                 raise OSError(errno.ECANCELED, os.strerror(errno.ECANCELED))
+            unblock_reserved_signals()
             child = start()
             self._children -= {known for known in self._children.copy() if known.returncode is not None}
             self._children.add(child)
@@ -113,11 +102,6 @@ class ProcessExit:
     def exit(self, code: int) -> NoReturn:
         """Exit with `code`, or die from SIGINT after Ctrl-C. This skips the interpreter's cleanup."""
         self._kill_children()
-        if self._has_received_hang_up:  # The login shell has sent it to the whole group.
-            self._group_signals.discard(signal.SIGHUP)
-        for number in sorted(self._group_signals):
-            signal.signal(number, signal.SIG_IGN)
-            os.killpg(0, number)
         is_interrupted = self._is_interrupted or (self._has_forwarded_sigint and code == 128 + signal.SIGINT)
         if is_interrupted and (self._started_in_foreground or _receives_ctrl_c()):
             self.die_from(signal.SIGINT)

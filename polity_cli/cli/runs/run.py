@@ -29,6 +29,7 @@ from polity_cli.consensus.slot import check_slot
 from polity_cli.errors import BadInput
 from polity_cli.run.job import LINGER_S, RETRY_DELAY_S, Bounds, CommandSpec, Job, Slot
 from polity_cli.run.process.privileges import renounce
+from polity_cli.run.process.terminal import reserve_terminal_signals
 from polity_cli.run.slots.attempts import MAX_JOB_RETRIES, check_id_for_attempts
 from polity_cli.run.slots.cron import slot_of
 from polity_cli.run.use import is_service
@@ -286,6 +287,7 @@ def run(
     The settings `only_if` and `priority` in this node's [roles.ROLE] table apply. The command never takes
     over a role that another node holds through `polity elect` or --keep.
     """
+    reserve_terminal_signals()
     with run_report.report_start_failure(report, role):
         terminal.log_to_terminal()
         bounds = Bounds(check, grace, kill_grace) if lease is None else bounds_of(lease)
