@@ -5,7 +5,7 @@ import shlex
 import shutil
 import signal
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import NamedTuple
@@ -14,6 +14,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S
+from polity_cli.system.process_stat import stat_field
 from polity_cli.system.processes import children, is_running, state_of
 from tests.cluster.commands import VACANT, ask, founded
 from tests.cluster.runs import TIGHT, clock, last_alive, pid_in, start_of_successor
@@ -325,7 +326,6 @@ class StopRequest(NamedTuple):
 STOP_REQUESTS = {
     "ctrl-c": StopRequest("{lock}", CTRL_C, "SIGINT"),
     "ctrl-c with redirected input": StopRequest("{lock} </dev/null", CTRL_C, "SIGINT"),
-    "ctrl-c under sudo and tee": StopRequest(f"{SUDO} {{lock}} | tee log", CTRL_C, "SIGINT"),
     "ctrl-c in nested locks": StopRequest("{inner} {lock}", CTRL_C, "SIGINT"),
     "hang-up": StopRequest("{lock}", HANG_UP, "SIGHUP", may_repeat=True),  # from bash and from the kernel
     "hang-up of a script": StopRequest("{lock}", HANG_UP, "SIGHUP", "exec bash runbook"),
@@ -338,8 +338,6 @@ STOP_REQUESTS = {
 
 @pytest.mark.parametrize("stop", STOP_REQUESTS.values(), ids=STOP_REQUESTS)
 def test_one_request_to_stop_arrives_as_one_signal(start, stop):
-    if SUDO in stop.line:
-        demand_program("sudo")
     received = {}
     for tool, lock in LINES.items():
         runbook = start(stop.line.format(lock=lock, inner=LOCKS[tool]["inner"]), CLEANS_UP, typed=stop.typed)
@@ -361,19 +359,41 @@ def test_a_signal_to_polity_reaches_a_nested_command_once_and_spares_the_pipelin
     assert (runbook.signals(), runbook.result()) == ([name], 0)
 
 
-def test_every_key_arrives_once_and_the_lock_is_kept(start, node, role):
-    program = (
-        "import signal; keys = {signal.SIGINT, signal.SIGQUIT}; signal.pthread_sigmask(0, keys)\n"
-        "for n in range(20): print(f'<{n}>'); assert signal.sigwaitinfo(keys).si_pid == 0\n"
-        "print('over'); input(); assert not signal.sigpending()"
-    )
-    runbook = start(LINES["polity"], f"exec {shlex.join([sys.executable, '-c', program])}")
-    for count in range(20):
-        runbook.terminal.see(f"<{count}>")
-        runbook.send(CTRL_C if count % 2 else CTRL_BACKSLASH)
-    runbook.terminal.see("over")
+COUNTS_KEYS = """
+import signal
+keys = {signal.SIGINT, signal.SIGQUIT}
+signal.pthread_sigmask(signal.SIG_BLOCK, keys)
+print("ready")
+signal.sigwaitinfo(keys)
+print("received")
+open("finish").readline()
+print("repeats:", len(signal.sigpending()), "in all")
+"""
+
+
+@pytest.mark.parametrize(
+    ("line", "key"),
+    [("{}", CTRL_C), ("{}", CTRL_BACKSLASH), (f"{SUDO} {{}} | tee -i log", CTRL_C)],
+    ids=["ctrl-c", "ctrl-backslash", "sudo and tee"],
+)
+def test_a_handled_key_is_not_forwarded_and_the_lock_is_kept(start, node, role, line, key):
+    if SUDO in line:
+        demand_program("sudo")
+    step = f"echo $PPID >step.pid; exec {shlex.join([sys.executable, '-uc', COUNTS_KEYS])}"
+    runbook = start(line.format(f"{POLITY} run $role --wait --lease 60 -- sh step"), step)
+    watchdog = runbook.wait_for_step()
+    runbook.terminal.see("ready")
+    for thread in os.listdir(f"/proc/{stat_field(watchdog, 4)}/task"):
+        with suppress(OSError):  # it has ended
+            assert stat_field(int(thread), 32) & 1 << (signal.SIGINT - 1), "this thread could take a key"
+    os.kill(watchdog, signal.SIGSTOP)  # or a forwarded signal could merge with the pending key
+    runbook.send(key)
+    runbook.terminal.see("received")
+    os.kill(watchdog, signal.SIGCONT)
     assert ask(node, "who", role).data["holder"] == node.name
-    runbook.send("\n")
+    runbook.finish_step()
+    runbook.terminal.see("in all")
+    assert "repeats: 0" in runbook.terminal.screen
     assert runbook.result() == 0
 
 
