@@ -44,7 +44,6 @@ from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.arguments import checks_types
 from polity_cli.system.callers import Callers
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.exits import exit_of, traceable_exit
 from polity_cli.system.log import logger
 from polity_cli.system.loop import wait_for_stop
 from polity_cli.system.stop import Stop
@@ -66,7 +65,7 @@ holds.
 """
 
 _open_holds: "set[Hold]" = set()
-"""The holds in this process that are asking the voters for their role, or holding it."""
+"""The holds that are asking for their role or holding it. This also keeps them from being collected."""
 _wait_lists: "weakref.WeakValueDictionary[Hashable, WaitList[Hold]]" = weakref.WeakValueDictionary()
 
 
@@ -81,7 +80,7 @@ class Hold:
     Any number of tasks or threads can wait for one role. They queue in memory, in order of arrival.
 
     Leaving the block releases the role. If the role was lost, it raises `RoleLost`, unless another exception
-    is already propagating.
+    is already propagating. Garbage collection never releases it, because the work may still be running.
 
     Cancellation does not stop `asyncio.to_thread` or tasks that the block started, so they can overlap with
     the next holder. Use `to_thread` and `asyncio.TaskGroup` instead.
@@ -117,7 +116,6 @@ class Hold:
         self._callers: Callers | None = None
         self._is_context_manager = False
         """Whether the hold was entered as a context manager, which releases the role on exit."""
-        self._exit: object = None
         self._thread: threading.Thread | None = None
         self._task: asyncio.Task[object] | None = None
         self._is_in_block = False
@@ -216,12 +214,8 @@ class Hold:
     def __enter__(self) -> Self:
         self._check_can_enter(None)
         self._is_context_manager = True
-        if (leave := exit_of(self)) is not None:
-            self._exit = weakref.ref(leave, lambda _: self._begin_release(1))
-            del leave  # a traceback would keep it alive
         return self._enter()
 
-    @traceable_exit
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
@@ -498,7 +492,7 @@ class Hold:
             if self._held is not None:
                 self._release_role(self._held, code)
         finally:
-            self._callers = self._exit = None
+            self._callers = None
             self._ended.set()
 
     def _release_role(self, held: HeldRole, code: int | None) -> None:

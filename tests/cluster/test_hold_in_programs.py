@@ -179,13 +179,16 @@ def interrupt(*_):
 signal.signal(signal.SIGALRM, interrupt)
 chance, raised, caught, took_s = random.Random(7), 0, 0, 0.02
 while caught < {INTERRUPTS}:
+    hold, has_entered = polity.hold(role), False
     try:
         signal.setitimer(signal.ITIMER_REAL, chance.uniform(1e-6, took_s))
-        with polity.hold(role):
-            pass
+        with hold:
+            has_entered = True
         signal.setitimer(signal.ITIMER_REAL, 0)
     except Interrupt:
         caught += 1
+        if has_entered and hold.valid:  # the signal came before the release had begun
+            hold.release()
     began_s = time.monotonic()
     with polity.hold(role, wait=10):
         pass
@@ -196,14 +199,16 @@ print(raised - caught, polity.query_role(role))
         assert process.communicate() == ("0 None\n", "")
 
 
-def test_an_exception_at_the_start_of_any_function_leaves_no_role_held_or_locked(polities, role):
+def test_an_exception_at_the_start_of_a_function_leaves_the_role_held_only_just_before_the_release(polities, role):
     """There Python runs signal handlers. No `try` covers the start of `__exit__`."""
 
     def interrupt(frame, event, _):
         nonlocal left
         if event == "call" and not frame.f_code.co_flags & CO_GENERATOR and not (left := left - 1):
+            interrupted.append(frame.f_code.co_name)
             raise KeyboardInterrupt
 
+    interrupted, left_held = [], []
     for calls in range(1, 1000):
         left, hold = calls, polities[0].hold(role)
         try:
@@ -214,10 +219,14 @@ def test_an_exception_at_the_start_of_any_function_leaves_no_role_held_or_locked
             pass
         finally:
             sys.setprofile(None)
+        if hold.valid:
+            left_held.append(interrupted[-1])
+            hold.release()
         polities[0].hold(role, wait=10).acquire().release()
         if left > 0:
             break
     assert calls > 10
+    assert left_held == ["__exit__", "_release"]
 
 
 def test_a_signal_handler_may_release_the_hold_that_its_thread_waits_in(nodes, role):

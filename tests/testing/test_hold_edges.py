@@ -1,6 +1,7 @@
 """Races and limits of `Hold`, which the fake shares with the agents."""
 
 import asyncio
+import gc
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -165,3 +166,26 @@ def test_the_timeout_also_applies_to_waiting_for_a_recalled_hold(nodes, polity):
     with pytest.raises(Busy, match=r"previous holder .* may still be running"):
         nodes.connect("n2").hold("job", wait=False).acquire()
     old.release()
+
+
+def enter_with_a_dropped_stack(hold):
+    with ExitStack() as stack:
+        stack.enter_context(hold)
+        stack.pop_all()
+
+
+def enter_with_a_dropped_exit_method(hold):
+    """`ExitStack` does this since Python 3.15."""
+    exit_method = hold.__exit__
+    hold.__enter__()
+    del exit_method
+
+
+@pytest.mark.parametrize("enter", [enter_with_a_dropped_stack, enter_with_a_dropped_exit_method])
+def test_garbage_collection_does_not_release_a_role(polity, enter):
+    hold = polity.hold("job")
+    enter(hold)
+    gc.collect()
+    assert (hold.valid, polity.query_role("job")) == (True, "n1")
+    hold.release()
+    assert polity.query_role("job") is None
