@@ -18,6 +18,7 @@ from weakref import WeakSet, WeakValueDictionary
 
 from polity_cli.client.client import Client
 from polity_cli.client.explain import error_of
+from polity_cli.client.holder_notes import add_holder_note
 from polity_cli.client.library_errors import library_errors, rewords_errors
 from polity_cli.client.seats import check_seats
 from polity_cli.client.session import TENURES, Session
@@ -33,6 +34,7 @@ from polity_cli.errors import (
     BadInput,
     ElectionAborted,
     FoundingRefused,
+    LostElection,
     NoQuorum,
     OutcomeUnknown,
     SerfUnreachable,
@@ -696,6 +698,8 @@ class Polity:
                     if other := session.meant_instead(role, outcome, deadline):
                         outcome = operation(session, other, deadline=deadline)
                     error = error_of((purpose, role), outcome, session.electorate(), session.last_members)
+                    if isinstance(error, LostElection):
+                        add_holder_note(error, session, role, outcome.tenure)
                     if error is not None:
                         raise error
             except (NoQuorum, OutcomeUnknown, FoundingRefused) as undecided:

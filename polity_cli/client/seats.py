@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from polity_cli.client import queries
 from polity_cli.client.explain import gone_word, paused, recall_command
+from polity_cli.client.holder_notes import add_holder_note
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, VACANT, Tenure, check_role
@@ -149,13 +150,14 @@ def all_held(
     text = f"all {len(seating.seats)} seats of {role} are taken"
     others = [seat for seat in held if seat.tenure.holder != session.node]
     if not others:
-        return Busy(
+        busy = Busy(
             text + Hint(" by runs", for_library=" by blocks or runs") + f" on {session.node}",
             hint=Hint(
                 "use --wait to wait for a free seat (one of the role's places for a holder)",
                 for_library="pass wait=True to wait for a free seat (one of the role's places for a holder)",
             ),
         )
+        return _with_holder_notes(busy, session, held)
     members = session.last_members or session.members()
     gone = [seat for seat in others if gone_word(seat.tenure, members)]
     text += f": {', '.join(str(seat.tenure.holder) for seat in held)}"
@@ -169,7 +171,14 @@ def all_held(
         hint = refusal or f"if {tenure.holder} is permanently down, run `{recall_command(name, tenure)}`"
         if alternative:
             hint += f". {alternative}"
-    return LostElection(text, holder=tenure.holder, term=tenure.term, is_gone=bool(stuck), hint=hint)
+    lost = LostElection(text, holder=tenure.holder, term=tenure.term, is_gone=bool(stuck), hint=hint)
+    return _with_holder_notes(lost, session, held)
+
+
+def _with_holder_notes(error: LostElection | Busy, session: Session, held: list[Seat]) -> LostElection | Busy:
+    for seat in held:
+        add_holder_note(error, session, seat.role, seat.tenure)
+    return error
 
 
 def note_on_quorum(session: Session, role: str, seats: int) -> str:

@@ -1,6 +1,7 @@
 """Runs the election for a role, and ensures that each run gets a term of its own."""
 
 from polity_cli.client.explain import error_of, slot_taken
+from polity_cli.client.holder_notes import add_holder_note
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
@@ -186,7 +187,7 @@ class Candidacy:
             deadline=Deadline(job.timeout_s),
             anew=True,
             leased=not job.keep,
-            reason=noted(job, lease_over(held.holder)),
+            reason=noted(job, lease_over(held.holder) + (f": {job.reason}" if job.reason else "")),
         )
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             lock.clear()
@@ -261,17 +262,19 @@ def lost_election_error(
         return error
     # A dead holder requires an operator, unless this job will take over automatically.
     needs_help = error.is_gone and not (job.takes_over and outcome.tenure.is_leased)
-    return kind(str(error), holder=error.holder, term=error.term, is_gone=needs_help, hint=error.hint)
+    error = kind(str(error), holder=error.holder, term=error.term, is_gone=needs_help, hint=error.hint)
+    return add_holder_note(error, session, job.role, outcome.tenure)
 
 
-def already_running_error(role: str, node: str) -> Busy:
-    return Busy(
-        ANOTHER_RUN + f" of {role} is already running on {node}",
+def already_running_error(session: Session, role: str) -> Busy:
+    error = Busy(
+        ANOTHER_RUN + f" of {role} is already running on {session.node}",
         hint=Hint(
             "only one can run at a time; use --wait to wait for the other one to finish",
             for_library="only one can run at a time; pass wait=True to wait for the other one to finish",
         ),
     )
+    return add_holder_note(error, session, role)
 
 
 def leave_term(lock: RunLock, role: str, node: str, current: Tenure | None) -> None:

@@ -43,7 +43,7 @@ class LocalLock:
         deadline = Deadline(QUERY_TIMEOUT_S)
         passes_frozen = self._is_locked_by_frozen_block(session, job, settings)
         if self._waiter.is_out_of_time and not passes_frozen and not job.slot and has_other_run():
-            raise already_running_error(role, session.node)
+            raise already_running_error(session, role)
         while (lock := self._try_lock(session, job, settings, address, passes_frozen=passes_frozen)) is None:
             if self._frontend.stop.is_set():
                 raise not_started()
@@ -93,4 +93,4 @@ class LocalLock:
 
     def _lock_busy_error(self, session: Session, job: Job) -> PolityError:
         """Return the error for a lock that is in use. For a job, it describes the state of the slot."""
-        return slot_not_run_error(session, job) or already_running_error(job.role, session.node)
+        return slot_not_run_error(session, job) or already_running_error(session, job.role)

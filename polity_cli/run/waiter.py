@@ -535,7 +535,7 @@ class Waiter:
         tenure = answered(role, outcome, session.electorate())
         seats.all[0].note(tenure)
         if tenure.holder == session.node:
-            return already_running_error(role, session.node)
+            return already_running_error(session, role)
         if tenure.term != self._recorded_term and record_use_if_held_permanently(session, self._job, tenure):
             self._recorded_term = tenure.term
         if tenure.is_vacant:

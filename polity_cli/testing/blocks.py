@@ -178,7 +178,7 @@ class FakeRun:
         if job.seats > 1:
             raise all_held(session, Seating(self.role, seats))
         if seats[0].tenure.holder in (None, self.node):
-            raise already_running_error(self.role, self.node)
+            raise already_running_error(session, self.role)
         lost = session.who(self.role)._replace(verdict=Verdict.LOST)
         raise cast(PolityError, error_of((Purpose.ELECT, self.role), lost, session.electorate()))
 

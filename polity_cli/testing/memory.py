@@ -93,7 +93,9 @@ class FakeSession(Session):
         self.voters = cast(Any, SimpleNamespace(rng=SystemRandomness()))
         # This ledger belongs to no listed voter, so queries about queues go to `self.voters`.
         identity = SimpleNamespace(voter=b"")
-        ledger = SimpleNamespace(register=self._register, me=lambda: identity)
+        ledger = SimpleNamespace(
+            register=self._register, me=lambda: identity, roles=lambda limit: [], history=lambda *_: []
+        )
         self.ledger_reader = LedgerReader(cast(Any, ledger))
 
     @property

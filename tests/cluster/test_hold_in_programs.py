@@ -199,7 +199,9 @@ print(raised - caught, polity.query_role(role))
         assert process.communicate() == ("0 None\n", "")
 
 
-def test_an_exception_at_the_start_of_a_function_leaves_the_role_held_only_just_before_the_release(polities, role):
+def test_an_exception_at_the_start_of_a_function_leaves_the_role_held_only_just_before_the_release(
+    polities, role
+):
     """There Python runs signal handlers. No `try` covers the start of `__exit__`."""
 
     def interrupt(frame, event, _):

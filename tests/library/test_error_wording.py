@@ -5,11 +5,13 @@ import logging
 import pickle
 import re
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
 from polity_cli import BadInput, Polity, PolityError
+from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.library_errors import library_errors
 from polity_cli.client.seats import all_held
 from polity_cli.devcluster import wait_for
@@ -197,5 +199,5 @@ def test_a_hint_keeps_both_texts_when_it_is_extended_and_pickled():
 @pytest.mark.parametrize("role", ["--wait", "lock for another command"])
 def test_a_role_that_looks_like_an_option_or_a_message_keeps_its_name(role):
     with pytest.raises(PolityError) as caught, library_errors():
-        raise already_running_error(role, "n1")
+        raise already_running_error(SimpleNamespace(node="n1", ledger_reader=LedgerReader(None)), role)
     assert str(caught.value) == f"another block or run of {role} is already running on n1"

@@ -1,7 +1,6 @@
 """Formats tenures and times, as text and for the JSON of docs/reference/json.md."""
 
 from collections.abc import Sequence
-from datetime import datetime
 
 from polity_cli.cli.common.terminal import printable
 from polity_cli.client.explain import gone_word, shell_word
@@ -10,11 +9,6 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.transport.port import Node
 
 FROM_LEDGER = ", as far as this node's ledger knows"
-
-
-def local_time(at: int) -> str:
-    """Format a Unix time in the local time zone."""
-    return datetime.fromtimestamp(at).astimezone().strftime("%Y-%m-%d %H:%M:%S")
 
 
 def holder_and_term(tenure: Tenure | None) -> dict[str, object]:

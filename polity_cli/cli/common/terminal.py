@@ -49,8 +49,10 @@ def has_reader() -> bool:
 
 
 def print_error(error: PolityError) -> None:
-    """Write an error and its hint to stderr."""
+    """Write an error, its notes and its hint to stderr."""
     say(f"polity: {error}")
+    for note in getattr(error, "__notes__", ()):
+        say(f"  {note}")
     if error.hint:
         say(f"  {with_same_location(error.hint)}")
 

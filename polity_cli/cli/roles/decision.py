@@ -7,9 +7,10 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.client.explain import error_of
 from polity_cli.client.gate import Caller
+from polity_cli.client.holder_notes import add_holder_note
 from polity_cli.client.starting_agents import retry_while_agents_start
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
+from polity_cli.errors import LostElection, NoQuorum, OutcomeUnknown, PolityError
 
 _CALLERS = {Purpose.ELECT: Caller.CANDIDATE, Purpose.RECALL: Caller.HOLDER}
 
@@ -87,4 +88,6 @@ def decide(
         session.last_members,
         suggests_take_over=suggests_take_over,
     )
+    if isinstance(refusal, LostElection):
+        add_holder_note(refusal, session, role, outcome.tenure)
     return RoleOutcome(role, outcome, refusal, invocation.seconds())

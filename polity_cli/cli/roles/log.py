@@ -8,7 +8,7 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, cached_option, with_options
-from polity_cli.cli.common.results import FROM_LEDGER, local_time
+from polity_cli.cli.common.results import FROM_LEDGER
 from polity_cli.cli.common.terminal import printable
 from polity_cli.cli.roles.blocked import note_on_block
 from polity_cli.client.explain import never_held
@@ -30,6 +30,7 @@ from polity_cli.run.slots.slot_user import SlotUser, split_note
 from polity_cli.status.role_log import LoggedMove, RoleLog, move_of, read_log
 from polity_cli.status.work_events import WorkEvent, work_events
 from polity_cli.system.clock import utc
+from polity_cli.system.local_time import local_time
 
 _STARTED_HERE = "the node already held the role, and began a new term to start running it"
 _DISPLAYED_REASONS = {

@@ -21,6 +21,7 @@ from polity_cli.client.addresses import contacts, no_contact
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.explain import never_held, paused, why_vacant
 from polity_cli.client.gate import Caller
+from polity_cli.client.holder_notes import holder_note, note_in_ledger
 from polity_cli.client.local import known_tenure, stored_name
 from polity_cli.client.seats import Seat, Seating, check_seats, read_seats, seat_name, seat_names
 from polity_cli.client.session import Session
@@ -28,7 +29,7 @@ from polity_cli.client.waiters import has_voting_ledger
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.places import ASKER
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.errors import NoQuorum, PolityError, RoleUnfilled, SerfError, Unfit
+from polity_cli.errors import NoQuorum, PolityError, RoleTaken, RoleUnfilled, SerfError, Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger
@@ -50,7 +51,8 @@ _UNKNOWN = {
 @click.command(
     short_help="Show the holder of a role, and its standbys.",
     cls=Command,
-    exits=(2, 4, 5, 7, 8, 130),
+    exits=(2, 3, 4, 5, 7, 8, 130),
+    meanings={3: "with --self: another node holds the role"},
     example='ssh -- "$(polity who -q primary)" uptime',
 )
 @click.argument("role")
@@ -58,8 +60,16 @@ _UNKNOWN = {
 @cached_option
 @click.option("-q", "--quiet", is_flag=True, help="Print only the holder's name.")
 @click.option("--address", is_flag=True, help="Print only the holder's IP address in Serf.")
+@click.option(
+    "--self",
+    "is_self",
+    is_flag=True,
+    help="Succeed only if this node holds ROLE. With -q, print only errors.",
+)
 @with_options
-def who(role: str, seats: int, cached: bool, quiet: bool, address: bool, options: Options) -> int:
+def who(
+    role: str, seats: int, cached: bool, quiet: bool, address: bool, is_self: bool, options: Options
+) -> int:
     """Show which node holds ROLE, as confirmed by a quorum, and which nodes are standbys.
 
     The command exits with status 0 if a node holds ROLE. If ROLE is vacant or paused, it exits with status 4
@@ -68,16 +78,31 @@ def who(role: str, seats: int, cached: bool, quiet: bool, address: bool, options
     all seats are vacant.
     """
     check_seats(role, seats)
+    if is_self and (cached or address):
+        raise click.UsageError(f"--self and {'--cached' if cached else '--address'} cannot be used together")
     quiet = quiet or address
     with open_invocation("who", options) as invocation:
         if seats > 1:
-            return invocation.report(
-                _answer_for_seats(invocation, role, seats, cached=cached, quiet=quiet, address=address)
-            )
-        answer = _read_ledger(invocation, role, quiet) if cached else _ask_quorum(invocation, role, quiet)
-        if address or options.as_json:
-            answer = _with_contact(invocation, answer, cached=cached, is_required=address)
-        return invocation.report(answer._replace(data={**answer.data, "seats": None}))
+            answer = _answer_for_seats(invocation, role, seats, cached=cached, quiet=quiet, address=address)
+        else:
+            answer = _read_ledger(invocation, role, quiet) if cached else _ask_quorum(invocation, role, quiet)
+            if address or options.as_json:
+                answer = _with_contact(invocation, answer, cached=cached, is_required=address)
+            answer = answer._replace(data={**answer.data, "seats": None})
+        return _report_for_self(invocation, role, answer, quiet) if is_self else invocation.report(answer)
+
+
+def _report_for_self(invocation: Invocation, role: str, answer: Answer, quiet: bool) -> int:
+    """Print the answer for --self, which is an error unless this node is one of the holders."""
+    node = invocation.session.node
+    seats = answer.data["seats"]
+    holders = [seat["holder"] for seat in seats] if isinstance(seats, list) else [answer.data["holder"]]
+    if answer.error is None and node not in holders:
+        answer = answer._replace(error=RoleTaken(f"this node, {node}, does not hold {role}"))
+    if not quiet:
+        return invocation.report(answer)
+    is_routine = isinstance(answer.error, RoleTaken | RoleUnfilled)
+    return invocation.report(answer._replace(text="", note=""), is_error_shown=is_routine)
 
 
 def _answer_for_seats(
@@ -88,7 +113,7 @@ def _answer_for_seats(
     In JSON, the keys other than `seats` describe the first held seat.
     """
     try:
-        seating, members, waiting = _read_seats(invocation, role, count, cached=cached)
+        seating, members, waiting, notes = _read_seats(invocation, role, count, cached=cached)
     except NoQuorum as failure:
         data = {"role": role, "outcome": "no_quorum", **_UNKNOWN, **no_contact()._asdict(), "seats": None}
         return Answer({**data, "seconds": invocation.seconds()}, error=failure)
@@ -106,18 +131,20 @@ def _answer_for_seats(
     answer = Answer({**data, "seconds": invocation.seconds()}, text, error)
     if not quiet:
         answer = _with_standbys(answer, waiting, separator="\n")
+        answer = _with_holder_notes(answer, *notes)
     return answer._replace(note="\n".join(filter(None, (answer.note, seating.note_on_others()))))
 
 
 def _read_seats(
     invocation: Invocation, role: str, count: int, *, cached: bool
-) -> tuple[Seating, Sequence[Node], list[str] | None]:
-    """Return the seats, Serf's members unless `cached`, and the nodes that stand by."""
+) -> tuple[Seating, Sequence[Node], list[str] | None, list[str]]:
+    """Return the seats, Serf's members unless `cached`, the nodes that stand by, and the holder notes."""
     if cached:
         _, ledger = invocation.open_ledger()
         names = [seat_name(role, number) for number in range(1, count + 1)]
         seats = [Seat(number, name, known_tenure(ledger, name)) for number, name in enumerate(names, 1)]
-        return Seating(role, seats), (), _standbys_in_ledger(ledger, role)
+        notes = [note_in_ledger(ledger, seat.role, seat.tenure) for seat in seats]
+        return Seating(role, seats), (), _standbys_in_ledger(ledger, role), notes
     session = invocation.connect()
 
     def ask() -> Seating:
@@ -127,7 +154,8 @@ def _read_seats(
 
     seating = invocation.with_retries(ask)
     tenure = max((seat.tenure for seat in seating.seats), key=lambda tenure: tenure.is_leased)
-    return seating, session.members(), _waiting(session, role, tenure, Deadline(_MAX_QUEUE_S))
+    notes = [holder_note(session, seat.role, seat.tenure) for seat in seating.held]
+    return seating, session.members(), _waiting(session, role, tenure, Deadline(_MAX_QUEUE_S)), notes
 
 
 def _with_contact(invocation: Invocation, answer: Answer, *, cached: bool, is_required: bool) -> Answer:
@@ -155,12 +183,15 @@ def _with_contact(invocation: Invocation, answer: Answer, *, cached: bool, is_re
 
 def _read_ledger(invocation: Invocation, role: str, quiet: bool) -> Answer:
     node, ledger = invocation.open_ledger()
-    answer = _describe(role, known_tenure(ledger, role), (), quiet=quiet, cached=True)
+    tenure = known_tenure(ledger, role)
+    answer = _describe(role, tenure, (), quiet=quiet, cached=True)
     note = f"from the ledger of {node}, which may be out of date" if quiet and answer.text else ""
     waiting = _standbys_in_ledger(ledger, role)
     data = {"role": role, **answer.data, "waiting": waiting, "seconds": invocation.seconds()}
     answer = answer._replace(data=data, note=note)
-    return answer if quiet else _with_standbys(answer, waiting)
+    if quiet:
+        return answer
+    return _with_holder_notes(_with_standbys(answer, waiting), note_in_ledger(ledger, role, tenure))
 
 
 def _standbys_in_ledger(ledger: Ledger, role: str) -> list[str]:
@@ -182,7 +213,10 @@ def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
         waiting = _waiting(session, role, tenure, invocation.deadline.within(timeout_s))
     answer = decision._replace(error=answer.error).answer({**answer.data, "waiting": waiting}, answer.text)
     answer = _with_standbys(answer, waiting)
-    block = "" if quiet else note_on_block(session, role, tenure.holder, invocation.deadline)
+    if quiet:
+        return answer
+    answer = _with_holder_notes(answer, holder_note(session, role, tenure))
+    block = note_on_block(session, role, tenure.holder, invocation.deadline)
     return answer._replace(note="\n".join(filter(None, (answer.note, block))))
 
 
@@ -212,9 +246,20 @@ def _with_standbys(answer: Answer, waiting: Sequence[str] | None, separator: str
     if not waiting:
         return answer
     text = f"waiting: {printable(', '.join(waiting))}"
-    if answer.text and sys.stdout is not None and sys.stdout.isatty():
+    if answer.text and _is_on_terminal():
         return answer._replace(text=f"{answer.text}{separator}{text}")
     return answer._replace(note=text)
+
+
+def _with_holder_notes(answer: Answer, *notes: str) -> Answer:
+    """Add the start times and reasons, but only on a terminal, because a reason may contain a node's name."""
+    if not (answer.text and _is_on_terminal()):
+        return answer
+    return answer._replace(text="\n  ".join([answer.text, *(printable(note) for note in notes if note)]))
+
+
+def _is_on_terminal() -> bool:
+    return sys.stdout is not None and sys.stdout.isatty()
 
 
 def _describe(role: str, tenure: Tenure, members: Sequence[Node], *, quiet: bool, cached: bool) -> Answer:

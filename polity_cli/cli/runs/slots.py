@@ -7,7 +7,6 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
-from polity_cli.cli.common.results import local_time
 from polity_cli.cli.common.terminal import printable, say
 from polity_cli.client.reports import cluster_time, read_reports
 from polity_cli.consensus.tenure import check_role
@@ -22,6 +21,7 @@ from polity_cli.run.slots.runs import (
     with_missed,
     with_pauses,
 )
+from polity_cli.system.local_time import local_time
 
 _TENURES_PER_SLOT = 8
 """How many log entries are read per slot.

@@ -1,0 +1,137 @@
+"""Who holds a role and why, whether this node does, and the manual's commands that wait for a lock."""
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+from contextlib import ExitStack
+from types import SimpleNamespace
+
+import pytest
+
+from polity_cli import LostElection
+from polity_cli.client.holder_notes import note_in_ledger
+from polity_cli.consensus.history import entry_of
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.devcluster import wait_for
+from tests.cli.on_nodes import ask, run
+from tests.cluster.holds import connect
+from tests.support.forked_commands import run_on
+from tests.support.pages import blocks
+from tests.support.terminals import read_to_end
+
+REASON = "testing `polity drain n2`"
+
+
+def has_note(text, role, holder="n1"):
+    since = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d"
+    return re.search(f"{holder} has held {role} since {since}; reason: {REASON}", text)
+
+
+def wait_until_logged(node, role):
+    wait_for(lambda: REASON in run_on(node, "log", role, "--cached").stdout, 30, "the announcement")
+
+
+def on_terminal(node, *words):
+    master, slave = os.openpty()
+    with subprocess.Popen([sys.executable, "-m", "polity_cli", *words], env=node.env, stdout=slave):
+        os.close(slave)
+        shown = read_to_end(master).decode()
+    os.close(master)
+    return shown
+
+
+def test_a_lost_election_and_who_on_a_terminal_show_the_reason_and_the_start(nodes):
+    n1, n2, _ = nodes.nodes
+    run(n1, "elect", "why", "--reason", REASON, code=0)
+    wait_until_logged(n2, "why")
+    assert has_note(run(n2, "elect", "why", code=3)[1], "why")
+    assert has_note(on_terminal(n2, "who", "why"), "why")
+    assert has_note(on_terminal(n2, "who", "why", "--cached"), "why")
+    with connect(n2) as polity, pytest.raises(LostElection) as lost:
+        polity.run_election("why").result()
+    assert has_note(*lost.value.__notes__, "why")
+
+    assert run(n2, "elect", "why", "--quiet", code=3) == ("", "")
+    assert run(n2, "who", "why", code=0) == ("n1 holds why (term 1)\n", "")
+    assert on_terminal(n2, "who", "why", "-q").split() == ["n1"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [(), ("--wait-for", "1")])
+def test_a_refused_lock_shows_them_on_the_holder_and_on_other_nodes(nodes, options):
+    role = f"why-locked{len(options)}"
+    with connect(nodes["n1"]) as polity, polity.hold(role, reason=REASON):
+        for node in nodes.nodes[:2]:
+            wait_until_logged(node, role)
+            refused = node.polity("run", role, *options, "--", "true")
+            assert refused.returncode == 3
+            assert has_note(refused.stderr, role)
+
+
+def test_the_reason_of_a_proposal_that_lost_is_not_shown():
+    chosen, lost = Tenure(1, "n1", b"chosen"), Tenure(1, "n1", b"lost")
+    log = [entry_of(lost, 0, is_chosen=False, reason="other")]
+    ledger = SimpleNamespace(history=lambda *_: log)
+    assert note_in_ledger(ledger, "role", chosen) == ""
+    log.append(entry_of(chosen, 0, is_chosen=False, reason="nightly [command 12ab]"))
+    assert note_in_ledger(ledger, "role", chosen).endswith("; reason: nightly")
+
+
+def test_who_self_answers_without_competing(nodes):
+    n1, n2, _ = nodes.nodes
+    assert run(n2, "who", "me", "--self", "-q", code=4) == ("", "")
+    assert ask(n1, "elect", "me", code=0)["term"] == 1
+    assert run(n1, "who", "me", "--self", "-q", code=0) == ("", "")
+    assert run(n2, "who", "me", "--self", "-q", code=3) == ("", "")
+    assert ask(n2, "who", "me", "--self", code=3)["holder"] == "n1"
+    assert "cannot be used together" in run(n1, "who", "me", "--self", "--cached", code=2)[1]
+    run(n1, "resign", "me", code=0)
+    assert ask(n1, "who", "me", "--self", code=4)["outcome"] == "vacant"
+
+
+def test_each_seat_counts_for_who_self_and_has_its_own_note(nodes):
+    n1, n2, n3 = nodes.nodes
+    role = "us", "--max", "2"
+    run(n1, "who", *role, "--self", code=4)
+    seats = {node: ask(node, "elect", *role, "--reason", REASON, code=0)["role"] for node in (n1, n2)}
+    for node, seat in seats.items():
+        run(node, "who", *role, "--self", code=0)
+        wait_until_logged(n3, seat)
+        assert has_note(run(n3, "elect", *role, code=3)[1], seat, node.name)
+    run(n3, "who", *role, "--self", code=3)
+
+
+@pytest.mark.slow
+def test_who_self_is_unknown_on_a_holder_without_a_quorum(cluster):
+    n1, *others = cluster(3, voters="agent").nodes
+    run(n1, "elect", "me", code=0)
+    for node in others:
+        node.kill()
+    assert "no quorum" in run(n1, "who", "me", "--self", "-q", "--timeout", "2", code=5)[1]
+
+
+@pytest.mark.slow
+def test_the_replacement_for_consul_lock_is_not_taken_for_a_service(nodes):
+    (line,) = [block for block in blocks("getting-started/comparison", "sh") if "reindex" in block]
+    for node in nodes.nodes:
+        assert node.polity(*shlex.split(line)[1:-1], "true").returncode == 0
+    with connect(nodes["n1"]) as polity:
+        assert "reindex" in polity.status().vacant
+
+
+@pytest.mark.slow
+def test_no_node_starts_before_the_guides_migration_has_finished(nodes, tmp_path):
+    (line,) = [block for block in blocks("guides/locks", "sh") if "migrate" in block]
+    for name, script in {
+        "migrate-database": "[ -e log ] || { sleep 2; echo migrated >>log; }",
+        "run-web": "echo started >>log",
+    }.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    path = {"PATH": f"{tmp_path}:{os.path.dirname(sys.executable)}:{os.defpath}"}
+    with ExitStack() as stack:
+        for node in nodes.nodes:
+            stack.enter_context(subprocess.Popen(line, shell=True, cwd=tmp_path, env=node.env | path))
+    assert (tmp_path / "log").read_text().split() == ["migrated", "started", "started", "started"]
