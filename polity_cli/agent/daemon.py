@@ -53,7 +53,7 @@ from polity_cli.serf.process import bound_host
 from polity_cli.serf.tags import tags_of
 from polity_cli.serf.types import Event, QueryEvent, UserEvent
 from polity_cli.system import reload_socket, systemd
-from polity_cli.system.allocator import release_free_memory, use_one_heap
+from polity_cli.system.allocator import release_free_memory
 from polity_cli.system.clock import monotonic, sleep, time
 from polity_cli.system.log import log_to_stderr, logger, occurrence, set_level
 from polity_cli.system.shortage import end_on_shortage
@@ -637,7 +637,6 @@ def serve(
     log_to_stderr("polity agent")
     warn_about_zone(settings)
     end_on_shortage()
-    use_one_heap()
     leave_no_lock_file()
     Client.dialer = AgentDialer()
     own_agent_unavailable.set()
