@@ -31,7 +31,8 @@ from polity_cli.system.processes import is_running
 from polity_cli.system.shortage import shortage
 from polity_cli.system.signals import STOP_SIGNALS, wake_main_thread_on_signals
 from polity_cli.system.threads import start_thread
-from polity_cli.transport.presence import RunningAgent, ask_presence, bind_presence, log_path, serve_presence
+from polity_cli.transport.agent_socket import RunningAgent
+from polity_cli.transport.presence import ask_presence, bind_presence, log_path, serve_presence
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S
 from polity_cli.voter.schema import make_folder
 

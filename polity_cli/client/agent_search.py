@@ -13,7 +13,7 @@ from polity_cli.errors import SerfError
 from polity_cli.serf.process import user_of
 from polity_cli.system import reload_socket
 from polity_cli.transport.agent_lock import lock_holder
-from polity_cli.transport.presence import RunningAgent
+from polity_cli.transport.agent_socket import RunningAgent
 
 _SERF_LIMIT_S = 1.0
 """Serf answers within milliseconds. If it does not, the list of processes has to do."""

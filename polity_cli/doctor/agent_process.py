@@ -9,7 +9,8 @@ from polity_cli.config.agent_units import enabled_unit
 from polity_cli.config.settings import Settings
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.serf.listener import account_name
-from polity_cli.transport.presence import RunningAgent, ask_presence, log_path
+from polity_cli.transport.agent_socket import RunningAgent
+from polity_cli.transport.presence import ask_presence, log_path
 
 
 def check_agent_process(settings: Settings, *, is_disk_hung: bool) -> Iterator[Finding]:

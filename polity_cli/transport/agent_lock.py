@@ -1,7 +1,7 @@
 """Allows only one `polity agent` for each Serf node and namespace.
 
-Two agents would overwrite each other's tags, and answer for one node from two ledgers. The lock is an
-abstract socket (unix(7)), because all users share its name and the kernel releases it when the agent exits.
+Two agents would overwrite each other's tags, and answer for one node from two ledgers. The lock is the
+name of a socket (`agent_socket.py`).
 
 Any user can bind such a name. If Serf has an RPC token, another user's process therefore counts as an agent
 only once it proves that it knows the token in the node's tag (`access.py`). The same check finds agents of
@@ -15,7 +15,7 @@ import re
 import shlex
 import socket
 from contextlib import suppress
-from typing import NamedTuple
+from functools import partial
 
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
@@ -27,9 +27,8 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.programs import which
 from polity_cli.system.stop import Stop
-from polity_cli.system.threads import start_thread
-from polity_cli.transport.access import MESSAGES, AgentAddress, credentials_of, token_of
-from polity_cli.transport.presence import RunningAgent
+from polity_cli.transport.access import MESSAGES, AgentAddress, token_of
+from polity_cli.transport.agent_socket import REPLY_S, RunningAgent, ask_owner, peer_of, serve_replies
 from polity_cli.transport.questions import decode, encode
 
 _WAIT_S = 15.0
@@ -37,27 +36,11 @@ _WAIT_S = 15.0
 
 It is enough for an older agent to stop, which it cannot announce, and for a new agent to publish its token.
 """
-_REPLY_S = 1.0
-"""The timeout for another agent's reply.
-
-An agent replies within milliseconds. One that is too busy is asked again.
-"""
 _RETRY_S = 0.05
 """The delay between attempts to take the lock.
 
 It is short, because the node has no voter between the exit of one agent and the start of the next.
 """
-_MAX_REPLY_BYTES = 8192
-
-
-class _OtherAgent(NamedTuple):
-    """A running agent. `pid` is 0 in another container, and `is_stopping` is None if it has not replied."""
-
-    pid: int
-    uid: int
-    state_dir: str = ""
-    is_stopping: bool | None = None
-    lacks_openssl: bool = False
 
 
 class AgentLock:
@@ -103,13 +86,13 @@ class AgentLock:
         is_free = self._bind(name, settings.state_dir)
         owner = None if is_free else _ask_owner(name)
         other = _serving_agent(serf, settings, node)
-        if owner is not None:
+        if owner is not None and owner.uid is not None:
             is_proven = other is not None and other.uid == owner.uid
             if is_proven or not settings.rpc_auth or owner.uid in (0, os.geteuid()):
                 other = owner
 
         if other is not None:
-            if other.is_stopping or (other.is_stopping is None and deadline.left_s()):
+            if other.is_stopping or (not other.has_replied and deadline.left_s()):
                 return False
             raise _already_running_error(other, settings, node)
         if not is_free:
@@ -128,24 +111,16 @@ class AgentLock:
                 self._listener = socket.create_server(name, family=socket.AF_UNIX)
             except OSError as error:
                 return error.errno != errno.EADDRINUSE  # a sandbox that forbids the socket must not block
-            start_thread("agent lock", self._reply, self._listener, os.path.abspath(state_dir))
+            serve_replies("agent lock", self._listener, partial(self._reply, os.path.abspath(state_dir)))
         return True
 
-    def _reply(self, listener: socket.socket, state_dir: str) -> None:
-        while listener is self._listener:
-            try:
-                caller, _ = listener.accept()
-            except OSError:  # the lock was released, or too many files are open
-                if self._stop.wait(_REPLY_S):
-                    return
-                continue
-            with caller, suppress(OSError):
-                reply = {
-                    "state_dir": state_dir,
-                    "is_stopping": self._stop.is_set(),
-                    "lacks_openssl": self._lacks_openssl,
-                }
-                caller.sendall(encode(reply))
+    def _reply(self, state_dir: str) -> bytes:
+        reply = {
+            "state_dir": state_dir,
+            "is_stopping": self._stop.is_set(),
+            "lacks_openssl": self._lacks_openssl,
+        }
+        return encode(reply)
 
 
 def why_not_serving(serf: SerfClient, namespace: str, node: str) -> Unfit | None:
@@ -153,7 +128,7 @@ def why_not_serving(serf: SerfClient, namespace: str, node: str) -> Unfit | None
 
     The lock is the only way to ask such an agent, whose PATH may differ from the caller's. Raises SerfError.
     """
-    agent = _ask_owner(lock_name(namespace, _own_member(serf, node)))
+    agent = lock_holder(serf, namespace, node)
     if agent is None:
         return None
     if agent.lacks_openssl:
@@ -169,16 +144,7 @@ def why_not_serving(serf: SerfClient, namespace: str, node: str) -> Unfit | None
 
 def lock_holder(serf: SerfClient, namespace: str, node: str) -> RunningAgent | None:
     """Return the process that holds the node's lock, if there is one. Raises SerfError."""
-    name = lock_name(namespace, _own_member(serf, node))
-    owner = _ask_owner(name)
-    with socket.socket(socket.AF_UNIX) as probe:
-        # The owner may have exited instead of replying, and the queue of a frozen one may be full.
-        probe.setblocking(False)
-        is_free = probe.connect_ex(name) == errno.ECONNREFUSED
-    if owner is None:
-        return None if is_free else RunningAgent()
-    has_replied = owner.is_stopping is not None
-    return RunningAgent(owner.pid or None, owner.uid, has_replied, bool(owner.is_stopping) or is_free)
+    return _ask_owner(lock_name(namespace, _own_member(serf, node)))
 
 
 def lock_name(namespace: str, member: Member) -> str:
@@ -193,39 +159,33 @@ def _own_member(serf: SerfClient, node: str) -> Member:
     raise SerfUnreachable(f"the Serf agent does not list its own node {node}")
 
 
-def _ask_owner(name: str) -> _OtherAgent | None:
+def _ask_owner(name: str) -> RunningAgent | None:
     """Return the process that holds the lock, or None if it does not accept connections."""
-    owner = None
-    with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(_REPLY_S)
-        connection.connect(name)
-        owner = _OtherAgent(*credentials_of(connection))
-        match decode(connection.recv(_MAX_REPLY_BYTES)):
-            case {"state_dir": str(state_dir), "is_stopping": bool(is_stopping), **newer}:
-                lacks_openssl = newer.get("lacks_openssl") is True
-                owner = _OtherAgent(owner.pid, owner.uid, state_dir, is_stopping, lacks_openssl)
-    return owner
+    with suppress(OSError):
+        return ask_owner(name, decode)
+    return None
 
 
-def _serving_agent(serf: SerfClient, settings: Settings, node: str) -> _OtherAgent | None:
+def _serving_agent(serf: SerfClient, settings: Settings, node: str) -> RunningAgent | None:
     """Return the agent that listens in this state directory, or that knows the token in the node's tag."""
     path = file_of(settings.state_dir, settings.namespace, node, "socket")
     with suppress(OSError):
         connection, _ = AgentAddress(path).connect()
         with connection:
-            return _OtherAgent(*credentials_of(connection), settings.state_dir)
+            return peer_of(connection)._replace(state_dir=settings.state_dir)
     token = token_of([_own_member(serf, node)], settings.namespace, node)
     with suppress(OSError):
         connection, handshake = AgentAddress(path, serf.addr, lambda: token).connect_shared(MESSAGES)
         with connection:
-            connection.settimeout(_REPLY_S)
+            connection.settimeout(REPLY_S)
             handshake.finish(connection)
-            return _OtherAgent(*credentials_of(connection))
+            return peer_of(connection)
     return None
 
 
-def _already_running_error(other: _OtherAgent, settings: Settings, node: str) -> Unfit:
+def _already_running_error(other: RunningAgent, settings: Settings, node: str) -> Unfit:
     process = f"process {other.pid}" if other.pid else "in another container"
+    assert other.uid is not None
     user = account_name(other.uid) or other.uid
     return Unfit(
         f"another `polity agent` is already running for {node} ({process}, user {user})",
@@ -233,7 +193,7 @@ def _already_running_error(other: _OtherAgent, settings: Settings, node: str) ->
     )
 
 
-def _how_to_replace(other: _OtherAgent, settings: Settings, node: str) -> str:
+def _how_to_replace(other: RunningAgent, settings: Settings, node: str) -> str:
     """Explain how to switch to this agent and keep the ledger, which holds the node's votes."""
     new_dir = os.path.abspath(settings.state_dir)
     if other.state_dir and os.path.realpath(other.state_dir) == os.path.realpath(new_dir):

@@ -17,7 +17,7 @@ from polity_cli.config.settings import load
 from polity_cli.devcluster import wait_for
 from polity_cli.serf.tags import tags_of
 from polity_cli.system import processes
-from polity_cli.transport import presence
+from polity_cli.transport import agent_socket, presence
 from polity_cli.transport.port import LEAVING
 from tests.cluster.commands import UNFIT, ask, ok
 from tests.support import disks, releases
@@ -108,7 +108,7 @@ def test_a_frozen_agent_counts_even_after_hours_of_cron_runs(node, monkeypatch):
     pid = detach(node)
     os.kill(pid, signal.SIGSTOP)
     assert detach(node) == pid
-    monkeypatch.setattr(presence, "_REPLY_S", 0.001)
+    monkeypatch.setattr(agent_socket, "REPLY_S", 0.001)
     while presence.ask_presence(load(environ=node.env)).pid:
         pass
     node.kill_serf()

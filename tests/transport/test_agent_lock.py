@@ -11,7 +11,7 @@ from polity_cli.config import settings
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import Unfit
 from polity_cli.system.stop import Stop
-from polity_cli.transport import agent_lock
+from polity_cli.transport import agent_lock, agent_socket
 from polity_cli.transport.agent_lock import AgentLock
 from polity_cli.transport.endpoint import peers_of
 from tests.cluster.commands import UNFIT, ask, ok
@@ -78,7 +78,7 @@ def test_a_new_agent_waits_for_one_that_is_stopping(acquire):
 
 def test_another_users_lock_needs_proof_only_if_serf_has_a_token(acquire, monkeypatch):
     acquire()
-    monkeypatch.setattr(agent_lock, "credentials_of", lambda _: (1, os.geteuid() + 1))
+    monkeypatch.setattr(agent_socket, "credentials_of", lambda _: (1, os.geteuid() + 1))
     acquire()
     with pytest.raises(Unfit):
         acquire(rpc_auth=None)
@@ -86,7 +86,7 @@ def test_another_users_lock_needs_proof_only_if_serf_has_a_token(acquire, monkey
 
 @pytest.mark.slow
 def test_another_users_agent_proves_itself_with_its_token(node, acquire, monkeypatch, tmp_path):
-    monkeypatch.setattr(agent_lock, "credentials_of", lambda _: (1, os.geteuid() + 1))
+    monkeypatch.setattr(agent_socket, "credentials_of", lambda _: (1, os.geteuid() + 1))
     with polity_agent(node):
         endpoint_of(node)
         with pytest.raises(Unfit) as refusal:
