@@ -1,7 +1,10 @@
 """Remembers a `polity leave` for the next detached agent, because a restart of Serf drops the node's tags.
 
-A leave lasts only until the machine reboots. Otherwise a group whose shutdown hooks run `polity leave` would
-come back with no node that can win an election.
+A leave lasts only until the machine or its container restarts. Otherwise a group whose shutdown hooks run
+`polity leave` would come back with no node that can win an election.
+
+The file has the stage, the boot ID and the start time of process 1, because containers share their host's
+boot ID. The start time is missing if /proc hides that process, and in the files of 0.7.0.
 """
 
 from contextlib import suppress
@@ -12,6 +15,9 @@ from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.system import files
 from polity_cli.system.clock import boot_id
+from polity_cli.system.process_stat import stat_field
+
+_START_TIME_FIELD = 22
 
 
 class LeaveStage(StrEnum):
@@ -29,10 +35,14 @@ class LeaveRecord:
         self._path = Path(file_of(settings.state_dir, settings.namespace, node, "leave"))
 
     def read(self) -> LeaveStage | None:
-        """Return the stage, which is STAYING after a reboot, or None if nothing is recorded."""
+        """Return the stage, which is STAYING after a restart, or None if nothing is recorded."""
         try:
-            stage, _, boot = self._path.read_text().partition(" ")
-            return LeaveStage(stage) if boot == boot_id() else LeaveStage.STAYING
+            stage, _, rest = self._path.read_text().partition(" ")
+            boot, _, recorded_start = rest.partition("\n")
+            start = _start_of_init()
+            if boot != boot_id() or (start and recorded_start and start != recorded_start):
+                return LeaveStage.STAYING
+            return LeaveStage(stage)
         except (OSError, ValueError):
             return None
 
@@ -40,5 +50,14 @@ class LeaveRecord:
         with suppress(OSError):
             if stage is LeaveStage.STAYING:
                 self._path.unlink()
-            elif stage is not self.read():
-                files.replace(str(self._path), f"{stage} {boot_id()}".encode(), 0o600)
+                return
+            data = f"{stage} {boot_id()}\n{_start_of_init()}".encode()
+            if self.read() is None or self._path.read_bytes() != data:
+                files.replace(str(self._path), data, 0o600)
+
+
+def _start_of_init() -> str:
+    """Return when process 1 started, or "". It counts from the boot, so setting the clock has no effect."""
+    with suppress(OSError):
+        return str(stat_field(1, _START_TIME_FIELD))
+    return ""
