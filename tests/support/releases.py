@@ -30,6 +30,10 @@ RELEASES = (
 )
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
+BEFORE_STOP = "02d51dd0"
+"""A release that has `agent --detach`, but not `agent --stop`."""
+BEFORE_DETACH = "0e60ab10"
+"""A release whose agents take the node's lock, but have no presence socket."""
 BEFORE_PROBATIONS = "0e60ab10"
 """A release that replaces only voters that Serf shows as gone."""
 BEFORE_ZONES = "10fad8ea"
