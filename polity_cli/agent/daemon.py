@@ -153,7 +153,7 @@ class Agent:
         """Whether this node was a voter when the agent last looked."""
 
         # Step 1.
-        self._lock = AgentLock(self._leaving)
+        self._lock = AgentLock(self._leaving, launch.log)
         self._client = Client(settings, is_service=True)
         self._maintainer = MembershipMaintainer(settings, self._client, self._leaving, self._set_is_voter)
         self._voter_list_follower = RecordFollower(self._client, self._stopping, self._note_new_members)

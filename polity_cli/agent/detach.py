@@ -1,7 +1,8 @@
 """Starts the agent in the background unless the node has one, for `polity agent --detach`.
 
 The command holds the presence socket (`transport/presence.py`) from before its search for other agents, and
-the agent that it forks holds it until it exits. No other command starts an agent in that time.
+the agent that it forks holds it until it exits. No other command starts an agent in that time. While
+Serf is down, the search misses an agent that has only the node's lock. The new one exits when Serf returns.
 
 The command then waits on a private connection. The agent closes it after sending _STARTED, or the error that
 has prevented its start.
@@ -15,53 +16,58 @@ import socket
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from typing import NamedTuple
 
 from polity_cli.agent.launch import AgentLaunch
 from polity_cli.agent.log_file import keep_refreshing_log, open_log, refresh_log
-from polity_cli.client.agent_search import search_agent
-from polity_cli.config.agent_target import target_at
-from polity_cli.config.agent_units import enabled_unit
+from polity_cli.agent.stop import STOP_WAIT_S, wait_for_exit
+from polity_cli.client.agent_search import find_lock_holder
+from polity_cli.config.agent_units import AgentUnit, enabled_unit
 from polity_cli.config.paths import unwritable
 from polity_cli.config.settings import Settings
 from polity_cli.errors import PolityError
-from polity_cli.system.clock import Deadline, sleep
+from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.process_exit import process_exit
-from polity_cli.system.processes import is_running
 from polity_cli.system.shortage import shortage
 from polity_cli.system.signals import STOP_SIGNALS, wake_main_thread_on_signals
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.agent_socket import RunningAgent
 from polity_cli.transport.presence import ask_presence, bind_presence, log_path, serve_presence
-from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S
 from polity_cli.voter.schema import make_folder
 
-_STOP_WAIT_S = 2 * DISCONNECT_TIMEOUT_S
-"""How long to wait for an agent that is stopping. Disconnecting from Serf is its longest step."""
 _START_WAIT_S = 30.0
 """A start takes about a second. Even if it hangs, the command ends before cron runs the next one."""
-_POLL_S = 0.05
 _STARTED = b"started"
 _STANDARD_STREAMS = 0, 1, 2
+
+
+class DetachResult(NamedTuple):
+    """The agent that the command has started or found, or else the unit that it has left the start to."""
+
+    agent: RunningAgent = RunningAgent()
+    is_new: bool = False
+    unit: AgentUnit | None = None
 
 
 class DetachedLaunch(AgentLaunch):
     """A start in the background. It keeps a leave, because it may come from cron and not from a person."""
 
     keeps_leave = True
+    log: str
 
     def __init__(self, presence: socket.socket, command: socket.socket, log: str) -> None:
         self._presence = presence
         self._command = command
-        self._log = log
+        self.log = log
 
     def run(self, serve: Callable[[AgentLaunch], None]) -> None:
         """Turn this newly forked process into the agent."""
         try:
             _leave_caller()
             self._presence.listen()  # callers see the ID of the process that called this last
-            refresh_log(self._log)
-            start_thread("log file", keep_refreshing_log, self._log)
+            refresh_log(self.log)
+            start_thread("log file", keep_refreshing_log, self.log)
             serve(self)
         except Exception as error:
             known = error if isinstance(error, PolityError) else shortage(error)
@@ -73,7 +79,7 @@ class DetachedLaunch(AgentLaunch):
 
     def show_presence(self, settings: Settings, is_stopping: Callable[[], bool]) -> None:
         logger.info("started in the background as process %d", os.getpid())
-        serve_presence(self._presence, self._log, is_stopping)
+        serve_presence(self._presence, self.log, is_stopping)
 
     def on_started(self) -> None:
         self._report(_STARTED)
@@ -85,20 +91,23 @@ class DetachedLaunch(AgentLaunch):
 
 def ensure_agent(
     settings: Settings, serve: Callable[[AgentLaunch], None], warn: Callable[[str], None]
-) -> None:
+) -> DetachResult | None:
     """Call `serve` in a new background process, unless the node has an agent.
 
-    Returns in both processes. Raises the PolityError with which the agent has failed to start.
+    That process returns too, with None. Raises the PolityError with which the agent has failed to start.
     """
-    if enabled_unit(target_at(settings.namespace, settings.rpc_addr)):
-        return
     _occupy_standard_streams()
-    deadline = Deadline(_STOP_WAIT_S)
-    if _keeps_running(ask_presence(settings), deadline):
-        return
+    deadline = Deadline(STOP_WAIT_S)
+    if agent := _lasting(ask_presence(settings), deadline):
+        return DetachResult(agent)
+    if unit := enabled_unit(settings):
+        return DetachResult(unit=unit)
     presence = bind_presence(settings)
-    if presence is None or _keeps_running(search_agent(settings), deadline):
-        return
+    if presence is None:
+        return DetachResult(ask_presence(settings) or RunningAgent())
+    if agent := _lasting(find_lock_holder(settings), deadline):
+        presence.close()
+        return DetachResult(agent)
 
     log = log_path(settings)
     _create_log(log, warn)
@@ -108,9 +117,10 @@ def ensure_agent(
         presence.close()
         to_command.close()
         _wait_for_start(to_agent, pid, log)
-    else:
-        to_agent.close()
-        DetachedLaunch(presence, to_command, log).run(serve)
+        return DetachResult(RunningAgent(pid, os.geteuid(), log=log), is_new=True)
+    to_agent.close()
+    DetachedLaunch(presence, to_command, log).run(serve)
+    return None
 
 
 def _occupy_standard_streams() -> None:
@@ -120,15 +130,11 @@ def _occupy_standard_streams() -> None:
     os.close(descriptor)
 
 
-def _keeps_running(agent: RunningAgent | None, deadline: Deadline) -> bool:
-    """Wait for an agent that is stopping, so that `kill PID; polity agent --detach` restarts it."""
-    if agent is None:
-        return False
-    if not agent.is_stopping or agent.pid is None:
-        return True
-    while is_running(agent.pid) and deadline.left_s():
-        sleep(_POLL_S)
-    return is_running(agent.pid)
+def _lasting(agent: RunningAgent | None, deadline: Deadline) -> RunningAgent | None:
+    """Return the agent, unless it is stopping and exits by the deadline."""
+    if agent and agent.is_stopping and agent.pid and wait_for_exit(agent.pid, deadline):
+        return None
+    return agent
 
 
 def _create_log(path: str, warn: Callable[[str], None]) -> None:

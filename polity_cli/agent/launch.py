@@ -12,6 +12,8 @@ class AgentLaunch:
 
     keeps_leave = False
     """Whether a `polity leave` stays in effect."""
+    log: str | None = None
+    """The log file. Other commands recognise a detached agent by it."""
 
     def show_presence(self, settings: Settings, is_stopping: Callable[[], bool]) -> None:
         """Let `polity agent --detach` find this agent cheaply. The agent also runs if that fails."""

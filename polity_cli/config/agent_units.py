@@ -13,30 +13,57 @@ from contextlib import suppress
 from glob import escape, glob
 from pathlib import Path
 from string import Template
+from typing import NamedTuple
 
-from polity_cli.config.agent_target import AgentTarget, target_of_command
+from polity_cli.config.agent_target import AgentTarget, target_at, target_of_command
 from polity_cli.config.environment import unquoted
 from polity_cli.config.paths import expand_home
+from polity_cli.config.settings import Settings
+from polity_cli.consensus.shell import shell_word
+from polity_cli.serf.listener import account_name
 from polity_cli.system import systemd
 
 _PREFIXES = "/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"
 """The parents of systemd's directories, in order of precedence."""
+_LINGERING_USERS = "/var/lib/systemd/linger"
+"""systemd starts the units of these users at boot, and those of other users only during a login."""
+_USER_BOOT_TARGETS = "default.target", "basic.target"
 
 
-def enabled_unit(target: AgentTarget) -> str | None:
-    """Return the name of the system's or this user's enabled unit for the target, if there is one."""
+class AgentUnit(NamedTuple):
+    """A unit that runs the agent, and the commands for it."""
+
+    name: str
+    is_user_unit: bool = False
+
+    def systemctl(self, verb: str) -> str:
+        return f"systemctl {'--user ' if self.is_user_unit else ''}{verb} {shell_word(self.name)}"
+
+    def journalctl(self) -> str:
+        return f"journalctl {'--user-unit' if self.is_user_unit else '-u'} {shell_word(self.name)}"
+
+
+def enabled_unit(settings: Settings) -> AgentUnit | None:
+    """Return the system's or this user's unit that runs this agent even if nobody is logged in."""
     if not systemd.is_running():
         return None
+    target = target_at(settings.namespace, settings.rpc_addr)
+    if name := enabled_in([f"{prefix}/systemd/system" for prefix in _PREFIXES], target, "/root"):
+        return AgentUnit(name)
+    if not os.path.isfile(f"{_LINGERING_USERS}/{account_name(os.geteuid())}"):
+        return None
     home = expand_home("~")
-    user_prefixes = os.environ.get("XDG_CONFIG_HOME") or f"{home}/.config", *_PREFIXES
-    system_folders = [f"{prefix}/systemd/system" for prefix in _PREFIXES]
-    user_folders = [f"{prefix}/systemd/user" for prefix in user_prefixes]
-    return enabled_in(system_folders, target, "/root") or enabled_in(user_folders, target, home)
+    prefixes = os.environ.get("XDG_CONFIG_HOME") or f"{home}/.config", *_PREFIXES
+    name = enabled_in([f"{prefix}/systemd/user" for prefix in prefixes], target, home, _USER_BOOT_TARGETS)
+    return AgentUnit(name, is_user_unit=True) if name else None
 
 
-def enabled_in(folders: Sequence[str], target: AgentTarget, home: str) -> str | None:
+def enabled_in(
+    folders: Sequence[str], target: AgentTarget, home: str, wanted_by: Sequence[str] = ("*",)
+) -> str | None:
     """Search the unit directories of one service manager. `home` is the home directory of its user."""
-    for link in _find(folders, "*.wants/*.service", "*.requires/*.service"):
+    patterns = [f"{unit}.{kind}/*.service" for unit in wanted_by for kind in ("wants", "requires")]
+    for link in _find(folders, *patterns):
         with suppress(ValueError, KeyError):  # unbalanced quotes, or an unknown user
             if _target_of_unit(_read_unit(link, folders, home), home) == target:
                 return link.name

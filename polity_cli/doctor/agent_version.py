@@ -16,6 +16,6 @@ def check_agent_version(session: Session) -> Iterator[Finding]:
             "version",
             WARN,
             f"`polity agent` is running version {report.version}, but this command is version {__version__}",
-            "after an upgrade, stop the agent and start it again as the same user; a reload is not enough. "
-            "If systemd runs it as polity.service, run `polity upgrade`",
+            "a reload is not enough. If systemd runs the agent as polity.service, run `polity upgrade`. "
+            "Otherwise stop it (if detached, with `polity agent --stop`), and start it as the same user",
         )

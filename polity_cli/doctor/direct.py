@@ -13,6 +13,7 @@ from polity_cli.config.settings import Settings, namespace_option
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import Fetch
 from polity_cli.consensus.places import is_place
+from polity_cli.doctor.agent_process import where_agent_logs
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.errors import LedgerError
@@ -32,7 +33,6 @@ from polity_cli.transport.port import ANSWER_S, GOSSIP_TICK_S
 from polity_cli.transport.serf_queries import VOTER_TAG
 from polity_cli.wire import codec
 
-_AGENT_LOG = "its log (journalctl -u polity)"
 _SERF_QUERIES_PER_S = 20
 """Each Serf agent gossips 15 packets a second, of 5 queries each, and sends every query 4 times."""
 
@@ -80,8 +80,8 @@ def check_direct(settings: Settings, serf: SerfClient, node: str) -> Iterator[Fi
     if problem := _own_port_problem(serf, settings.rpc_addr, node, tag):
         parts.append(f"other nodes reach {node} only through Serf, because {problem}")
         advice.append(
-            f"check the firewall of {node}, and `listen` in the [direct] table; `polity agent` reports "
-            f"errors in {_AGENT_LOG}"
+            f"check the firewall of {node}, and `listen` in the [direct] table; for errors, "
+            f"see {where_agent_logs(settings)}"
         )
     yield Finding("direct", WARN if advice else OK, "; ".join(parts), "; ".join(advice))
     yield from _check_leases(settings, node, members, closed)
@@ -153,7 +153,7 @@ def _unreachable_agent_finding(settings: Settings, serf: SerfClient, node: str, 
         "messages go through Serf, which is slower, because `polity agent` has no socket in "
         f"{settings.state_dir} ({error.strerror})",
         f"start `polity agent{namespace_option(settings.namespace)}` with this state directory; if it is "
-        f"already running, see {_AGENT_LOG}",
+        f"already running, see {where_agent_logs(settings)}",
     )
 
 

@@ -9,6 +9,7 @@ from polity_cli.config.serf_handler import hook_path, state_dir_obstacle
 from polity_cli.config.settings import Settings, namespace_option
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import NO_POLITY, ROLLED_BACK, Fetch, Page, Refusal
+from polity_cli.doctor.agent_process import where_agent_logs
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import LedgerError
 from polity_cli.membership.rescue import reports_on
@@ -16,12 +17,14 @@ from polity_cli.reports.inspector import report_on_space
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.handlers import has_hook
+from polity_cli.serf.tags import tags_of
 from polity_cli.serf.types import Done, Response
 from polity_cli.system.clock import Deadline, monotonic, random_bytes
 from polity_cli.system.disks import file_system, is_on_network
 from polity_cli.transport.direct import NOTICE, AgentLink, ask_and_listen
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.serf_queries import RELAY_FACTOR
+from polity_cli.transport.spares import auto_tag
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.ledger_files import ledgers_in
 from polity_cli.wire import codec
@@ -210,6 +213,8 @@ def _voting_program(settings: Settings, serf: SerfClient, node: str) -> str:
     except PermissionError:
         return "polity agent"
     except OSError:
+        if auto_tag(settings.namespace) in tags_of(serf, node):
+            return ""  # the node votes through `polity agent --vote`, so any handler is the user's own
         return "event handler" if has_handler(settings, serf) else ""
     return "polity agent"
 
@@ -229,10 +234,7 @@ def _no_answer_finding(
     elif not has_ledger:
         advice = "it cannot vote without its ledger: see above"
     elif program == "polity agent":
-        advice = (
-            "see its log (journalctl -u polity), and restart it with `systemctl restart polity`. For an "
-            "agent without a unit, the `agent` check shows the process and its log"
-        )
+        advice = f"see {where_agent_logs(settings)}, and restart the agent"
     else:
         advice = state_dir_obstacle(settings, read_serf_config(settings.rpc_addr).uid) or (
             "Serf runs its event handlers one at a time, so look for `Script ... slow` in its log. For "
@@ -273,9 +275,9 @@ def _check_answer(settings: Settings, node: str, payload: bytes, took_ms: float)
             WARN,
             f"this node's voter keeps its ledger somewhere other than {settings.state_dir}",
             "use the same POLITY_STATE_DIR (--state-dir) for your commands as for the voter. `polity "
-            "agent` logs the path of its ledger (its record of votes) when it starts: see `journalctl -u "
-            "polity`. If Serf runs polity-hook instead, the path is under event_handlers in Serf's "
-            "configuration",
+            "agent` logs the path of its ledger (its record of votes) when it starts: see "
+            f"{where_agent_logs(settings)}. If Serf runs polity-hook instead, the path is under "
+            "event_handlers in Serf's configuration",
         )
 
 

@@ -1,7 +1,6 @@
 """Asks a local process to reload and waits for the result, which a signal could not return."""
 
 import os
-import re
 import signal
 import socket
 import struct
@@ -54,13 +53,6 @@ def request(pid: int) -> None:
         answer = str(error)
     if answer != _OK:
         raise Unfit(f"cannot reload process {pid}: {answer}", hint="see `journalctl -u polity` for details")
-
-
-def listeners() -> set[int]:
-    """Return the processes in this network namespace that accept reload requests."""
-    with suppress(OSError), open("/proc/net/unix", "rb") as sockets:
-        return set(map(int, re.findall(rb" @polity-reload (\d+)\n", sockets.read())))
-    return set()
 
 
 def _socket_name(pid: int) -> str:

@@ -46,8 +46,9 @@ It is short, because the node has no voter between the exit of one agent and the
 class AgentLock:
     """The lock that a node's agent holds. Once `stop` is set, a new agent waits for it instead of failing."""
 
-    def __init__(self, stop: Stop) -> None:
+    def __init__(self, stop: Stop, log: str | None = None) -> None:
         self._stop = stop
+        self._log = log
         self._listener: socket.socket | None = None
         self._acquired_name = ""
         self._lacks_openssl = which("openssl") is None
@@ -117,6 +118,7 @@ class AgentLock:
     def _reply(self, state_dir: str) -> bytes:
         reply = {
             "state_dir": state_dir,
+            "log": self._log,
             "is_stopping": self._stop.is_set(),
             "lacks_openssl": self._lacks_openssl,
         }

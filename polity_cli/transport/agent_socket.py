@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
+from polity_cli.serf.listener import account_name
 from polity_cli.system.clock import sleep
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.access import credentials_of
@@ -32,6 +33,19 @@ class RunningAgent(NamedTuple):
     log: str | None = None
     state_dir: str | None = None
     lacks_openssl: bool = False
+
+    @property
+    def process(self) -> str:
+        """The process and its user, for a message."""
+        process = f"process {self.pid}" if self.pid else "an unknown process"
+        return process if self.uid is None else f"{process} (user {account_name(self.uid) or self.uid})"
+
+    @property
+    def kill_hint(self) -> str:
+        """The advice for an agent that hangs. Killing it is safe, because it saves each vote first."""
+        if self.pid is None:
+            return "if this lasts, find the process with `ss -xlp | grep polity-`, and kill it"
+        return f"if this lasts, run `kill -KILL {self.pid}`"
 
 
 def serve_replies(thread_name: str, listener: socket.socket, reply: Callable[[], bytes]) -> None:

@@ -4,17 +4,21 @@ import fcntl
 import json
 import os
 import re
+import shlex
 import signal
+import socket
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
 
+from polity_cli.agent import stop
 from polity_cli.agent.log_file import MAX_BYTES
 from polity_cli.config.settings import load
 from polity_cli.devcluster import wait_for
+from polity_cli.errors import Unfit
 from polity_cli.serf.tags import tags_of
 from polity_cli.system import processes
 from polity_cli.transport import agent_socket, presence
@@ -25,6 +29,7 @@ from tests.support.shapes import mismatches
 
 pytestmark = pytest.mark.slow
 DETACH = "agent", "--vote", "--detach"
+STOP = "agent", "--stop"
 POLITY = sys.executable, "-m", "polity_cli"
 
 
@@ -58,6 +63,19 @@ def detach(node, *options):
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
     (pid,) = agents(node)
     return pid
+
+
+def on_terminal(node, *args):
+    command = ["script", "-qec", shlex.join([*POLITY, *args]), "/dev/null"]
+    return subprocess.check_output(command, env=node.env, stdin=subprocess.DEVNULL, text=True)
+
+
+@contextmanager
+def release(node, commit, folder):
+    settings = node.settings
+    releases.use(node, releases.exported(commit, folder))
+    yield
+    node.settings = settings
 
 
 def log_of(node):
@@ -102,6 +120,8 @@ def test_a_running_agent_is_left_alone_without_loading_the_daemon(node):
 
     host, port = node.rpc_addr.split(":")
     assert detach(node, "--rpc-addr", f"[::ffff:{host}]:{port}") == pid
+    assert f"process {pid}" in node.polity(*STOP, "--rpc-addr", f"[::ffff:{host}]:{port}").stdout
+    assert not agents(node)
 
 
 def test_a_frozen_agent_counts_even_after_hours_of_cron_runs(node, monkeypatch):
@@ -113,7 +133,8 @@ def test_a_frozen_agent_counts_even_after_hours_of_cron_runs(node, monkeypatch):
         pass
     node.kill_serf()
     assert detach(node) == pid
-    assert re.match(rf"warn.*process {pid} .*does not respond", doctor(node))
+    assert re.match(r"warn.*does not respond", doctor(node))
+    assert f"pid={pid}," in subprocess.getoutput(re.search(r"`(ss .*?)`", on_terminal(node, *DETACH))[1])
 
 
 def test_a_stopping_or_killed_agent_is_replaced(node):
@@ -128,22 +149,91 @@ def test_a_stopping_or_killed_agent_is_replaced(node):
     detach(node)
 
 
-def test_an_agent_of_the_last_release_counts_until_it_is_stopped(node, tmp_path):
-    node.kill_serf()
-    settings = node.settings
-    releases.use(node, releases.exported(releases.LATEST, tmp_path))
-    with node.popen("agent", "--vote") as old:
-        node.settings = settings
-        next(line for line in old.stderr if "trying again" in line)
-        assert detach(node) == old.pid
-        node.start()
+def test_the_duplicate_of_an_agent_without_a_presence_socket_exits_when_serf_returns(node, tmp_path):
+    with ExitStack() as stack:
+        with release(node, releases.BEFORE_DETACH, tmp_path):
+            old = stack.enter_context(node.popen("agent", "--vote"))
         wait_until_voting(node)
         assert detach(node) == old.pid
-        old.send_signal(signal.SIGSTOP)
-        assert detach(node) == old.pid
-        old.send_signal(signal.SIGCONT)
-        old.terminate()
-        assert detach(node) != old.pid
+        assert node.polity(*STOP).returncode == UNFIT
+        node.kill_serf()
+        assert node.polity(*DETACH).returncode == 0
+        assert len(agents(node)) == 2
+        node.start()
+        wait_for(lambda: agents(node) == {old.pid}, 90, "the duplicate to exit")
+        assert "already running" in log_of(node).read_text()
+        wait_until_voting(node)
+
+
+def test_an_agent_at_another_address_does_not_count_after_the_file_is_corrected(node, tmp_path):
+    config = tmp_path / "polity.toml"
+    env = node.env | {"SERF_RPC_ADDR": "", "POLITY_CONFIG": str(config)}
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        wrong = f"127.0.0.1:{closed.getsockname()[1]}"
+        for address in wrong, node.rpc_addr:
+            config.write_text(f'rpc_addr = "{address}"')
+            subprocess.run([*POLITY, *DETACH], env=env, check=True)
+        assert len(agents(node)) == 2
+        report = on_terminal(node, *DETACH, "--rpc-addr", wrong)
+        node.polity(*shlex.split(re.search(r"address is wrong, run `polity (.*?)`", report)[1]))
+    assert agents(node) == {presence.ask_presence(load(environ=node.env)).pid}
+
+
+def test_a_terminal_shows_the_start_and_how_to_correct_an_option(node):
+    report = on_terminal(node, "agent", "--detach")
+    (pid,) = agents(node)
+    assert re.match(rf"started .* process {pid} .* {re.escape(str(log_of(node)))}\nSerf answers", report)
+    assert f'`state_dir = "{node.state_dir}"`' in report
+    assert "secret" not in report
+    report = on_terminal(node, *DETACH)
+    assert f"already running as process {pid}" in report
+    assert node.polity(*shlex.split(re.search(r"need a restart.*`polity (.*?)`", report)[1])).returncode == 0
+    assert not agents(node)
+    assert node.polity(*STOP).returncode == 0
+    detach(node)
+    wait_until_voting(node)
+
+
+def test_another_state_directory_is_reported_to_cron_too(node, tmp_path):
+    pid = detach(node)
+    (tmp_path / "link").symlink_to(node.state_dir)
+    assert detach(node, "--state-dir", str(tmp_path / "link")) == pid
+    other = "--state-dir", str(tmp_path)
+    wait_until_voting(node)
+    assert f"when it starts: see {log_of(node)}" in node.polity("doctor", "--json", *other).stdout
+    for command in DETACH, STOP:
+        done = node.polity(*command, *other)
+        assert (done.returncode, f'`state_dir = "{node.state_dir}"`' in done.stderr) == (0, True)
+    assert "journalctl" not in node.polity("doctor").stdout
+
+
+def test_an_older_agent_can_be_stopped_without_serf_and_its_leave_lasts(node, tmp_path):
+    with release(node, releases.BEFORE_STOP, tmp_path):
+        pid = detach(node)
+    wait_until_voting(node)
+    assert detach(node) == pid
+    ok(ask(node, "leave"))
+    wait_for(lambda: list(node.state_dir.glob("*.leave")), 60, "the agent to notice")
+    node.kill_serf()
+    assert (node.polity(*STOP).returncode, agents(node)) == (0, set())
+    node.start()
+    detach(node)
+    assert wait_for(lambda: tags(node).get("polity-auto"), 60, "the tags") == LEAVING
+
+
+def test_stop_refuses_an_agent_in_the_foreground_even_if_it_is_frozen(node, monkeypatch):
+    with node.popen("agent", "--vote") as agent:
+        wait_until_voting(node)
+        done = node.polity(*STOP)
+        assert (done.returncode, f"`kill {agent.pid}`" in done.stderr) == (UNFIT, True)
+        agent.send_signal(signal.SIGSTOP)
+        os.waitpid(agent.pid, os.WUNTRACED)
+        monkeypatch.setattr(stop, "_REPLY_WAIT_S", 1.5)
+        with pytest.raises(Unfit, match="does not respond"):
+            stop.stop_agent(load(environ=node.env))
+        agent.send_signal(signal.SIGCONT)
+        assert detach(node) == agent.pid
 
 
 def test_each_namespace_gets_an_agent(node):
@@ -159,6 +249,7 @@ def test_immediate_errors_have_their_exit_status(node, tmp_path):
         serf.tags({"taken": "x"})
     for options, code, text in [
         ("--expect 2", 2, "at least 3"),
+        ("--stop", 2, "cannot be combined"),
         ("--reload", 2, "cannot be combined"),
         ("--rpc-addr a:b", 2, "not an RPC address"),
         (f"--rpc-auth-file {tmp_path}/token", 7, "token"),

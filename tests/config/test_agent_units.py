@@ -1,11 +1,15 @@
 """Which enabled units keep `polity agent --detach` from starting an agent."""
 
+import os
+import pwd
 from pathlib import Path
 
 import pytest
 
+from polity_cli.config import agent_units
 from polity_cli.config.agent_target import target_at
 from polity_cli.config.agent_units import enabled_in
+from polity_cli.config.settings import load
 
 SAMPLES = Path(__file__).parents[2] / "docs/samples"
 AGENT = "ExecStart=/usr/bin/polity agent"
@@ -54,3 +58,23 @@ def test_templates_drop_ins_and_masks_apply(tmp_path):
     assert found(tmp_path) == "vote@db.service"
     (tmp_path / "etc/vote@db.service").symlink_to("/dev/null")
     assert found(tmp_path) is None
+
+
+@pytest.mark.parametrize(
+    ("lingers", "wanted_by", "counts"),
+    [(True, "default", True), (False, "default", False), (True, "graphical-session", False)],
+)
+def test_a_user_unit_counts_only_if_it_runs_without_a_login(
+    tmp_path, monkeypatch, lingers, wanted_by, counts
+):
+    monkeypatch.setattr(agent_units.systemd, "is_running", lambda: True)
+    monkeypatch.setattr(agent_units, "_PREFIXES", ())
+    monkeypatch.setattr(agent_units, "_LINGERING_USERS", str(tmp_path))
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    wants = tmp_path / f"systemd/user/{wanted_by}.target.wants"
+    wants.mkdir(parents=True)
+    (wants / "vote.service").write_text(AGENT)
+    if lingers:
+        (tmp_path / pwd.getpwuid(os.geteuid()).pw_name).touch()
+    unit = agent_units.enabled_unit(load(environ={}))
+    assert (unit and unit.systemctl("stop")) == ("systemctl --user stop vote.service" if counts else None)

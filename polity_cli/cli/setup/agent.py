@@ -1,9 +1,10 @@
-"""Implements `polity agent`, which starts the daemon, or checks or reloads its configuration.
+"""Implements `polity agent`, which starts or stops the daemon, or checks or reloads its configuration.
 
 Cron runs `--detach` every minute, so the daemon's modules are imported only when an agent is missing.
 """
 
 import os
+import sys
 from collections.abc import Callable
 from functools import partial
 
@@ -11,7 +12,8 @@ import click
 
 from polity_cli.agent.launch import AgentLaunch
 from polity_cli.cli.common.options import Command, Location, with_location
-from polity_cli.cli.common.terminal import say
+from polity_cli.cli.common.terminal import print_error, printable, say, write_answer
+from polity_cli.config.agent_warnings import cron_warnings, state_dir_warning
 from polity_cli.config.settings import FEWEST_VOTERS, Settings, load
 from polity_cli.errors import BadInput
 from polity_cli.system import reload_socket
@@ -44,7 +46,13 @@ from polity_cli.wire.electorate_codec import MAX_VOTERS
     "--detach",
     is_flag=True,
     help="Start the agent in the background, unless the node has a running agent or an enabled systemd unit "
-    "for one.",
+    "for one. On a terminal, report the result.",
+)
+@click.option(
+    "--stop",
+    is_flag=True,
+    help="Stop this node's detached agent, if it has one, and wait up to 20 seconds for its exit. Cron "
+    "starts it again within a minute, unless you first remove its lines from the crontab.",
 )
 @click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
 @click.option(
@@ -58,6 +66,7 @@ def agent(
     expect: int | None,
     zone: str | None,
     detach: bool,
+    stop: bool,
     check: bool,
     reload: bool,
     location: Location,
@@ -69,8 +78,8 @@ def agent(
     restarts or reloads. Without it, the node votes only if it already has that tag or is already a voter.
     Always start the agent as the same user, because it stores its votes in that user's state directory. If
     the node already has an agent for this namespace, the command exits with status 8, or with 0 if you use
-    --detach. Neither changes that agent. Run --detach from cron every minute to restart an agent that has
-    died. `polity doctor` shows the process ID and the log file.
+    --detach. Neither changes that agent. To change the options of a detached agent, use --stop first. Run
+    --detach from cron, at boot and every minute, to restart an agent that has died.
 
     Up to five such nodes vote. The others are spares, which replace voters that fail or leave.
 
@@ -84,6 +93,11 @@ def agent(
     """
     if expect is not None:
         _check_expect(expect, vote)
+    if stop and (detach or check or reload):
+        raise BadInput(
+            "--stop cannot be combined with --detach, --check or --reload",
+            hint="to restart the agent, run `polity agent --stop`, and then start it again",
+        )
     if detach and reload:
         raise BadInput(
             "--detach and --reload cannot be combined", hint="send SIGHUP to reload a detached agent"
@@ -96,7 +110,9 @@ def agent(
         load_settings()
         reload_socket.request(_main_pid())
     elif detach:
-        _detach(load_settings(), serve)
+        _detach(load_settings, serve)
+    elif stop:
+        _stop(load_settings())
     else:
         serve(AgentLaunch())
     return 0
@@ -110,13 +126,39 @@ def _serve(load_settings: Callable[[], Settings], vote: bool, expect: int, launc
     serve(load_settings, Components, launch, sets_voter_tag=vote, expect=expect)
 
 
-def _detach(settings: Settings, serve: Callable[[AgentLaunch], None]) -> None:
+def _detach(load_settings: Callable[..., Settings], serve: Callable[[AgentLaunch], None]) -> None:
+    settings = load_settings()
+    has_terminal = sys.stderr is not None and sys.stderr.isatty()
     running = ask_presence(settings)
-    if running is not None and not running.is_stopping:
-        return
-    from polity_cli.agent.detach import ensure_agent  # noqa: PLC0415 - see the top of this file
+    if running is None or running.is_stopping or has_terminal:
+        from polity_cli.agent import detach, detach_report  # noqa: PLC0415 - see the top of this file
 
-    ensure_agent(settings, serve, lambda warning: say(f"polity: {warning}"))
+        result = detach.ensure_agent(settings, serve, lambda text: say(f"polity: {text}"))
+        if result is None:  # this process was the agent
+            return
+        running = result.agent
+        if has_terminal:
+            for line in detach_report.describe(result, settings):
+                say(line)
+
+    # If the agent has another directory than this shell, saving the shell's would lose the votes.
+    if warning := state_dir_warning(settings, running.log):
+        print_error(warning)
+    elif has_terminal and running.log:
+        for warning in cron_warnings(settings, load_settings):
+            print_error(warning)
+
+
+def _stop(settings: Settings) -> None:
+    from polity_cli.agent.stop import stop_agent  # noqa: PLC0415 - see the top of this file
+
+    stopped = stop_agent(settings)
+    if stopped is None:
+        write_answer(printable(f"found no agent for Serf at {settings.rpc_addr}"))
+        return
+    write_answer(printable(f"stopped the agent, {stopped.process}"))
+    if warning := state_dir_warning(settings, stopped.log):
+        print_error(warning)
 
 
 def _check_expect(expect: int, vote: bool) -> None:

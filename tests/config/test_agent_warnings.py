@@ -1,0 +1,67 @@
+"""`polity agent --detach` warns about the variables that cron lacks, until their settings are saved."""
+
+import os
+import re
+from functools import partial
+
+import pytest
+
+from polity_cli.config import environment
+from polity_cli.config.agent_warnings import cron_warnings
+from polity_cli.config.settings import load
+
+
+@pytest.fixture(autouse=True)
+def config(tmp_path, monkeypatch):
+    """Return the configuration file of an ordinary user who has set no variables."""
+    for name in [name for name in os.environ if name.startswith(("POLITY_", "SERF_", "XDG_"))]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    monkeypatch.setattr(environment, "SYSTEM_CONFIG", "/nonexistent")
+    (tmp_path / ".config/polity").mkdir(parents=True)
+    return tmp_path / ".config/polity/polity.toml"
+
+
+def warnings(**options):
+    return list(cron_warnings(load(**options), partial(load, **options)))
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("XDG_STATE_HOME", '/srv/"my" votes'),
+        ("POLITY_STATE_DIR", "relative"),
+        ("SERF_RPC_ADDR", "127.0.0.1:7400"),
+        ("POLITY_NAMESPACE", "db"),
+        ("POLITY_CONFIG", "other.toml"),
+    ],
+)
+def test_the_suggested_line_ends_the_warning(config, tmp_path, monkeypatch, name, value):
+    (tmp_path / "other.toml").write_text('state_dir = "/srv/votes"')
+    monkeypatch.setenv(name, value)
+    (warning,) = warnings()
+    assert name in str(warning)
+    config.write_text(re.search(r"`(.*)`", warning.hint)[1])
+    assert warnings() == []
+
+
+def test_variables_without_an_effect_cause_no_warning(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", f"{tmp_path}/.local/state/")
+    monkeypatch.setenv("SERF_RPC_ADDR", "localhost:7373")
+    monkeypatch.setenv("POLITY_NAMESPACE", "db")
+    assert warnings(namespace="web") == []
+
+
+def test_the_hint_mentions_votes_in_the_directory_of_cron(tmp_path, monkeypatch):
+    (tmp_path / ".local/state/polity").mkdir(parents=True)
+    (tmp_path / ".local/state/polity/polity@n1.ledger").touch()
+    monkeypatch.setenv("POLITY_STATE_DIR", "new")
+    assert "already has votes" in warnings()[0].hint
+
+
+def test_an_error_in_the_file_of_cron_is_only_a_warning(config, monkeypatch):
+    config.write_text("nonsense")
+    monkeypatch.setenv("POLITY_CONFIG", "/dev/null")
+    assert "cron cannot start the agent" in str(warnings()[0])
