@@ -2,13 +2,16 @@
 
 from difflib import get_close_matches
 from importlib import import_module
+from inspect import cleandoc
 
 import click
 
 from polity_cli.cli import guesses
 from polity_cli.cli.common.terminal import write_answer
+from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import BadInput
 from polity_cli.system.manual import manual_page
+from polity_cli.system.programs import own_program
 from polity_cli.version import __version__
 
 SECTIONS = {
@@ -80,6 +83,13 @@ class LazyGroup(GuessingGroup):
     def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
         return _load(name) if name in COMMANDS else None
 
+    def format_help_text(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Put this installation's path into the cron lines, because cron has its own PATH."""
+        program = shell_line(own_program()).replace("%", r"\%")
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_text(cleandoc(self.help or "").format(program=program))
+
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands by section, and before the options."""
         width = max(map(len, COMMANDS))
@@ -124,16 +134,17 @@ def cli() -> None:
     """Leader election for Serf clusters.
 
     Start the agent next to Serf on three or more nodes. An election for a role, such as `primary`, then
-    succeeds on exactly one node.
+    succeeds on exactly one node. With six or more nodes, raise --expect to more than half of them.
 
     \b
       polity agent --vote --expect 3 --detach
       polity elect primary
 
-    To keep the agent running, add this line with `crontab -e`:
+    To keep the agent running, add these lines with `crontab -e`:
 
     \b
-      * * * * * ~/.local/bin/polity agent --vote --expect 3 --detach
+      @reboot {program} agent --vote --expect 3 --detach
+      * * * * * {program} agent --vote --expect 3 --detach
 
     polity also runs scheduled jobs and highly available services. Add them on each node that may run them,
     and they fail over when a node dies.

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.jobs import redirection
-from polity_cli.cli.services.add import own_program, preview
+from polity_cli.cli.services.add import preview
 from polity_cli.config.environment import SYSTEM_CONFIG
 from polity_cli.config.settings import Settings, environment_warnings
 from polity_cli.consensus.shell import shell_line
@@ -22,6 +22,7 @@ from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.slots.cron import current_datetime
 from polity_cli.system import systemd
 from polity_cli.system.clock import utc
+from polity_cli.system.programs import own_program
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.wire.report import WorkReport
 

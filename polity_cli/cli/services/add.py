@@ -2,7 +2,6 @@
 
 import os
 import signal
-import sys
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from typing import Any
@@ -29,6 +28,7 @@ from polity_cli.config.paths import expanded
 from polity_cli.config.settings import environment_warnings
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.run.job import Job
+from polity_cli.system.programs import own_program
 from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import FileChanges
@@ -345,12 +345,6 @@ def facts_of(definition: Definition) -> dict[str, Any]:
     """Return the JSON keys that list the service's resources."""
     units = definition.services or definition.mounts
     return {"unit": units[-1] if units else "", "members": list(definition.members)}
-
-
-def own_program() -> list[str]:
-    """Return the command with which a unit starts this installation of polity."""
-    script = os.path.abspath(sys.argv[0])
-    return [script] if os.path.basename(script) == "polity" else [sys.executable, "-P", "-m", "polity_cli"]
 
 
 def location_to_store(location: Location) -> dict[str, str]:
