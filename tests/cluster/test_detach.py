@@ -23,6 +23,7 @@ from polity_cli.serf.tags import tags_of
 from polity_cli.system import processes
 from polity_cli.transport import agent_socket, presence
 from polity_cli.transport.port import LEAVING
+from polity_cli.transport.spares import NO_CLUSTER
 from tests.cluster.commands import UNFIT, ask, ok
 from tests.support import disks, releases
 from tests.support.shapes import mismatches
@@ -339,6 +340,8 @@ def test_a_cancel_lets_the_only_voter_win_again_after_an_unfinished_leave(node):
     detach(node)
     wait_until_voting(node)
     ok(ask(node, "found", "--expect", "1", "--wait", "--timeout", "50"))
+    # Serf has no compare-and-set for tags, so the agent's new label could overwrite a simultaneous leave.
+    wait_for(lambda: tags(node)["polity-auto"] != NO_CLUSTER, 60, "the cluster's label")
     with node.popen("leave"):
         wait_for(lambda: tags(node)["polity-auto"] == LEAVING, 60, "the leave to begin")
     kill_agents(node)
