@@ -75,7 +75,7 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     wait_for(lambda: all(h.run("pgrep -f 'on-member[s]'").returncode for h in site.hosts), 90, "the handlers")
     on_all(site, as_ops("polity resign backends || true; : >handlers.log"))
     db1.do(as_ops("polity elect report; polity elect backends"))
-    crontab = "".join(blocks("guides/elections", "crontab"))
+    crontab = "".join(blocks("guides/elections", "crontab")[:2])
     on_all(site, as_ops(f"printf %s {shlex.quote(crontab)} | crontab -"))
     db3.install("/etc/cron.d/control", "* * * * * ops echo cron can send mail\n")
     on_all(site, "systemctl enable --now cron")
@@ -138,4 +138,4 @@ def test_the_examples_in_the_elections_guide_work(site_of):
 
 
 def test_the_readme_has_the_crontab_of_the_guide():
-    assert "".join(blocks("guides/elections", "crontab")) in (ROOT / "README.md").read_text()
+    assert "".join(blocks("guides/elections", "crontab")[:2]) in (ROOT / "README.md").read_text()

@@ -31,8 +31,8 @@ from polity_cli.maintenance.leave import NodeRetirement
 def leave(drain: bool, cancel: bool, options: Options) -> int:
     """Retire this node, for example from the termination hook of an autoscaling group.
 
-    The node stops winning elections and is no longer a spare, until you cancel the leave, reboot the node,
-    or start its polity agent again without --detach.
+    The node stops winning elections and is no longer a spare, until you cancel the leave, restart the machine
+    or container, or start its polity agent again without --detach.
 
     It releases its elected roles, and gives its vote to a spare. Without a spare, the voter list shrinks; if
     fewer than three voters would remain, the command waits for a spare until --timeout. If the minimum
