@@ -6,7 +6,7 @@ from polity_cli.agent.detach import DetachResult
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import node_name
 from polity_cli.config.settings import Settings, namespace_option
-from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.shell import shell_option
 from polity_cli.errors import SerfError
 
 _SERF_LIMIT_S = 3.0
@@ -21,8 +21,8 @@ def describe(result: DetachResult, settings: Settings) -> Iterator[str]:
         return
 
     agent = result.agent
-    options = f"--rpc-addr {shell_word(settings.rpc_addr)}{namespace_option(settings.namespace)}"
-    stop = f"`polity agent --stop {options}`"
+    option = namespace_option(settings.namespace)
+    stop = f"`polity agent --stop{option} {shell_option('--rpc-addr', settings.rpc_addr)}`"
     log = f"; it logs to {agent.log}" if agent.log else ""
     if result.is_new:
         yield f"started the agent as {agent.process}{log}"

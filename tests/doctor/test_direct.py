@@ -21,6 +21,11 @@ from tests.transport.agents import TAG, FakeSerf, agents
 FOREIGN = "192.0.2.1"  # reserved for documentation, so never of this machine
 
 
+@pytest.fixture(autouse=True)
+def agent_log(monkeypatch):
+    monkeypatch.setattr(direct, "where_agent_logs", lambda _: "agent.log")
+
+
 @pytest.fixture
 def check(tmp_path, monkeypatch):
     monkeypatch.setattr("polity_cli.transport.exchange.server._POLL_EVERY_S", 0.05)

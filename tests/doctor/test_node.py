@@ -56,6 +56,8 @@ def settings(tmp_path, monkeypatch):
     slept_s = []
     replace_source(monkeypatch, monotonic=lambda: sum(slept_s), sleep=slept_s.append)
     monkeypatch.setattr("polity_cli.client.local.token_of", lambda *_: "")
+    monkeypatch.setattr(node, "tags_of", lambda *_: {})
+    monkeypatch.setattr(node, "where_agent_logs", lambda _: "agent.log")
     return Settings("", None, str(tmp_path), "polity", None)
 
 
@@ -69,6 +71,13 @@ def test_without_a_handler_or_agent_the_voter_is_reported_as_missing(settings):
     assert (found.level, found.text) == (FAIL, "no program on n1 answers polity's queries")
     assert "polity serf-config" in found.advice
     assert "remove its voter tag" in found.advice
+
+
+def test_a_users_handler_is_not_blamed_for_a_dead_agent(settings, monkeypatch):
+    monkeypatch.setattr(node, "tags_of", lambda *_: {"polity-auto": "new"})
+    serf = Serf()
+    serf.handlers = {"*:": "log-event"}
+    assert "start `polity agent --vote --detach`" in check(settings, serf).advice
 
 
 def test_a_slow_or_queued_handler_is_not_reported_as_missing(settings):
