@@ -11,7 +11,7 @@ from tests.support.imports import PACKAGE, imports
 
 # From the top down. Packages of the same layer do not import each other.
 LAYERS = [
-    ["cli", "testing"],
+    ["cli", "container", "testing"],
     ["__init__", "agent", "hook", "devcluster", "edges", "runner", "successor", "caretaker", "settings"],
     ["setup"],
     ["api"],

@@ -20,4 +20,8 @@ def test_the_package_runs_as_the_command_and_prints_its_version() -> None:
 def test_the_programs_are_entry_points():
     """Installers write a wrapper for an entry point, which also starts in a path with a blank."""
     points = distribution("polity").entry_points.select(group="console_scripts")
-    assert {point.name for point in points if callable(point.load())} == {"polity", "polity-hook"}
+    assert {point.name for point in points if callable(point.load())} == {
+        "polity",
+        "polity-entrypoint",
+        "polity-hook",
+    }

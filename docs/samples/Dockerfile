@@ -10,6 +10,6 @@ RUN apt-get update \
 
 # The entry point stops on SIGTERM, SIGINT and SIGQUIT. If your base image uses another signal, enable this line:
 # STOPSIGNAL SIGTERM
-ENTRYPOINT ["/usr/share/polity/docs/samples/polity-entrypoint"]
+ENTRYPOINT ["polity-entrypoint"]
 # Replace this with your application. ENTRYPOINT has cleared the base image's command.
 CMD ["sleep", "infinity"]

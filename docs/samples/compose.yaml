@@ -1,9 +1,12 @@
-# A group of identical containers: docker compose up -d --scale node=3
-# The votes are stored in the containers. Compose replaces them all at once when the image or this file changes,
+# A group of identical containers: docker compose up -d
+# The votes are stored in the containers. Compose replaces them all at once when their image or settings change,
 # so run `docker compose down` first. The new containers then form a new cluster, in which terms start again.
 services:
   node:
     build: .
+    deploy:
+      # Change the size here. After --scale, the next plain `up` would remove the extra containers at once.
+      replicas: 3
     environment:
       # Docker resolves the service's name to all of its containers.
       SERF_JOIN: node

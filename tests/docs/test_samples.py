@@ -8,6 +8,8 @@ from __future__ import annotations
 import configparser
 import re
 import shlex
+import subprocess
+import sys
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -113,3 +115,14 @@ def test_a_unit_that_restarts_never_gives_up(name: str) -> None:
         pause_s = int(settings.get("RestartSec", 0))
         assert pause_s >= 1
         assert settings.get("StartLimitIntervalSec") == "0" or (name.endswith(".service") and pause_s > 2)
+
+
+def test_a_plain_compose_up_keeps_as_many_containers_as_the_bootstrap_expects():
+    text = (SAMPLES / "compose.yaml").read_text()
+    assert re.findall(r"^ +replicas: (\d+)$", text, re.M) == re.findall(r'POLITY_EXPECT: "(\d+)"', text)
+
+
+def test_the_entry_point_runs_from_its_old_path_with_only_the_standard_library():
+    installed = [Path(sys.executable).with_name("polity-entrypoint")]
+    for program in installed, [sys.executable, "-S", SAMPLES / "polity-entrypoint"]:
+        assert "SERF_JOIN" in subprocess.check_output([*program, "--help"], text=True)

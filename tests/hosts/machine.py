@@ -104,7 +104,7 @@ if [ -n "$is_blank" ]; then
     cp "$venv/pyvenv.cfg" /opt/polity/
     ln -s "$venv/lib" /opt/polity/lib
     ln -s "$(readlink -f "$venv/bin/python")" /opt/polity/bin/python
-    for script in polity polity-hook; do
+    for script in polity polity-entrypoint polity-hook; do
         sed '1s,.*,#!/opt/polity/bin/python,' "$venv/bin/$script" >"/opt/polity/bin/$script"
         chmod 755 "/opt/polity/bin/$script"
     done

@@ -154,13 +154,13 @@ def test_a_group_elects_scales_and_outlives_its_holder(request, place, base_imag
         assert elect(first) == (holder, 1)
         assert "encrypted = true" in machine.do(f"docker exec {holder} serf info")
 
-        follow(start.replace("=3", "=5"))
+        follow(f"{start} --scale node=5")
         assert elect(wait_until_all_vote(5)) == (holder, 1)
         follow(start)
         assert voters_of(holder) == set(first)
 
         # With a fourth node, the holder's vote can go without waiting for LEAVE_TIMEOUT.
-        follow(start.replace("=3", "=4"))
+        follow(f"{start} --scale node=4")
         survivors = [node for node in wait_until_all_vote(4) if node != holder]
         machine.do(f"docker stop {holder}")
         assert machine.do(f"docker wait {holder}") == "0\n"

@@ -9,7 +9,7 @@ from tests.hosts.machine import ROOT
 from tests.samples.groups import LIMIT_S, PATIENT, ask, at_once, wait_for_voters, wait_until_left
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-ENTRY_POINT = "/usr/share/polity/docs/samples/polity-entrypoint"
+ENTRY_POINT = "/opt/polity/bin/polity-entrypoint"
 SEARCHING = "looking for an existing cluster"
 GAVE_UP = "found no stable group"
 APP = """#!/bin/sh
