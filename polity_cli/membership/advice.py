@@ -63,6 +63,11 @@ def advice_on_voters(voter_list: VoterList) -> str:
         parts.append(
             "A change to the voter list is in progress. Run `polity voters sync` on any node to complete it."
         )
+    if voter_list.silent_spares:
+        parts.append(
+            f"{', '.join(voter_list.silent_spares)}: the polity agent does not answer, so the node does not "
+            "count as a spare. Run `polity doctor` there."
+        )
     if rolled_back:
         parts.append(f"{rollback_advice(rolled_back)}.")
     parts += [

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.client.electorate import newest_electorate, rolled_back_voters
+from polity_cli.client.electorate import identify, newest_electorate, rolled_back_voters
 from polity_cli.client.lost_majority import MANUAL_RESCUE, rescue_advice
 from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.reports import read_reports
@@ -78,6 +78,8 @@ class VoterList(NamedTuple):
     rescue_advice: str = MANUAL_RESCUE
     is_quorum_heard: bool = False
     """Whether too few voters answered, but the agents hear from enough others."""
+    silent_spares: tuple[str, ...] = ()
+    """The nodes that `check_spares` has removed from `spares`."""
 
     @property
     def quorum_margin(self) -> int:
@@ -142,6 +144,20 @@ def voter_list(session: Session, *, deadline: Deadline, awaited: Collection[str]
     return voter_list.with_reports(
         read_reports(session, dict(voter_list.present), roles=(), deadline=deadline)
     )
+
+
+def check_spares(session: Session, voter_list: VoterList, deadline: Deadline) -> VoterList:
+    """Keep only the spares whose agents answer, because Serf keeps the tags of a dead agent."""
+    if not (voter_list.spares and session.has_agent):
+        return voter_list
+    reports = read_reports(session, voter_list.spares, roles=(), fresh_s=None, deadline=deadline)
+    unheard = set(voter_list.spares) - reports.keys()
+    # An agent that has published no port has either stopped, or answers only through Serf.
+    for node in sorted(unheard - session.agent_nodes()):
+        if identify(session, node, deadline):
+            unheard.remove(node)
+    spares = tuple(node for node in voter_list.spares if node not in unheard)
+    return voter_list._replace(spares=spares, silent_spares=tuple(sorted(unheard)))
 
 
 def answering_voters(session: Session, *, deadline: Deadline, awaited: Collection[str] = ()) -> VoterList:

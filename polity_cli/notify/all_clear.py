@@ -57,7 +57,7 @@ def outcome_of(incident: Incident, work: Work) -> str:
     """
     role = incident.role
     if incident.kind in _STATUS_UNAVAILABLE_KINDS:
-        return f"the quorum is restored. {work.headline}"
+        return f"the quorum is restored. {work.summary}"
     if not role or incident.level != Level.ERROR:
         return ""
     row = find_row(work, role)

@@ -440,6 +440,7 @@ class Work(_WorkFields):
         return {
             "level": str(self.level or "ok"),
             "headline": self.headline,
+            "summary": self.summary,
             "problems": [problem.data() for problem in self.problems],
             "services": [service.data() for service in self.services],
             "jobs": [job.data() for job in self.jobs],

@@ -73,6 +73,7 @@ def test_status_starts_with_the_elections_if_there_is_nothing_else():
     assert lines[2].startswith("ROLE ")
     assert "Vacant roles: hello" in lines
     assert view.data["work"]["headline"] == "No service or job is known", "its opening words are stable"
+    assert view.data["work"]["summary"] == lines[0], "the status page shows this"
     assert screen(view_of([vacant], spare=0), shows_all=False)[0] == "No role has a holder; 1 warning"
     assert "OTHER ROLE" in "".join(screen(view_of([*WELL, elected]), shows_all=False))
 

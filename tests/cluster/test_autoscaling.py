@@ -67,6 +67,9 @@ def test_spares_get_no_messages_until_one_replaces_a_failed_voter(group):
     assert ask(n1, "voters", "sync").data["outcome"] == "unchanged"
 
     n5.kill_voter()
+    listed = ask(n7, "voters").data
+    assert listed["spares"] == ["n7"]
+    assert listed["hint"].startswith("n5: the polity agent does not answer")
     n2.kill()
     wait_for_voters(n1, "n1 n3 n4 n6 n7")
     n2.start()

@@ -144,6 +144,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
     "work": (
         Key("level", "ok|warning|error", "the level of the worst problem"),
         _more("headline", "text", "a one-line summary of the services and jobs"),
+        _more("summary", "text", "the same, or the holders if there is no service or job"),
         Key("problems", "[problem]", "the problems, errors first"),
         Key("services", "[service]", "the state of each service"),
         Key("jobs", "[job]", "the state of each job"),

@@ -35,7 +35,7 @@ def test_with_many_roles_the_page_shows_some_and_can_search_the_rest(url, tmp_pa
     assert differences(STATUS, HTTP["GET /status"]) == []
     with Browser(tmp_path / "profile") as browser:
         browser.open(url, width=390, height=844)
-        browser.wait_for("document.querySelector('#headline').innerText.startsWith('No service')")
+        browser.wait_for("document.querySelector('#headline').innerText.startsWith('No role has')")
         rows = "document.querySelectorAll('#roles tr').length"
         first = browser.run(
             "[...document.querySelectorAll('#roles tr')].slice(0, 3).map((row) => row.innerText)"

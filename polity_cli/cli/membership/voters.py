@@ -21,7 +21,7 @@ from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.errors import NoQuorum, NotFounded, SerfUnreachable, StillWorking, Unfit
 from polity_cli.membership.advice import summary
 from polity_cli.membership.readiness import check_readiness
-from polity_cli.membership.voters import VoterList, VoterStatus, voter_list
+from polity_cli.membership.voters import VoterList, VoterStatus, check_spares, voter_list
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
@@ -100,7 +100,7 @@ def _connect(invocation: Invocation, *, waits_for_serf: bool) -> None:
 def _ask_voters(invocation: Invocation) -> Answer:
     invocation.restart_clock()  # with --watch, each poll has the full time limit
     status = invocation.with_retries(lambda: voter_list(invocation.session, deadline=invocation.deadline))
-    return _answer(invocation, status)
+    return _answer(invocation, check_spares(invocation.session, status, invocation.deadline))
 
 
 def _await_readiness(invocation: Invocation) -> Answer:
@@ -124,6 +124,8 @@ def _await_readiness(invocation: Invocation) -> Answer:
             raise
         if not reason or not wait_for_next_check():
             break
+    if invocation.options.as_json:  # the text shows no spares
+        status = check_spares(session, status, Deadline(2 * ANSWER_S))
     answer = _answer(invocation, status)
     if not reason:
         return answer._replace(text="ready: any one node may be lost", note="")

@@ -141,7 +141,7 @@ function verdict() {
   const voters = faults || (enrolled.length === 1 ? "The only voter is responding." : `All ${enrolled.length} voters are responding.`);
   const advice = state.work?.problems.slice(0, FIRST_PROBLEMS).some((one) => one.hint === electorate.hint) ? "" : electorate.hint;
   // A page that stays open may meet an agent of an earlier version, whose status has no `work` key.
-  return state.work ? [`${state.work.headline}.`, `${voters} ${rest}`, advice] : [voters, rest, advice];
+  return state.work ? [`${state.work.summary}.`, `${voters} ${rest}`, advice] : [voters, rest, advice];
 }
 
 // What the next failure of a voter would mean, unless a problem in the list says that already.
