@@ -37,7 +37,7 @@ from polity_cli.membership.auto_bootstrap import (
     found_or_join,
     second_cluster_error,
 )
-from polity_cli.membership.founding import expected_voters
+from polity_cli.membership.founding import TAG_SPREAD_S, expected_voters
 from polity_cli.membership.unused_ledgers import find_unused_ledgers
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
@@ -48,7 +48,7 @@ from polity_cli.transport.port import ANSWER_S, GOSSIP_TICK_S, Node
 
 REMINDER_S = 60.0
 """An agent that has no cluster after this time logs what is missing."""
-_TURN_S = 3 * ANSWER_S
+_TURN_S = TAG_SPREAD_S + 2 * ANSWER_S
 """The time from an agent's turn to its first message. It waits for late tags and for silent non-voters."""
 _COORDINATORS = 5
 """How many agents get a turn. More would not help, because a bootstrap needs answers from these too."""

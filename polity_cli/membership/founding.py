@@ -22,6 +22,7 @@ from polity_cli.errors import (
 )
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.direct import MEMBERS_CACHE_S
 from polity_cli.transport.port import GOSSIP_TICK_S, Node
 from polity_cli.wire import electorate_codec
 
@@ -33,8 +34,8 @@ _AGENT_START_S = 8.0
 It is enough for a `polity agent --vote &` on the previous line of a script to set its tag, which it delays by
 a few seconds if Serf has just started.
 """
-_TAG_SPREAD_S = 2.0
-"""Enough for gossip to bring a new tag to every node."""
+TAG_SPREAD_S = 5 * GOSSIP_TICK_S + MEMBERS_CACHE_S
+"""Enough for gossip to bring a new tag to every node, and for a session to see it there."""
 
 
 def found(
@@ -62,9 +63,9 @@ def found(
     if known is not None:
         return known, False
     members = _await_voters(session, expect, rule, deadline.within(_AGENT_START_S))
-    while _could_bootstrap_twice(members) and deadline.left_s() > 2 * _TAG_SPREAD_S:
+    while _could_bootstrap_twice(members) and deadline.left_s() > 2 * TAG_SPREAD_S:
         earlier = set(future_voters(members))
-        session.stop.wait(_TAG_SPREAD_S)
+        session.stop.wait(TAG_SPREAD_S)
         members = _await_voters(session, expect, rule, deadline.within(_AGENT_START_S))
         if set(future_voters(members)) == earlier:
             break

@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from math import inf
 from typing import NamedTuple
 
+from polity_cli.config.duration import TAKE_OVER_TIMEOUT_S
+
 WON = b"won an election"
 """The announcement with which a process tells its own agent about a win. Older agents ignore it."""
 LAST_WIN = "last win"
@@ -16,8 +18,8 @@ LAST_WIN = "last win"
 CONTACTS = "contacts"
 """The topic that asks which of some `nodes` an agent can reach, and which it hears from."""
 
-KEPT_S = 60.0
-"""How long a sighting is kept. This is twice the default timeout of `polity elect --take-over`."""
+KEPT_S = 2 * TAKE_OVER_TIMEOUT_S
+"""How long a sighting is kept. It must outlast an election that takes over."""
 _HEARD_S = 12.0
 """A voter that Serf ignores repeats its greeting every 5 seconds, so this allows for losing one."""
 _MEMBERS_VALID_S = 6.0
