@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import ast
 from graphlib import TopologicalSorter
+from pathlib import Path
 
 import pytest
 
-from tests.support.imports import PACKAGE, imports
+from tests.support.imports import PACKAGE, imports, imports_of
 
 # From the top down. Packages of the same layer do not import each other.
 LAYERS = [
@@ -81,10 +82,10 @@ def client_parts(tree):
                     yield f"{owner}.{name}"
 
 
-def violations(package, source):
-    """Return what `source`, a file of `package`, imports or uses although that is not allowed."""
+def violations(package, source, folder):
+    """Return what `source`, a file in `folder`, imports or uses although `package` may not."""
     found = []
-    for module in imports(ast.parse(source)):
+    for module in imports(ast.parse(source), ".".join(folder.relative_to(PACKAGE.parent).parts)):
         top, _, rest = module.partition(".")
         other = rest.partition(".")[0] or "__init__"
         other = other if other in LAYER_OF else "__init__"  # a name in polity_cli/__init__.py
@@ -104,22 +105,29 @@ def test_a_package_imports_only_from_packages_below_it(path):
     package = path.relative_to(PACKAGE).parts[0].removesuffix(".py")
     if package == "run" and path.name in ("hold.py", "standby.py"):
         package = "edges"
-    assert violations("cli" if package == "__main__" else package, path.read_text()) == []
+    assert violations("cli" if package == "__main__" else package, path.read_text(), path.parent) == []
 
 
-def imports_leaving_the_core(entry_point):
-    found, seen, pending = [], {entry_point}, [entry_point]
+def files_loaded_by(module, package):
+    """Yield the files that importing the module runs, including each subpackage's `__init__.py`."""
+    path = package
+    for part in module.split("."):
+        path /= part
+        yield from filter(Path.exists, (path / "__init__.py", path.with_suffix(".py")))
+
+
+def imports_leaving_the_core(entry_point, package=PACKAGE):
+    found, seen, pending = [], set(), list(files_loaded_by(entry_point, package))
     while pending:
-        module = pending.pop()
-        for name in imports(ast.parse((PACKAGE / f"{module.replace('.', '/')}.py").read_text())):
+        if (path := pending.pop()) in seen:
+            continue
+        seen.add(path)
+        for name in imports_of(path, package.parent):
             top, _, other = name.partition(".")
-            if top != "polity_cli" or other in seen:
-                continue
-            seen.add(other)
-            if other.partition(".")[0] in CORE_PACKAGES:
-                pending.append(other)
-            else:
-                found.append(f"{module} imports {other}")
+            if top == "polity_cli" and other.partition(".")[0] in CORE_PACKAGES:
+                pending += files_loaded_by(other, package)
+            elif top == "polity_cli":
+                found.append(f"{path.relative_to(package)} imports {other}")
     return found
 
 
@@ -129,7 +137,14 @@ def test_the_election_core_imports_nothing_from_locks_jobs_services_or_monitorin
 
 
 def test_an_indirect_and_late_import_from_outside_the_core_is_found():
-    assert "agent.jobs imports jobs.inventory" in imports_leaving_the_core("agent.components")
+    assert "agent/jobs.py imports jobs.inventory" in imports_leaving_the_core("agent.components")
+
+
+def test_a_relative_import_in_the_init_file_of_a_core_package_is_found(tmp_path):
+    (agent := tmp_path / "polity_cli/agent").mkdir(parents=True)
+    (agent / "daemon.py").touch()
+    (agent / "__init__.py").write_text("from ..run.holder import Holder")
+    assert imports_leaving_the_core("agent.daemon", agent.parent) == ["agent/__init__.py imports run.holder"]
 
 
 def room_of(module):
@@ -140,19 +155,19 @@ def room_of(module):
 def test_a_subpackage_of_units_imports_only_from_lower_subpackages():
     for path in (PACKAGE / "units").rglob("*.py"):
         module = ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts)
-        for other in imports(ast.parse(path.read_text())):
+        for other in imports_of(path):
             if other.startswith("polity_cli.units."):
                 assert room_of(other) >= room_of(module), f"{module} imports {other}"
 
 
 def test_the_holder_has_no_clock_and_no_input_or_output():
-    modules = set(imports(ast.parse((PACKAGE / "run" / "holder.py").read_text())))
+    modules = set(imports_of(PACKAGE / "run" / "holder.py"))
     records = {"polity_cli.consensus.tenure", "polity_cli.errors", "polity_cli.run.job"}
     assert modules - PURE - records == {"logging"}, "only for the numbers of its levels"
 
 
 def test_the_routing_rules_have_no_clock_and_no_input_or_output():
-    modules = set(imports(ast.parse((PACKAGE / "transport" / "exchange" / "routing.py").read_text())))
+    modules = set(imports_of(PACKAGE / "transport" / "exchange" / "routing.py"))
     others = {it for it in modules - PURE if not it.startswith(("polity_cli.consensus.", "polity_cli.wire."))}
     names = {"direct", "questions", "exchange.answering", "exchange.link", "exchange.silence"}
     assert others <= {f"polity_cli.transport.{name}" for name in names}, "only for types and message kinds"
@@ -162,7 +177,7 @@ def test_the_rules_of_a_supervisor_have_no_clock_and_no_input_or_output():
     units = PACKAGE / "units"
     of_members = [units / "members" / f"{name}.py" for name in ("starts", "unit_verdicts", "snapshot")]
     for path in [*(units / "supervisor" / "rules").glob("*.py"), *of_members]:
-        modules = set(imports(ast.parse(path.read_text())))
+        modules = set(imports_of(path))
         foreign = {name for name in modules if not name.startswith("polity_cli.")}
         of_system = {name for name in modules if name.startswith(("polity_cli.system", "polity_cli.client"))}
         assert foreign - PURE <= {"logging", "signal", "types"}, f"{path}: only for constants"
@@ -171,7 +186,7 @@ def test_the_rules_of_a_supervisor_have_no_clock_and_no_input_or_output():
 
 @pytest.mark.parametrize("name", ["view", "standbys", "progress", "objections", "policy"])
 def test_the_functions_over_a_view_have_no_clock_and_no_input_or_output(name):
-    modules = set(imports(ast.parse((PACKAGE / "view" / f"{name}.py").read_text())))
+    modules = set(imports_of(PACKAGE / "view" / f"{name}.py"))
     records = ("polity_cli.consensus.", "polity_cli.wire.", "polity_cli.view.")
     others = {module for module in modules - PURE if not module.startswith(records)}
     assert others <= {"polity_cli.client.seats", "polity_cli.serf.member_status"}, "only for names"
@@ -182,7 +197,7 @@ def test_there_are_no_circular_imports():
     graph = TopologicalSorter()
     for path in PACKAGE.rglob("*.py"):
         module = ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts)
-        graph.add(module, *imports(ast.parse(path.read_text())))
+        graph.add(module.removesuffix(".__init__"), *imports_of(path))
     order = list(graph.static_order())  # raises CycleError
     assert order.index("polity_cli.wire.codec") < order.index("polity_cli.voter.handler")
 
@@ -192,6 +207,8 @@ def test_there_are_no_circular_imports():
     [
         ("client", "from polity_cli.cli.roles import who"),
         ("client", "def f():\n    from polity_cli import agent"),
+        ("client", "from ..run.holder import Holder"),
+        ("client", "from .. import agent"),
         ("run", "import polity_cli.watch.poller"),
         ("consensus", "try:\n    pass\nexcept E:\n    import random"),
         ("consensus", "if TYPE_CHECKING:\n    from polity_cli.wire.codec import Garbled"),
@@ -201,11 +218,11 @@ def test_there_are_no_circular_imports():
     ],
 )
 def test_a_violation_is_found(package, source):
-    assert len(violations(package, source)) == 1
+    assert len(violations(package, source, PACKAGE / package)) == 1
 
 
 @pytest.mark.slow
 def test_nothing_imports_a_test_module():
     for path in (PACKAGE.parent / "tests").rglob("*.py"):
-        names = {module.rpartition(".")[2] for module in imports(ast.parse(path.read_text()))}
+        names = {module.rpartition(".")[2] for module in imports_of(path)}
         assert not [name for name in names if name.startswith(("test_", "conftest"))], path
