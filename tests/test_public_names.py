@@ -74,7 +74,7 @@ def test_an_undeclared_name_is_an_attribute_error(name):
 )
 def test_help_shows_the_fields_of_a_result_class(record, fields):
     page = pydoc.plain(pydoc.render_doc(record))
-    signature = next(line for line in page.splitlines() if f"|  {record.__name__}(" in line)
+    signature = page.partition(f"|  {record.__name__}(")[2].partition(")\n")[0]
     for field in fields:
         assert f"{field}: " in signature
         assert f"|  {field}\n" in page

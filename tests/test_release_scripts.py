@@ -19,6 +19,8 @@ def run(tmp_path):
     """Run a copy of the scripts, with stand-ins for the programs that they call."""
     programs = {f"scripts/{name}": RECORDS_CALL for name in ("check", "test", "prove", "package")}
     programs |= {".venv/bin/python": RECORDS_CALL, "scripts/setup": "", "id": "echo 0", "git": "echo $DIRTY"}
+    programs["micromamba"] = 'mkdir -p "$4/bin" && cp .venv/bin/python "$4/bin"'
+    programs["scripts/test"] = f'echo "${{TEST_PYTHON:+ran with $TEST_PYTHON}}"; {RECORDS_CALL}'
     for name, text in programs.items():
         path = tmp_path / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -43,6 +45,12 @@ def test_a_release_runs_three_existing_vm_scenarios_and_builds_last(run):
     assert (code, commands[-1]) == (0, f"scripts/package dist/{__version__}")
     events = {command.split()[-1] for command in commands if "tests.machines" in command}
     assert len(events & catalogue.NAMES.keys()) == 3
+
+
+def test_the_python_step_runs_the_quick_tests_with_the_interpreter_that_it_has_installed(run):
+    code, commands, _ = run("release", "python")
+    assert (code, commands[-2:]) == (0, [f"with {commands[0].split()[0]}", "scripts/test"])
+    assert run("release", "python", FAILS="scripts/test")[0] == 1
 
 
 def test_a_failure_builds_nothing_and_shows_how_to_continue(run):

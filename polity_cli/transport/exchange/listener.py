@@ -14,6 +14,8 @@ from polity_cli.system.log import logger, occurrence
 from polity_cli.transport.access import shared_name
 from polity_cli.transport.endpoint import socket_address
 
+_BACKLOG = 4096
+"""The kernel's default limit. `socket.SOMAXCONN` depends on how Python was built, and may be only 128."""
 _ACCEPT_RETRY_S = 0.1
 """Prevents a busy loop when file descriptors run out, without delaying clients much."""
 _DISK_RETRY_S = 1.0
@@ -45,7 +47,7 @@ def listen(host: str, port: int, address: str, bound: str = "") -> socket.socket
     )
 
 
-def listen_tcp(host: str, port: int, backlog: int = socket.SOMAXCONN) -> socket.socket:
+def listen_tcp(host: str, port: int, backlog: int = _BACKLOG) -> socket.socket:
     """Listen at exactly this address. Raises OSError."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     dual_stack = host == "::" and socket.has_dualstack_ipv6()
@@ -63,7 +65,7 @@ def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
             listener.bind(f"{address}/{temporary}")
             on_error.callback(os.unlink, f"{address}/{temporary}")
             if kind == socket.SOCK_STREAM:
-                listener.listen(socket.SOMAXCONN)
+                listener.listen(_BACKLOG)
             os.replace(f"{address}/{temporary}", path)
             on_error.pop_all()
     except BaseException:
@@ -98,7 +100,7 @@ async def listen_when_disk_has_room(path: str) -> socket.socket:
 
 def listen_shared(token: str) -> socket.socket:
     """Listen at the socket that all users of this network namespace can reach. Raises OSError."""
-    return socket.create_server(shared_name(token), family=socket.AF_UNIX, backlog=socket.SOMAXCONN)
+    return socket.create_server(shared_name(token), family=socket.AF_UNIX, backlog=_BACKLOG)
 
 
 async def accept(listener: socket.socket) -> tuple[socket.socket, Any]:
