@@ -13,7 +13,7 @@ from tests.cluster.autoscaling import OPTIONS, TIMEOUT_S, wait_for_agents, wait_
 from tests.cluster.commands import NO, ask, ok
 from tests.cluster.maintenance import Workload, line_of
 from tests.cluster.runs import end, running
-from tests.support.releases import BEFORE_ZONES, LATEST, exported, replace_agent
+from tests.support.releases import BEFORE_PROBATIONS, BEFORE_ZONES, exported, replace_agent
 from tests.support.sessions import session_on
 
 pytestmark = pytest.mark.slow
@@ -106,7 +106,7 @@ def test_old_locks_are_not_listed_and_older_voters_still_allow_a_leave(nodes, tm
             TIMEOUT_S,
             "a list without the old locks",
         )
-    source = exported(LATEST, tmp_path)
+    source = exported(BEFORE_PROBATIONS, tmp_path)
     for node in nodes[2:]:
         replace_agent(node, source)
     assert ask(n1, "leave", "--drain", "--wait").data["released"] == ["report"]

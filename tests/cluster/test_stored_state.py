@@ -14,6 +14,7 @@ from tests.cluster.runs import clock, pid_in, running
 from tests.support.forked_commands import run_on
 from tests.support.releases import (
     BEFORE_PINS,
+    BEFORE_PROBATIONS,
     BEFORE_RECORDS,
     BEFORE_ROLLBACKS,
     BEFORE_SPARES,
@@ -33,6 +34,7 @@ WITH_USES = [
     pytest.param(BEFORE_ROLLBACKS, marks=pytest.mark.release),
     pytest.param(BEFORE_SPARES, marks=pytest.mark.release),
     pytest.param(BEFORE_ZONES, marks=pytest.mark.release),
+    pytest.param(BEFORE_PROBATIONS, marks=pytest.mark.release),
     LATEST,
 ]
 
