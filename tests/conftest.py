@@ -107,6 +107,11 @@ def _without_earlier_locks() -> None:
 _WITH_AGENTS = {Path(__file__).with_name(name) for name in ("cluster", "netns", "hosts", "samples")}
 _SIMULATIONS = {Path(__file__).with_name(name) for name in ("model", "planted_bugs", "simulation")}
 """The quick tests leave these folders out, unless an argument names them."""
+QUICK_SIMULATIONS = {
+    Path(__file__).with_name("simulation") / name
+    for name in ("test_group_start.py", "test_take_over.py", "test_unreadable_ledger.py")
+}
+"""The exceptions. They take a few seconds, and check safety rules that span several modules."""
 _LONGEST = frozenset(
     Path(__file__).parent / name
     for name in (
@@ -124,9 +129,13 @@ _LONGEST = frozenset(
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    if "not slow" in config.option.markexpr and collection_path in _SIMULATIONS:
-        return True
-    return None
+    folder = collection_path if collection_path in _SIMULATIONS else collection_path.parent
+    if "not slow" not in config.option.markexpr or folder not in _SIMULATIONS:
+        return None
+    is_named = any((config.invocation_params.dir / argument).resolve() == folder for argument in config.args)
+    if is_named or any(path.is_relative_to(collection_path) for path in QUICK_SIMULATIONS):
+        return None
+    return True
 
 
 @pytest.hookimpl(wrapper=True)
