@@ -1,0 +1,25 @@
+"""Lists the code that decides who wins an election, and the tests that run against its mutants."""
+
+_MODULES = {
+    "the kernel": """
+        consensus/ballot consensus/quorum consensus/tenure consensus/electorate consensus/acceptor
+        consensus/tally consensus/recovery consensus/operation consensus/verdicts consensus/proposer
+    """,
+    "the voter": "voter/handler",
+    "reconfiguration and horizons": """
+        consensus/reconfiguration consensus/reconfiguration_state consensus/reconfiguration_steps
+        consensus/next_record consensus/inventory consensus/carry_over consensus/epochs consensus/horizon
+    """,
+    "the observation of voters": "membership/observation membership/voter_health",
+    "the checks against a second cluster": """
+        client/cluster_choice client/existing_cluster client/large_groups client/stale_nodes
+        membership/auto_bootstrap
+    """,
+    "the take-over": "client/sightings transport/sightings failover/election",
+    "drains": "consensus/drain_marks client/drains membership/first_election",
+    "the bootstrap": "consensus/bootstrap client/founding membership/founding",
+}
+FILES = [f"polity_cli/{module}.py" for modules in _MODULES.values() for module in modules.split()]
+
+TESTED_PACKAGES = {"cli", "client", "consensus", "failover", "maintenance", "membership", "voter"}
+"""Their quick tests always run, together with the quick simulations and the tests of each mutated package."""
