@@ -1,0 +1,76 @@
+"""A proposer reports success only for its own tenure, and only with the votes that it was asked to get."""
+
+import pytest
+
+from polity_cli.consensus import messages as m
+from polity_cli.consensus import proposer
+from polity_cli.consensus.operation import OperationPhase, Verdict
+from polity_cli.consensus.tenure import VACANT
+from polity_cli.wire import electorate_codec
+from tests.consensus.candidates import (
+    B1,
+    B2,
+    MINE,
+    OTHERS,
+    POLITY,
+    Candidate,
+    accepted,
+    ids,
+    known,
+    standing,
+    yielded_after_a_stand,
+)
+
+WON = VACANT.filled_by("n0", MINE)
+
+
+def test_a_competitor_that_drew_the_same_claim_is_not_taken_for_this_candidate():
+    candidate = Candidate()
+    candidate.settle(B1, VACANT.filled_by("n1", MINE))
+    outcome = candidate.outcome
+    assert (outcome.verdict, outcome.yes, outcome.no) == (Verdict.LOST, ids(), ids(0, 1))
+
+
+def test_a_read_confirms_a_win_that_has_exactly_the_demanded_votes():
+    candidate = Candidate(n=5, at_least=4)
+    candidate.hear_all(*[accepted(B1, WON)] * 4)
+    outcome = candidate.outcome
+    assert (outcome.verdict, outcome.yes, outcome.no) == (Verdict.WON, ids(0, 1, 2, 3), ids())
+    assert not outcome.silent
+
+
+def test_a_vacancy_in_the_term_of_an_abandoned_attempt_leaves_the_outcome_unknown():
+    candidate = yielded_after_a_stand()
+    candidate.wake()
+    candidate.settle(B2, VACANT._replace(term=1, claim=b"claim-r1"))
+    assert candidate.verdict is Verdict.UNKNOWN
+
+
+@pytest.mark.parametrize("verdict", [Verdict.WON, Verdict.LOST])
+def test_a_stand_that_cannot_get_its_promises_still_waits_for_the_deciding_reply(verdict):
+    candidate = standing(floor=2)
+    higher = candidate.ballot._replace(round=9)
+    if verdict is Verdict.WON:
+        replies = [candidate.voted(promised=higher)] * 3
+    else:
+        replies = [m.Register(higher), known(B1, OTHERS), known(B1, OTHERS)]
+    candidate.hear_all(*replies[:2])
+    assert candidate.is_in(OperationPhase.STAND)
+    candidate.on_reply(2, replies[2])
+    assert candidate.verdict is verdict
+
+
+def is_offered_the_record(candidate):
+    refusal = m.Refusal(candidate.c.attempt, b"voter001", POLITY, 0, b"", m.BEHIND)
+    candidate.c, sent, _ = proposer.on_reply(
+        candidate.c, "n1", refusal, candidate.now_s, candidate.rng, electorate_codec
+    )
+    return any(isinstance(message, m.Offer) and message.chosen for message in sent)
+
+
+def test_a_voter_that_is_behind_gets_the_record_again_if_the_first_offer_was_lost():
+    candidate = standing()
+    assert is_offered_the_record(candidate)
+    candidate.wake()
+    assert is_offered_the_record(candidate)
+    assert not is_offered_the_record(yielded_after_a_stand())

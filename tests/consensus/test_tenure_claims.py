@@ -1,0 +1,54 @@
+"""What a tenure's claim tells about its origin, which determines who may take the role over."""
+
+from polity_cli.consensus import horizon
+from polity_cli.consensus.ballot import ID_BYTES
+from polity_cli.consensus.tenure import (
+    PINNED,
+    VACANT,
+    Tenure,
+    exited_claim,
+    forgetting_claim,
+    leased_claim,
+    marked_claim,
+    rescued_claim,
+)
+
+HELD = VACANT.filled_by("n1", b"claim--1")
+
+
+def test_a_vacancy_keeps_the_exit_code_of_its_command():
+    claim = exited_claim(b"claim--2", 7)
+    assert len(claim) == ID_BYTES
+    assert HELD.emptied(claim).exit_code == 7
+    assert HELD.emptied(b"claim--2").exit_code is None
+
+
+def test_a_holder_is_recognised_by_its_original_term_after_several_rescues():
+    tenure = HELD
+    assert not tenure.is_rescued
+    for term in (1001, 2001):
+        claim = rescued_claim(b"a rescue", tenure)
+        tenure = Tenure(term, "n1", claim, claim)
+        assert tenure.is_rescued_from(HELD.term)
+        assert not tenure.is_rescued_from(1001)
+
+
+def test_only_the_transfer_that_unpins_a_work_lock_ends_a_pin():
+    pinned = HELD.transferred("n1", marked_claim(b"claim--2", PINNED))
+    assert pinned.transferred("n1", b"claim--3").ends_pin
+    assert not pinned.transferred("n1", marked_claim(b"claim--3", PINNED)).ends_pin
+    assert not pinned.emptied(b"claim--3").filled_by("n2", b"claim--4").ends_pin
+    assert not HELD.transferred("n1", b"claim--3").ends_pin
+
+
+def test_a_role_that_was_won_without_a_lease_or_a_slot_is_not_taken_for_a_run():
+    with_slot = VACANT.filled_by("n1", b"claim--1", "7")
+    assert with_slot.is_of_a_run
+    assert VACANT.filled_by("n1", leased_claim(b"claim--1")).is_of_a_run
+    assert not with_slot.emptied(b"claim--2").filled_by("n1", b"claim--3").is_of_a_run
+
+
+def test_a_role_is_new_at_a_horizon_but_not_after_it_was_forgotten():
+    assert VACANT.is_initial
+    assert horizon.vacancy(horizon.at(5, 1000)).is_initial
+    assert not HELD.emptied(b"claim--2").forgotten(forgetting_claim(b"claim--3")).is_initial
