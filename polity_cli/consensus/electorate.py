@@ -122,7 +122,7 @@ class Electorate(NamedTuple):
         `at_least` raises the number of voters needed from each voter set, up to the size of that voter set.
         """
         for voter_set in self.voter_sets:
-            needed = max(voter_set.q, min(at_least, voter_set.n)) if at_least else voter_set.q
+            needed = max(voter_set.q, min(at_least, voter_set.n))
             if voter_set.count(ids) < needed:
                 return False
         return True

@@ -108,7 +108,7 @@ def packed(horizon: Ballot) -> bytes:
 
 def unpacked(after: bytes) -> Ballot:
     """Decode the result of `packed`. Voters refuse an `after` field of any other length."""
-    return Ballot(int.from_bytes(after[:ID_BYTES], "big"), after[ID_BYTES:]) if after else ZERO
+    return Ballot(int.from_bytes(after[:ID_BYTES], "big"), after[ID_BYTES:])
 
 
 def may_skip_tombstones(joint: Electorate, listing: Collection[bytes]) -> bool:
