@@ -657,6 +657,8 @@ class Run:
         work = "has stopped" if released else "may still be running, here or on another node"
         logger.debug("%s: releasing term %d: %s; the work %s", held.job.role, held.tenure.term, reason, work)
         try:
+            if released and held.lock.is_on_terminal:
+                held.lock.note_idle()  # if this process dies now, those left running must not keep the role
             with self._frontend.releasing_role(held) as stop:
                 self.was_released = held.release(
                     released=released,

@@ -516,6 +516,27 @@ def test_the_script_gets_the_terminal_back(start, options):
     assert runbook.after("more\n") == 0
 
 
+def test_a_hang_up_that_a_wrapper_relays_to_polity_alone_is_forwarded(start):
+    line = f"exec timeout --foreground 600 {LINES['polity']}"
+    runbook = start(line, CLEANS_UP, typed="exec {shell} runbook")
+    runbook.after(HANG_UP)
+    assert runbook.signals() == ["SIGHUP"]
+
+
+def test_a_process_left_running_does_not_keep_the_role_if_polity_dies_during_the_release(start, node, role):
+    program = (
+        "import os; from polity_cli.run.held_role import HeldRole; from polity_cli.cli.main import main; "
+        "from polity_cli.system.processes import children, signal_all; "
+        "from polity_cli.system.process_stat import has_name; "
+        'watchdogs = lambda: [pid for pid in children(os.getpid()) if not has_name(pid, b"sleep")]; '
+        "HeldRole.release = lambda *_, **__: signal_all([*watchdogs(), os.getpid()], 9); main()"
+    )
+    line = f"{shlex.quote(sys.executable)} -c '{program}' run $role --leave-running -- sh step"
+    daemon = start(line, "sleep 600 & echo $! >step.pid; sleep 1").wait_for_step()
+    wait_for(lambda: ask(node, "who", role).code == VACANT, TIMEOUT_S, "the agent to release the role")
+    assert is_running(daemon)
+
+
 def test_an_interactive_shell_sees_status_130(start):
     runbook = start(f"exec {LINES['polity']}", WORKS)
     runbook.after(CTRL_C)

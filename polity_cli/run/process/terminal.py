@@ -35,8 +35,11 @@ class SharedTerminal:
         is_from_kernel = received.si_code > 0
         if number == signal.SIGHUP and (is_from_kernel or foreground_group() is None):
             # A closed terminal signals only the session leader. A shell then signals each job's whole group,
-            # and the kernel signals the foreground group when the leader exits.
-            return WatchdogOrder.BROADCAST if os.getsid(0) == os.getpid() else WatchdogOrder.DELIVERED
+            # and the kernel signals the foreground group when the leader exits. A leader in our own group
+            # is a wrapper, such as `timeout --foreground`, which signals only its child.
+            leader = os.getsid(0)
+            is_only_ours = leader == os.getpid() or leader == received.si_pid == os.getpgrp()
+            return WatchdogOrder.BROADCAST if is_only_ours else WatchdogOrder.DELIVERED
         if number not in (signal.SIGHUP, *self._keys_from_sudo) and _is_sudo_monitor(received.si_pid):
             # In a pipeline, sudo(8) receives the keys and sends them to the whole group. Another program of
             # that name may signal polity alone, so a repeated key is forwarded.
