@@ -157,7 +157,8 @@ def _stop(settings: Settings) -> None:
         write_answer(printable(f"found no agent for Serf at {settings.rpc_addr}"))
         return
     write_answer(printable(f"stopped the agent, {stopped.process}"))
-    if warning := state_dir_warning(settings, stopped.log):
+    # Another user's agent restarts with that user's settings.
+    if stopped.uid == os.geteuid() and (warning := state_dir_warning(settings, stopped.log)):
         print_error(warning)
 
 
