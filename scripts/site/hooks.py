@@ -40,7 +40,7 @@ def on_files(files, config):
 
 def on_page_markdown(markdown, page, **_):
     def adjusted(link):
-        target = (Path(page.file.abs_src_path).parent / link[0]).resolve()
+        target = Path(os.path.normpath(Path(page.file.abs_src_path).resolve().parent / link[0]))
         return os.path.relpath(PLACES.get(target, target), (DOCS / page.file.src_uri).parent)
 
     return RELATIVE_LINK.sub(adjusted, markdown)
