@@ -81,7 +81,10 @@ def test_json_answers_have_all_their_former_keys():
     for name, table in former["COMMANDS"].items():
         assert table.items() <= keys(json_reference.COMMANDS[name]).items(), name
     for name, table in former["PARTS"].items():
-        assert table.items() <= keys(json_reference.PARTS[name]).items(), name
+        current = keys(json_reference.PARTS[name])
+        if name == "step":  # like the kinds of problems, these may be extended
+            assert set(table.pop("kind").split("|")) <= set(current["kind"].split("|"))
+        assert table.items() <= current.items(), name
     for name, table in former["HTTP"].items():
         assert table.items() <= keys(json_reference.HTTP[name]).items(), name
 

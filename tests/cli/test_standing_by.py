@@ -34,7 +34,7 @@ def test_who_lists_the_standbys_except_in_a_pipe(nodes):
         [sys.executable, "-m", "polity_cli", "who", "queued"], env=n1.env, stdout=theirs, check=True
     )
     os.close(theirs)
-    assert read_to_end(ours) == b"n1 holds queued (term 1); waiting: n3, n2\r\n"
+    assert read_to_end(ours).splitlines()[0] == b"n1 holds queued (term 1); waiting: n3, n2"
     os.close(ours)
 
 

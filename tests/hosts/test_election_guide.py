@@ -44,11 +44,15 @@ def calls(site, script):
     return [line.split() for line in path.read_text().splitlines()] if path.exists() else []
 
 
+def without_time(line):
+    return re.sub(r"since [\d: -]+", "since", line)
+
+
 def follow(site, heading):
     for name, command, shown in steps(GUIDE, heading):
         done = site[name].run(as_ops(command))
         output = done.stdout + done.stderr
-        assert set(shown) <= set(output.splitlines()), output
+        assert set(map(without_time, shown)) <= set(map(without_time, output.splitlines())), output
         assert done.returncode == (3 if output.startswith("polity: db1 holds") else 0), output
 
 
