@@ -9,7 +9,7 @@ import pytest
 
 from tests.hosts.hosts import on_all, wait_for
 from tests.hosts.machine import ROOT
-from tests.hosts.tutorial import steps
+from tests.hosts.tutorial import steps, without_time
 from tests.hosts.users_serf import HOME, RPC_ADDR, SERF_ENV, add_user, as_ops, start_serf
 from tests.support.pages import blocks
 
@@ -42,10 +42,6 @@ def start_serf_with_handlers(host, **settings):
 def calls(site, script):
     path = site.shared / script
     return [line.split() for line in path.read_text().splitlines()] if path.exists() else []
-
-
-def without_time(line):
-    return re.sub(r"since [\d: -]+", "since", line)
 
 
 def follow(site, heading):

@@ -66,6 +66,10 @@ def steps(page, heading):
     return found
 
 
+def without_time(text):
+    return re.sub(r"since [\d: -]+", "since", text)
+
+
 def type_in(site, commands):
     """Runs the commands one after the other. Each must print what its page shows."""
     key = ""
@@ -77,7 +81,9 @@ def type_in(site, commands):
         finally:
             terminal.close()
         assert terminal.process.returncode in (0, 3) if shown else terminal.process.returncode == 0, text
-        assert [line for line in shown if line not in text.splitlines()] == [], text
+        assert [line for line in shown if without_time(line) not in without_time(text).splitlines()] == [], (
+            text
+        )
         assert not key or key not in text, "the pasted key stays hidden"
         if found := re.search(r"paste this key:\n  (\S+)", text):
             key = found[1]
