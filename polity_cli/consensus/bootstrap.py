@@ -125,7 +125,6 @@ class Bootstrap(NamedTuple):
     roll_calls: int = 0
     proposed: bool = False
     asks: int = 0
-    round_trips: int = 0
     wake_at_s: float = 0.0
     pace: RetryTiming = RetryTiming()
     outcome: BootstrapOutcome | None = None
@@ -290,13 +289,7 @@ def _messages(state: Bootstrap) -> tuple[m.Query, ...]:
 
 
 def _enter_phase(state: Bootstrap, phase: BootstrapPhase, now_s: float) -> Step[Bootstrap]:
-    state = state._replace(
-        phase=phase,
-        done_by=frozenset(),
-        asks=1,
-        round_trips=state.round_trips + 1,
-        wake_at_s=now_s + state.wait_s,
-    )
+    state = state._replace(phase=phase, done_by=frozenset(), asks=1, wake_at_s=now_s + state.wait_s)
     return Step(state, _messages(state))
 
 
