@@ -8,10 +8,10 @@ from polity_cli.system.clock import Deadline
 from tests.simulation.group_start import NODES, SCENARIOS, SEEDS, simulate
 
 
-@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [SEEDS[:1], pytest.param(SEEDS[1:], marks=pytest.mark.slow)])
 @pytest.mark.parametrize("scenario", SCENARIOS)
-def test_the_invariants_hold(scenario):
-    for seed in SEEDS:
+def test_the_invariants_hold(scenario, seeds):
+    for seed in seeds:
         print("seed", seed)
         simulate(scenario, seed)
 
