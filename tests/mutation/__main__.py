@@ -75,8 +75,9 @@ def _warm_up(functions: list[Function]) -> None:
 
 
 def _show(function: Function, mutant: Mutant, verdict: str) -> None:
-    print(f"{function.path}:{function.source_lines[mutant.statement(function)]}: {function.name}: {verdict}")
     line = mutant.changed_line(function)
+    source_line = function.source_lines.get(line, function.source_lines[1])
+    print(f"{function.path}:{source_line}: {function.name}: {verdict}")
     old, new = function.code.splitlines(), mutant.code.splitlines()
     print(f"  - {old[line - 1].strip()}", flush=True)
     if len(new) == len(old):  # Otherwise, a whole `case` was removed.

@@ -20,7 +20,7 @@ class Function(NamedTuple):
     code: str
     """Has one statement per line, and neither comments nor decorators."""
     source_lines: dict[int, int]
-    """For the line of each statement in `code`, its line in the file."""
+    """For the line of each statement or `case` in `code`, its line in the file."""
 
     @property
     def key(self) -> str:
@@ -49,7 +49,8 @@ def functions_in(path: str) -> Iterator[Function]:
 
 
 def _statement_lines(tree: ast.AST) -> list[int]:
-    return [node.lineno for node in ast.walk(tree) if isinstance(node, ast.stmt)]
+    nodes = (node for node in ast.walk(tree) if isinstance(node, ast.stmt | ast.match_case))
+    return [getattr(node, "pattern", node).lineno for node in nodes]
 
 
 def namespace_of(function: Function) -> dict:

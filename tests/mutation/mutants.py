@@ -50,12 +50,15 @@ def _nodes(node: cst.CSTNode) -> Iterator[cst.CSTNode]:
 
 def _omit_optional_argument(call: cst.Call) -> Iterator[cst.Call]:
     """Leaves out an argument such as `promised=`, which neither Python nor mypy would miss."""
-    callee = call.func.attr if isinstance(call.func, cst.Attribute) else call.func
+    is_partial = call.func.deep_equals(cst.Name("partial"))
+    callee = call.args[0].value if is_partial else call.func
+    if isinstance(callee, cst.Attribute):
+        callee = callee.attr
     if not isinstance(callee, cst.Name):
         return
     last_position = sum(not argument.keyword for argument in call.args) - 1
     for index, argument in enumerate(call.args):
-        parameter = argument.keyword.value if argument.keyword else index
+        parameter = argument.keyword.value if argument.keyword else index - is_partial
         if argument.star or index < last_position or parameter == "hint":
             continue
         if callee.value == "_replace" or parameter in _optional_parameters()[callee.value]:

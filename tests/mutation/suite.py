@@ -28,8 +28,11 @@ class Mutant:
     def statement(self, function: Function) -> int:
         """Returns the line of a statement that runs whenever the change can have an effect."""
         line = self.changed_line(function)
-        # A signature or a `case` concerns the whole function, whose body starts on line 2.
-        return line if line > 1 and line in function.source_lines else sorted(function.source_lines)[1]
+        # A signature or a `case` concerns the whole function, which its first statement stands for.
+        is_case = function.code.splitlines()[line - 1].lstrip().startswith("case ")
+        if line == 1 or is_case or line not in function.source_lines:
+            return sorted(function.source_lines)[1]
+        return line
 
 
 class Suite:

@@ -16,8 +16,10 @@ _MODULES = {
         membership/auto_bootstrap
     """,
     "the take-over": "client/sightings transport/sightings failover/election",
-    "drains": "consensus/drain_marks client/drains membership/first_election",
-    "the bootstrap": "consensus/bootstrap client/founding membership/founding",
+    "drains": """
+        consensus/drain_marks client/drains client/eligibility client/vacancy_probe membership/first_election
+    """,
+    "the bootstrap": "consensus/bootstrap client/founding client/unfinished_bootstrap membership/founding",
 }
 FILES = [f"polity_cli/{module}.py" for modules in _MODULES.values() for module in modules.split()]
 
