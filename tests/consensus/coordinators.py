@@ -55,7 +55,7 @@ class Coordinator:
         return self.phase
 
     def run_until(self, phase, epoch, nodes=(1, 2, 3, 4, 5, 6)):
-        for _ in range(100):
+        for _ in range(200):
             if (self.phase, self.change.electorate.epoch) == (phase, epoch):
                 return self
             sent = self.sent

@@ -2,14 +2,15 @@
 
 import pytest
 
+from polity_cli.consensus import epochs, proposer, verdicts
 from polity_cli.consensus import messages as m
-from polity_cli.consensus import proposer
-from polity_cli.consensus.operation import OperationPhase, Verdict
+from polity_cli.consensus.operation import OperationPhase, Order, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.wire import electorate_codec
 from tests.consensus.candidates import (
     B1,
     B2,
+    FRESH,
     MINE,
     OTHERS,
     POLITY,
@@ -17,6 +18,7 @@ from tests.consensus.candidates import (
     accepted,
     ids,
     known,
+    recall_again,
     standing,
     yielded_after_a_stand,
 )
@@ -74,3 +76,63 @@ def test_a_voter_that_is_behind_gets_the_record_again_if_the_first_offer_was_los
     candidate.wake()
     assert is_offered_the_record(candidate)
     assert not is_offered_the_record(yielded_after_a_stand())
+
+
+def test_a_proposal_of_an_earlier_epoch_may_still_take_effect():
+    candidate = standing()
+    newer = candidate.electorate._replace(epoch=3)
+    moved = proposer.enter_epoch(candidate.c, newer, candidate.now_s, candidate.rng).state
+    assert proposer.give_up(moved).state.outcome.verdict is Verdict.UNKNOWN
+
+
+def test_an_operation_continues_with_new_voters_although_the_old_ones_were_dead():
+    candidate = Candidate(alive=[])
+    newer = candidate.electorate._replace(epoch=3)
+    candidate.c = proposer.enter_epoch(candidate.c, newer, candidate.now_s, candidate.rng).state
+    candidate.wake()
+    candidate.wake()
+    assert candidate.is_in(OperationPhase.READ)
+    candidate.wake(alive=[0])
+    assert candidate.verdict is Verdict.NO_QUORUM
+
+
+def back_off(candidate):
+    while not candidate.is_in(OperationPhase.YIELD):
+        candidate.wake()
+
+
+def test_a_new_attempt_outbids_an_earlier_one_that_no_voter_has_answered():
+    candidate = standing()
+    first = candidate.ballot
+    back_off(candidate)
+    candidate.wake()
+    candidate.hear_all(FRESH, FRESH)
+    assert candidate.ballot.round > first.round
+
+
+def test_a_late_promise_does_not_decide_the_proposal_of_an_earlier_ballot():
+    candidate = recall_again()
+    candidate.settle(B1, OTHERS)
+    back_off(candidate)
+    candidate.hear_all(*[accepted(B1, OTHERS, candidate.ballot)] * 3)
+    assert candidate.c.outcome is None
+
+
+@pytest.mark.parametrize("released", [False, True])
+def test_a_vacancy_shows_whether_the_holder_had_stopped_even_after_the_role_is_forgotten(released):
+    vacancy = verdicts.applied(Order(Purpose.RECALL, "job", "n1", MINE, released=released), OTHERS)
+    assert vacancy.released is vacancy.forgotten(b"claim-f1").released is released
+
+
+def test_a_fetch_that_stays_unanswered_is_abandoned_and_can_start_again():
+    candidate = Candidate()
+    refusal = m.Refusal(candidate.c.attempt, b"voter001", POLITY, 3, b"d" * 16, m.OLD_EPOCH)
+    for _ in range(2):
+        candidate.c, (fetch,), _ = proposer.on_reply(
+            candidate.c, "n1", refusal, candidate.now_s, candidate.rng, electorate_codec
+        )
+        for _ in range(epochs.MAX_FETCH_ATTEMPTS):
+            candidate.wake()
+            assert (candidate.last, candidate.c.wake_at_s > candidate.now_s) == (fetch, True)
+        candidate.wake()
+        assert isinstance(candidate.last, m.Read)

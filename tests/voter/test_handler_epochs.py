@@ -7,6 +7,8 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, VACANT
 from polity_cli.voter import handler
+from polity_cli.wire import codec
+from tests.simulator.memory_ledger import MemoryLedger
 from tests.support.ledgers import ballot
 from tests.voter.voters import ATTEMPT, POLITY, accept, ask, found, offer_all, offers, record
 
@@ -104,3 +106,37 @@ def test_a_list_of_active_roles_is_complete_or_says_that_it_is_not(ledger):
         reply = ask(ledger, LIST_ACTIVE)
         assert reply.more == (len(reply.registers) < count)
         assert count > 3 or not reply.more
+
+
+def test_an_active_role_is_listed_after_a_thousand_idle_ones():
+    ledger = MemoryLedger(b"voter--1")
+    found(ledger)
+    for number in range(1000):
+        handler.handle(
+            ledger,
+            m.Announce(POLITY, 1, f"idle {number}", ballot(1), HELD.emptied(b"claim--2", released=True)),
+        )
+    accept(ledger, 1, HELD, role="job")
+    assert dict(ask(ledger, LIST_ACTIVE).registers).keys() == {"job"}
+
+
+@pytest.mark.parametrize("query", [m.ListBallots, m.ListRegisters])
+def test_a_list_that_lacks_roles_says_that_there_are_more(query):
+    ledger = MemoryLedger(b"voter--1")
+    found(ledger)
+    handler.handle(ledger, m.PrepareMany(*FIRST, ballot(1), tuple(map(str, range(1001)))))
+    reply = codec.decode_reply(handler.respond(ledger, query(*FIRST, ""), b"", 200_000), 200_000)
+    assert reply.more or len(reply.roles if query is m.ListBallots else reply.registers) == 1001
+
+
+def test_all_leases_are_listed_over_a_direct_connection(ledger):
+    found(ledger)
+    leases = tuple(m.RunningLease(f"job {number}", "n1", 1, 3_600_000) for number in range(100))
+    handler.handle(ledger, m.RenewMany(*FIRST, leases))
+    reply = codec.decode_reply(handler.respond(ledger, m.ListLeases(*FIRST), b"", 60_000), 60_000)
+    assert len(reply.leases) == len(leases)
+
+
+def test_a_voter_without_an_agent_does_not_confirm_a_heartbeat(ledger):
+    found(ledger)
+    assert handler.handle(ledger, m.Beat(*FIRST, (m.RunningLease("job", "n1", 1, 5000),))) is None

@@ -1,0 +1,68 @@
+"""Which reports of the agents keep `polity elect --take-over` from replacing a holder."""
+
+import pytest
+
+from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.consensus.operation import Verdict
+from polity_cli.errors import Drained
+from polity_cli.failover.election import SAME_RUN_S, SERF_DOWN_S, TakeOverElection
+from polity_cli.failover.policy import SETTLE_S
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.sightings import LAST_WIN
+from polity_cli.wire.report import REPORT
+from tests.simulator.groups import scripted_group as scripted_group
+
+
+@pytest.fixture
+def group(scripted_group):
+    """n1 has held `report` for an hour."""
+    made = scripted_group(5)
+    made.session("n1").elect("report")
+    made.sleep(3600)
+    return made
+
+
+def take_over(group, node="n2", role="report"):
+    session = group.session(node)
+    return TakeOverElection(session, session.elect).run(role, deadline=Deadline(30))
+
+
+@pytest.mark.parametrize(("age_s", "verdict"), [(SAME_RUN_S + SETTLE_S, Verdict.LOST), (60.0, Verdict.WON)])
+def test_a_win_in_the_same_run_of_cron_protects_the_holder_but_none_in_the_run_before(group, age_s, verdict):
+    group.kill("n1")
+    group.answers["n3", LAST_WIN] = {"age_s": age_s}
+    assert take_over(group).verdict is verdict
+
+
+@pytest.mark.parametrize(("down_s", "verdict"), [(SERF_DOWN_S - 1, Verdict.LOST), (SERF_DOWN_S, Verdict.WON)])
+def test_a_holder_whose_agent_answers_is_replaced_only_after_a_long_outage_of_serf(group, down_s, verdict):
+    group.status["n1"] = "failed"
+    group.answers["n1", REPORT] = {"serf_down_s": down_s}
+    assert take_over(group).verdict is verdict
+
+
+def test_a_holder_that_serf_shows_as_gone_does_not_challenge_itself(group):
+    group.status["n1"] = "left"
+    outcome = take_over(group, "n1")
+    assert (outcome.verdict, outcome.refusal) == (Verdict.HELD, None)
+
+
+def test_a_failover_reports_the_previous_holder(group):
+    group.kill("n1")
+    assert take_over(group).previous_holder == "n1"
+
+
+def test_a_winner_that_turns_out_to_be_drained_releases_only_its_own_term(group):
+    group.kill("n1")
+    other = group.session("n3")
+    group.before("transfer", group.session("n2").elect, mark_of("n2"))
+    group.before("recall", lambda: other.transfer("report", "n3"))
+    with pytest.raises(Drained):
+        take_over(group)
+    assert other.tenure_of("report").holder == "n3"
+
+
+def test_a_seat_is_taken_over_if_its_role_is_not_paused(group):
+    group.session("n1").elect("report#2")
+    group.kill("n1")
+    assert take_over(group, role="report#2").verdict is Verdict.WON

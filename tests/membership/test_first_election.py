@@ -1,0 +1,41 @@
+"""The options of an election hold on its way through the bootstrap and the check for a drain."""
+
+import pytest
+
+from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.quorum import SimpleMajority
+from polity_cli.membership.first_election import elect_or_found
+from polity_cli.system.clock import Deadline
+
+
+def elect(cluster, **options):
+    return elect_or_found(cluster.session("n1"), "job", deadline=Deadline(60), **options)
+
+
+def test_the_first_election_bootstraps_with_the_callers_default_rule(simulated):
+    cluster = simulated(0, 3)
+    elect(cluster, default_rule=SimpleMajority)
+    assert cluster.session("n2").electorate().current.rule == SimpleMajority
+
+
+@pytest.mark.parametrize(("options", "expires"), [({}, False), ({"leased": True}, True)])
+def test_a_role_expires_only_if_it_was_requested_with_a_lease(simulated, options, expires):
+    assert elect(simulated(3), **options).tenure.is_leased is expires
+
+
+@pytest.mark.parametrize(("spares_slot", "second"), [(False, Verdict.TAKEN), (True, Verdict.WON)])
+def test_a_slot_is_won_only_once_unless_it_was_spared(simulated, spares_slot, second):
+    cluster = simulated(3)
+    elect(cluster, slot="7", spares_slot=spares_slot)
+    cluster.session("n1").recall("job")
+    assert elect(cluster, slot="7").verdict is second
+
+
+@pytest.mark.parametrize("is_run", [False, True])
+def test_an_election_needs_the_demanded_votes_and_waits_for_them_only_if_it_should_retry(simulated, is_run):
+    cluster = simulated(3)
+    cluster.kill("n3")
+    cluster.at(30, cluster.heal)
+    options = {"quorum_func": lambda voters: voters, "spares_slot": is_run}
+    assert elect(cluster, **options).verdict is Verdict.NO_QUORUM
+    assert elect(cluster, retry=True, **options).verdict is Verdict.WON
