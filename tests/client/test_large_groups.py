@@ -107,3 +107,13 @@ def test_permanent_voters_alone_can_provide_the_list(scripted_group):
     voters = group.broadcaster()
     voters.cluster_id_by_node["n1"] = group.record.polity
     assert sample(group, voters) == group.record
+
+
+def test_a_sample_of_hung_nodes_leaves_time_to_ask_all(group):
+    def hang(nodes, message, deadline):
+        group.sleep(deadline.left_s())
+        return []
+
+    deadline = Deadline(3)
+    assert large_groups.sample_voter_list(group.broadcaster(), hang, deadline) is NoList.ASK_ALL
+    assert deadline.left_s() > 0

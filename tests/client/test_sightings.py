@@ -111,3 +111,15 @@ def test_only_contacts_since_the_start_of_a_check_count(group, session, monkeypa
     monkeypatch.setattr(group, "ask_agents", ask_agents)
     sightings.heard_by_voters(session, group.record, ["n5"])
     assert min(counted_since) == pytest.approx(started_s)
+
+
+def test_a_hung_agent_leaves_time_to_ask_the_others_again(group, session, monkeypatch):
+    answers = [{"unreachable": ["n3"]}, {}]
+
+    def ask_agents(nodes, topic, body, deadline):
+        yield "n1", answers.pop(0)
+        if "n2" in nodes:
+            group.sleep(deadline.left_s())
+
+    monkeypatch.setattr(group, "ask_agents", ask_agents)
+    assert not sightings.unreachable_voters(session, ["n1", "n2", "n3"])

@@ -72,3 +72,7 @@ def test_a_fast_vote_is_never_replaced_in_its_own_round():
     register = accepted(ZERO.fast, OTHERS)
     stand = m.Stand(ATTEMPT, POLITY, 1, ROLE, ZERO, VACANT, VACANT.filled_by("n2", b"claim-e2"), B1)
     assert receive(voter(1), register, stand).register.tenure == OTHERS
+
+
+def test_a_bootstrap_cannot_set_a_horizon():
+    assert propose_record(0, FRESH, B3, HORIZON).reply.reason == m.UNUSABLE

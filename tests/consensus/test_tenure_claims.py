@@ -52,3 +52,8 @@ def test_a_role_is_new_at_a_horizon_but_not_after_it_was_forgotten():
     assert VACANT.is_initial
     assert horizon.vacancy(horizon.at(5, 1000)).is_initial
     assert not HELD.emptied(b"claim--2").forgotten(forgetting_claim(b"claim--3")).is_initial
+
+
+def test_a_negative_term_from_a_user_matches_no_rescued_holder():
+    claim = rescued_claim(b"a rescue", HELD)
+    assert not Tenure(1001, "n1", claim, claim).is_rescued_from(-1)

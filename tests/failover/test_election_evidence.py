@@ -5,6 +5,7 @@ import pytest
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import Drained
+from polity_cli.failover import election
 from polity_cli.failover.election import SAME_RUN_S, SERF_DOWN_S, TakeOverElection
 from polity_cli.failover.policy import SETTLE_S
 from polity_cli.system.clock import Deadline
@@ -22,9 +23,9 @@ def group(scripted_group):
     return made
 
 
-def take_over(group, node="n2", role="report"):
+def take_over(group, node="n2", role="report", **options):
     session = group.session(node)
-    return TakeOverElection(session, session.elect).run(role, deadline=Deadline(30))
+    return TakeOverElection(session, session.elect).run(role, deadline=Deadline(30), **options)
 
 
 @pytest.mark.parametrize(("age_s", "verdict"), [(SAME_RUN_S + SETTLE_S, Verdict.LOST), (60.0, Verdict.WON)])
@@ -66,3 +67,21 @@ def test_a_seat_is_taken_over_if_its_role_is_not_paused(group):
     group.session("n1").elect("report#2")
     group.kill("n1")
     assert take_over(group, role="report#2").verdict is Verdict.WON
+
+
+def test_neither_a_late_turn_nor_a_hung_agent_uses_up_the_time_for_the_transfer(group, monkeypatch):
+    def hang(session, node, seconds, deadline):
+        group.sleep(deadline.left_s())
+        return False
+
+    monkeypatch.setattr(election, "stagger_s", lambda *_, **__: 600)
+    monkeypatch.setattr(election, "has_won_within", hang)
+    group.kill("n1")
+    assert take_over(group).verdict is Verdict.WON
+
+
+def test_without_a_quorum_a_failover_ends_unless_it_should_retry(group):
+    group.kill("n1", "n3", "n4")
+    group.at(group.now_s + 10, group.revive, "n3")
+    assert take_over(group).verdict is Verdict.NO_QUORUM
+    assert take_over(group, retry=True).verdict is Verdict.WON

@@ -10,7 +10,7 @@ from polity_cli.consensus.ballot import ID_BYTES, Ballot
 from polity_cli.consensus.bootstrap import BootstrapVerdict
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import ELECTORATE
-from polity_cli.errors import FoundingRefused, OutcomeUnknown
+from polity_cli.errors import BadInput, FoundingRefused, OutcomeUnknown
 from polity_cli.membership.auto_bootstrap import (
     SecondClusterRefused,
     are_expected_agents_up,
@@ -20,6 +20,7 @@ from polity_cli.membership.auto_bootstrap import (
 from polity_cli.membership.founding import TAG_SPREAD_S, found
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
+from polity_cli.wire import electorate_codec
 from tests.simulator.electorates import MAJORITY, entered_record
 from tests.simulator.groups import scripted_group as scripted_group
 
@@ -210,3 +211,14 @@ def test_a_bootstrap_is_called_blocked_only_after_a_full_wait_for_its_own_nodes(
     group.down.add("n4")
     group.at(group.now_s + 0.1, stop.set)
     assert predict_failure(group.session("n2", stop), nodes) is None
+
+
+def test_a_cluster_may_have_exactly_the_maximum_of_voters(tagged, monkeypatch):
+    monkeypatch.setattr(electorate_codec, "MAX_VOTERS", 3)
+    assert run(tagged(*[REPLACEABLE] * 3))[0].current.n == 3
+    with pytest.raises(BadInput):
+        run(tagged(*[REPLACEABLE] * 4))
+
+
+def test_the_protocol_alone_marks_no_list_for_trimming(tagged):
+    assert not is_automatic(run(tagged(PERMANENT), found_with, nodes=["n1"], rule=MAJORITY).polity)

@@ -224,3 +224,16 @@ def test_a_spare_is_identified_even_while_a_large_first_list_awaits_its_trim(scr
     report(with_agents(group), "n2", keeps_spares=False)
     group.kill("n3")
     assert change(group) == ((Enrolled(voter_id(10), "n10"),), {"n3"})
+
+
+def test_a_trim_does_not_skip_the_check_of_a_permanent_voters_departure(scripted_group):
+    group = scripted_group(0, 10)
+    group.record = group.enter(group.record_of((), b"first" + AUTOMATIC_SUFFIX, MAJORITY))
+    with_agents(group).tags["n9"] = {"auto": ""}
+    group.answers |= {(node, DEPARTURES): {"payload": NO} for node in group.voters()}
+    group.down.add("n9")
+    group.status["n9"] = "left"
+    observe(group)
+    group.status["n9"] = None
+    _, removed = change(group, settings=ReconcileSettings(leave_grace_s=10))
+    assert "n9" not in removed

@@ -10,7 +10,7 @@ from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.support.ledgers import ballot
-from tests.voter.voters import ATTEMPT, POLITY, accept, ask, found, offer_all, offers, record
+from tests.voter.voters import ATTEMPT, POLITY, accept, ask, found, history_of, offer_all, offers, record
 
 HELD = VACANT.filled_by("n1", b"claim--1")
 FIRST = ATTEMPT, POLITY, 1
@@ -140,3 +140,11 @@ def test_all_leases_are_listed_over_a_direct_connection(ledger):
 def test_a_voter_without_an_agent_does_not_confirm_a_heartbeat(ledger):
     found(ledger)
     assert handler.handle(ledger, m.Beat(*FIRST, (m.RunningLease("job", "n1", 1, 5000),))) is None
+
+
+def test_a_log_of_short_entries_is_listed_to_its_beginning(ledger):
+    found(ledger)
+    terms = range(2, 80, 2)
+    for term in terms:
+        accept(ledger, term, VACANT._replace(term=term, claim=b"claim--1"))
+    assert sum(map(len, history_of(ledger))) == len(terms)
