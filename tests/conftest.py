@@ -15,6 +15,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from polity_cli.run import run_locks
+from tests.simulation.quick import QUICK_SIMULATIONS
 from tests.simulator.sessions import simulated as simulated
 from tests.simulator.source import real_source as real_source
 
@@ -106,12 +107,7 @@ def _without_earlier_locks() -> None:
 
 _WITH_AGENTS = {Path(__file__).with_name(name) for name in ("cluster", "netns", "hosts", "samples")}
 _SIMULATIONS = {Path(__file__).with_name(name) for name in ("model", "planted_bugs", "simulation")}
-"""The quick tests leave these folders out, unless an argument names them."""
-QUICK_SIMULATIONS = {
-    Path(__file__).with_name("simulation") / name
-    for name in ("test_group_start.py", "test_take_over.py", "test_unreadable_ledger.py")
-}
-"""The exceptions. They take a few seconds, and check safety rules that span several modules."""
+"""The quick tests leave these folders out, except for QUICK_SIMULATIONS, unless an argument names them."""
 _LONGEST = frozenset(
     Path(__file__).parent / name
     for name in (

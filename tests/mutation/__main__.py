@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 from hypothesis import Phase, given, settings, strategies
 
-from tests.conftest import QUICK_SIMULATIONS
 from tests.mutation import store, targets
 from tests.mutation.functions import Function, functions_in, namespace_of
 from tests.mutation.mutants import mutants_of
 from tests.mutation.suite import Mutant, Suite
+from tests.simulation.quick import QUICK_SIMULATIONS
 
 
 class MutationRun:
