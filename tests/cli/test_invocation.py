@@ -102,7 +102,7 @@ def test_without_a_quorum_commands_quickly_list_the_unresponsive_voters(cluster:
     # Interrupt a command that waits for a quorum.
     with nodes["n1"].popen("elect", "interrupted", "--wait", "--json", "-v", "--timeout", "60") as command:
         assert command.stderr is not None
-        assert "read(interrupted)" in command.stderr.readline()
+        assert "--> read(" in command.stderr.readline()
         command.send_signal(signal.SIGTERM)
         out, err = command.communicate(timeout=10)
     assert command.returncode == 143
