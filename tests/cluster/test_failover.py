@@ -27,7 +27,7 @@ takeover_delay = 60
 
 [roles.picky]
 takeover_delay = 0
-only_if = 'test "$POLITY_NODE" = LAST'
+only_if = 'test "$POLITY_NODE" = LAST || test "$POLITY_NODE" = n1'
 
 [roles.nobodys]
 only_if = ["false"]
