@@ -95,7 +95,7 @@ def reached_by(connection):
         response = connection.getresponse()
         text = response.read().decode()
         return text if response.status == 200 else f"{response.status} {text}"
-    except OSError as error:
+    except (OSError, http.client.IncompleteRead) as error:  # HAProxy cuts off the previous holder's replies
         return f"{type(error).__name__}"
 
 

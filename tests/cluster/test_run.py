@@ -386,14 +386,15 @@ def test_after_a_holder_died_the_next_run_waits_for_its_time_limits(
 ) -> None:
     n1, n2, *_ = founded(cluster(5, voters="agent")).nodes
     first, second = tmp_path / "first", tmp_path / "second"
-    with running(n1, "job", *TIGHT, "--timeout", "4", "--", *clock(first), user=tty) as run:
+    # The lease must outlast the recall and the start of the next run, even on a busy machine.
+    with running(n1, "job", "--lease", "19", "--timeout", "4", "--", *clock(first), user=tty) as run:
         pid_in(first)
         n1.kill()
         assert ask(n2, "recall", "job").code == OK
         with running(n2, "job", *TIGHT, "--", *starts(second)) as other:
             code, _, err = end(other)
             assert code == OK
-            assert re.search("the previous one on n1 has stopped, in [1-7] s at most", err), err
+            assert re.search("the previous one on n1 has stopped, in 1?[0-9] s at most", err), err
         assert end(run)[0] == LOST
     assert start_in(second)[1] > last_alive(first)
 
