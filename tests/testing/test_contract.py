@@ -24,7 +24,7 @@ def nodes(request):
 def test_elections_transfers_and_recalls_appear_in_the_log(nodes):
     n1, n2 = nodes.connect(), nodes.connect("n2")
     assert n1.run_election("a", reason="first").result().term == 1
-    with pytest.raises(lib.LostElection, match=r"^n1 holds a \(term 1\)$"):
+    with pytest.raises(lib.LostElection, match=r"(?m)^n1 holds a \(term 1\)$"):
         n2.run_election("a").result()
     with pytest.raises(lib.GuardFailed):
         n2.run_recall_election("a", term=7).result()
