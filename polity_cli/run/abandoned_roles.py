@@ -103,7 +103,7 @@ def release_abandoned(session: Session, settings: Settings, roles: Container[str
         if record is None or (roles is not None and role not in roles):
             continue
         if survivors := _survivors(session, record):
-            logger.debug("%s: not releasing, because its command has left %s", role, describe(survivors))
+            logger.debug("%s: not releasing, because a killed holder has left %s", role, describe(survivors))
             continue
         try:
             with session.ignoring_other_polities():
@@ -129,9 +129,9 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
         return 0
     if survivors := _survivors(session, record):
         raise Busy(
-            f"an earlier `polity run` of {record.role} was killed, but its command is still running on "
+            f"an earlier holder of {record.role} was killed, but its processes are still running on "
             f"{session.node}: {describe(survivors)}",
-            hint=f"wait for it to finish, or stop it with `kill {' '.join(map(str, survivors))}`",
+            hint=f"wait for them to finish, or stop them with `kill {' '.join(map(str, survivors))}`",
         )
     has_ended = False
     with suppress(NotFounded):
