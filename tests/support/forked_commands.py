@@ -200,7 +200,7 @@ def _become(request: dict[str, object], control: int, out: int, err: int) -> NoR
         os.environ.clear()
         os.environ.update(env)
         os.chdir(str(request["cwd"]))
-        sys.argv = argv
+        sys.argv = ["__main__.py", *argv[1:]]  # as with `python -m polity_cli`
         main()
     except BaseException:  # noqa: BLE001 - the last frame, as the interpreter has it
         traceback.print_exc()

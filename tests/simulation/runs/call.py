@@ -92,9 +92,9 @@ class Call:
     def _execute(self, job: Job, options: Options) -> int:
         return execute(job, options, conflict_exit_code=self.plan.conflict_exit_code)
 
-    def make_run(self, *arguments):
+    def make_run(self, *arguments, **options):
         """Make the shipped run, and keep it for signals and for its lock."""
-        self._run = Run(*arguments)
+        self._run = Run(*arguments, **options)
         self._interruption = arguments[3].interruption
         if self._signal:
             self.stop()

@@ -87,7 +87,11 @@ class Simulation:
         net = self.environment.net
         with pytest.MonkeyPatch.context() as patch:
             self._set_up(patch)
-            patch.setattr(command_runs, "Run", lambda *args: self._call_named(current().name).make_run(*args))
+            patch.setattr(
+                command_runs,
+                "Run",
+                lambda *args, **options: self._call_named(current().name).make_run(*args, **options),
+            )
             patch.setattr(runner, "Runner", lambda *args: self._call_named(current().name).make_runner(*args))
             self._takeover_checker.set_up(patch)
             for method in self.stalled:
