@@ -29,7 +29,6 @@ ONLY_COMMANDS = {
     "client/local.py:open_ledger": "for --cached",
     "client/user_reasons.py": "the reasons in a role's log are protocol",
     "consensus/history.py:": "the reasons in a role's log are protocol",
-    "config/agent_target.py:target_of_command": "it parses the command line of an agent",
     "…automatically, add --take-over": "only `polity elect` asks for this hint",
     "config/failover.py": "the configuration file has commands",
     "config/notify.py": "the configuration file has commands",
