@@ -471,6 +471,8 @@ def job_results(group):
     _lose_majority(group)
     node = group.chance.choice(SPARES)
     group.do(node, group.rescue)
+    if "n1" in group.down:  # no voter knows the job's lease, so it counts as running for the default one
+        group.run(group.now_s + 60)
     expected = {
         "ended": [("ended", 0), ("ended", 7)],
         "killed": [("unknown" if "n1" in group.down else "cut_off", None)],
