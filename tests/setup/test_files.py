@@ -235,6 +235,8 @@ def test_the_voter_can_read_its_copy_of_the_token(set_up, token, tmp_path, monke
 
 def test_another_users_program_does_not_decide_where_the_token_goes(set_up, token, tmp_path, monkeypatch):
     token()
+    # An ordinary user may run Serf, so it is rejected only if the port is known to belong to another.
+    monkeypatch.setattr("polity_cli.serf.listener._last_users", {"127.0.0.1:7373": 0})
     as_user(monkeypatch, 65534)
     with pytest.raises(SerfUntrusted):
         set_up(name="n1")
