@@ -142,9 +142,10 @@ class History:
         wait_for(lambda: all(note in notes(node) for node in self.cluster.nodes), TIMEOUT_S, note)
 
 
-def play(part, snapshot, has_polity):
+def play(part, snapshot, settings, has_polity):
     config = SERF | SNAPSHOTS[snapshot]
-    with NetCluster(SIZES[part], voters="none", serf_config=config, env={"POLITY_TEND": "20"}) as cluster:
+    env = {"POLITY_TEND": "20", "POLITY_CONFIG": str(settings)}
+    with NetCluster(SIZES[part], voters="none", serf_config=config, env=env) as cluster:
         return History(cluster, snapshot, has_polity).run()
 
 
@@ -155,11 +156,15 @@ def play(part, snapshot, has_polity):
     [("none", "kept"), pytest.param(("reset by a leave",), marks=pytest.mark.release)],
     ids=", ".join,
 )
-def test_handlers_receive_the_same_user_events_after_outages_with_and_without_polity(networks, snapshots):
+def test_handlers_receive_the_same_user_events_after_outages_with_and_without_polity(
+    networks, snapshots, tmp_path
+):
+    settings = tmp_path / "polity.toml"
+    settings.write_text("[voters]\nmax_voters = 3")
     cases = list(product(SIZES, snapshots))
     with ThreadPoolExecutor(2 * len(cases)) as pool:
-        plain = {case: pool.submit(play, *case, has_polity=False) for case in cases}
-        with_polity = {case: pool.submit(play, *case, has_polity=True) for case in cases}
+        plain = {case: pool.submit(play, *case, settings, has_polity=False) for case in cases}
+        with_polity = {case: pool.submit(play, *case, settings, has_polity=True) for case in cases}
     for case in cases:
         expected = plain[case].result()
         assert all(
