@@ -23,6 +23,10 @@ EXIT_POLL_S = 0.005
 """The polling interval while waiting for a process to exit. Most exit immediately."""
 _LONGEST_SWEEP_S = 1.0
 """How long `kill_descendants` chases new processes. Those of another user may never stop appearing."""
+_LONGEST_EXEC_S = 1.0
+"""How long to wait for a process's environment to appear. A process can also unmap it for good."""
+_MAX_ENVIRONMENT_BYTES = 6 * 1024 * 1024
+"""The limit of execve(2)."""
 
 
 def adopt_orphans() -> None:
@@ -110,8 +114,7 @@ def children(pid: int) -> Iterator[int]:
 def state_of(pid: int) -> str:
     """Return the state letter of proc(5): "?" if the process is hidden from this user, "" if it is gone."""
     try:
-        with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
-            return file.read().rpartition(")")[2].split()[0]
+        return _stat_fields(pid, 3)[0]
     except _GONE_OR_HIDDEN:
         return "" if session_of(pid) is None else "?"
 
@@ -120,8 +123,7 @@ def predates(pid: int, path: str) -> bool:
     """Return whether a process is known to have started before the latest change of a file."""
     try:
         file_age_s = SYSTEM.time() - os.stat(path).st_mtime
-        with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
-            ticks = int(file.read().rpartition(")")[2].split()[19])  # `starttime` of proc(5)
+        ticks = int(_stat_fields(pid, 22)[0])  # `starttime`
     except OSError:
         return False
     latest_start_s = (ticks + 1) / os.sysconf("SC_CLK_TCK")
@@ -150,21 +152,44 @@ def of_environment(*entries: str) -> list[int]:
 
     Processes whose environment this user may not read are left out.
     """
-    wanted, pids = {entry.encode(errors="surrogateescape") for entry in entries}, []
-    for name in filter(str.isdecimal, os.listdir("/proc")):
-        with suppress(OSError), open(f"/proc/{name}/environ", "rb") as file:
-            if wanted.issubset(file.read().split(b"\0")) and is_running(int(name)):
-                pids.append(int(name))
-    return pids
+    wanted = {entry.encode(errors="surrogateescape") for entry in entries}
+    pids = map(int, filter(str.isdecimal, os.listdir("/proc")))
+    return [pid for pid in pids if wanted.issubset(_environment(pid)) and is_running(pid)]
 
 
 def variable_of(pid: int, name: str) -> str | None:
     """Return an environment variable with which a process was started, or None if it cannot be read."""
-    with suppress(OSError), open(f"/proc/{pid}/environ", "rb") as file:
-        for entry in os.fsdecode(file.read()).split("\0"):
-            if entry.startswith(f"{name}="):
-                return entry.partition("=")[2]
+    for entry in map(os.fsdecode, _environment(pid)):
+        if entry.startswith(f"{name}="):
+            return entry.partition("=")[2]
     return None
+
+
+def _environment(pid: int) -> list[bytes]:
+    """Return the entries of a process's initial environment, or none if it cannot be read.
+
+    During execve(2) the file appears empty, and a read in several parts ends early. Missing such a process
+    could release the role under which it still works.
+    """
+    until_s = boottime_s() + _LONGEST_EXEC_S
+    with suppress(OSError):
+        while True:
+            with open(f"/proc/{pid}/environ", "rb", buffering=0) as file:
+                if content := file.read(_MAX_ENVIRONMENT_BYTES):
+                    return content.split(b"\0")
+            vsize, endcode, env_start, env_end = map(int, _stat_fields(pid, 23, 27, 50, 51))
+            # Kernel threads and zombies have no memory. `endcode` is set once the environment is in place.
+            if not vsize or (endcode and env_start == env_end) or boottime_s() >= until_s:
+                break
+            SYSTEM.sleep(EXIT_POLL_S)
+    return []
+
+
+def _stat_fields(pid: int, *numbers: int) -> list[str]:
+    """Return fields of /proc/PID/stat, from the third on, by their numbers in proc(5). Raises OSError."""
+    with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
+        fields = file.read().rpartition(")")[2].split()
+    return [fields[number - 3] for number in numbers]
 
 
 def signal_all(pids: Iterable[int], number: int) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import NotStarted
-from polity_cli.system.processes import find_program, is_running, state_of
+from polity_cli.system.processes import find_program, is_running, state_of, variable_of
 
 _EXIT = {"x86_64": 60}.get(os.uname().machine, 93)
 """The number of the system call _exit(2), which ends a single thread."""
@@ -67,3 +67,14 @@ def test_a_process_runs_until_its_last_thread_ends() -> None:
         assert is_running(process.pid)
         process.kill()
     assert not is_running(process.pid)
+
+
+def test_the_environment_is_readable_while_a_process_executes_another_program():
+    again = 'exec sh -c "$0" "$0"'
+    env = {"PADDING": "x" * 20_000, "MARK": "here"}
+    with subprocess.Popen(["sh", "-c", again, again], env=env) as process:
+        try:
+            found = {variable_of(process.pid, "MARK") for _ in range(1000)}
+        finally:
+            process.kill()
+    assert found == {"here"}
