@@ -12,6 +12,7 @@ from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.consensus import active_roles, history, listing, survey, tally
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
+from polity_cli.consensus.drain_marks import is_mark
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.epochs import RecordFetch
 from polity_cli.consensus.history import HistoryEntry
@@ -259,7 +260,7 @@ def list_tenures(
             deadline,
             "`polity log --cached ROLE` shows this node's copy of the log",
         )
-        if fills_gaps and voters.electorate.epoch > 1 and _has_gaps(pages, answers, current, limit):
+        if fills_gaps and voters.electorate.epoch > 1 and _has_gaps(role, pages, answers, current, limit):
             answers = _with_late_replies(voters, answers, voters.electorate, deadline, ANSWER_S)
         elif earliest and voters.electorate.epoch > 1:
             answers = _with_late_replies(voters, answers, voters.electorate, deadline, voters.ask_again_s())
@@ -273,10 +274,17 @@ def list_tenures(
 
 
 def _has_gaps(
-    pages: list[tuple[HistoryEntry, ...]], answers: list[m.TenureList], current: Tenure | None, limit: int
+    role: str,
+    pages: list[tuple[HistoryEntry, ...]],
+    answers: list[m.TenureList],
+    current: Tenure | None,
+    limit: int,
 ) -> bool:
     entries = history.merged([*pages, *(answer.seen for answer in answers)], current)[:limit]
     if current is not None and current.term > (entries[0].term if entries else 0):
+        return True
+    # A new voter accepts the current tenure without its reason. That of a drain can protect a node's vote.
+    if is_mark(role) and entries and entries[0].holder and not entries[0].reason:
         return True
     is_last_page = not any(answer.more for answer in answers)
     return bool(history.missing(entries)) or (is_last_page and history.lacks_start(entries, limit))

@@ -19,8 +19,10 @@ from polity_cli.transport.spares import cluster_label
 from polity_cli.voter.departures import NO, YES
 from polity_cli.wire.affiliation import AFFILIATION, Affiliation
 from polity_cli.wire.report import REPORT, NodeReport
-from tests.simulator.calls import elect
+from tests.simulator.calls import alter, elect
+from tests.simulator.cluster import voter_set
 from tests.simulator.electorates import MAJORITY, voter_id
+from tests.simulator.faults import Slow
 from tests.simulator.groups import scripted_group as scripted_group
 from tests.simulator.memory_ledger import MemoryLedger
 
@@ -140,6 +142,20 @@ def test_only_a_rolling_reboot_keeps_a_vote_that_the_quorum_needs(group, missed_
     drain(group, "n3", missed_by=missed_by, reason=reason)
     group.kill("n3")
     assert change(group) == expected
+
+
+@pytest.mark.parametrize(("reason", "expected"), [(policy.ROLLING_REBOOT, None), ("", {"n3"})])
+def test_a_rolling_reboot_counts_although_voters_that_were_added_later_answer_first(
+    scripted_group, reason, expected
+):
+    group = with_agents(scripted_group(3, 6))
+    drain(group, "n3", reason=reason)
+    alter(group, group.record, voter_set(1, 2, 3, 4, 5))
+    group.record = group.session("n1").electorate()
+    group.kill("n3")
+    group.faults = [Slow("n2", 0.5)]
+    due = change(group, after_s=policy.DRAINED_GRACE_S + 1)
+    assert (due and due[1]) == expected
 
 
 def test_drains_in_the_local_ledger_are_known_without_a_query(group):
