@@ -14,10 +14,11 @@ pytestmark = pytest.mark.slow
 BEFORE_SHUTDOWNS = "6dbe0d46"
 WAITS = "its shutdown waits for"
 SERVER = """#!/bin/sh
-trap 'rm /run/serving; sleep 10; echo $(hostname) saved >>/run/shared/store.log; exit' TERM
+trap 'rm /run/serving; sleep 10 && echo $(hostname) saved >>/run/shared/store.log; exit' TERM
 touch /run/serving
 sleep infinity & wait
 """
+"""A kill can reach `sleep` before the shell, which must then not report that it has saved."""
 UNIT = f"[Service]\nExecStartPre={logs('started')}\nExecStart=/etc/store\nKillMode=mixed\n"
 HEALTH = "--health-cmd 'test -e /run/serving' --health-interval 1 --health-retries 2 --health-start-period 1"
 
