@@ -15,7 +15,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S
 from polity_cli.system.process_stat import stat_field
-from polity_cli.system.processes import children, is_running, state_of
+from polity_cli.system.processes import children, family, is_running, state_of
 from tests.cluster.commands import VACANT, ask, founded
 from tests.cluster.runs import TIGHT, clock, last_alive, pid_in, start_of_successor
 from tests.support.commands import listener
@@ -61,6 +61,14 @@ class Runbook:
 
     def wait_for_step(self):
         return pid_in(self._folder / "step.pid")
+
+    def see(self, text):
+        self.terminal.see(text)
+        if text == "Stopped":
+            # The shell reports only its own child. A reader that has yet to stop would take the next key.
+            wait_for(
+                lambda: {"R", "D"}.isdisjoint(map(state_of, family(self.pid))), TIMEOUT_S, "the job to stop"
+            )
 
     def finish_step(self):
         self._finish.write(b"\n")
@@ -309,7 +317,7 @@ def test_a_dialogue_goes_as_with_flock(start, dialogue, tool):
     demand_program(dialogue.needs)
     runbook = start(dialogue.line.format(**LOCKS[tool]), dialogue.step, typed=dialogue.typed)
     for text, keys in dialogue.keys:
-        runbook.terminal.see(text)
+        runbook.see(text)
         runbook.send(keys)
     assert runbook.result() == dialogue.result, runbook.terminal.screen
 
@@ -468,7 +476,7 @@ def test_a_long_ctrl_z_kills_the_command_before_a_successor_starts(start, shared
     runbook = start(line, f"setsid -w {shlex.join(clock(first))}; true", node=n1)
     pid_in(first)
     runbook.send(CTRL_Z)
-    runbook.terminal.see("Stopped")
+    runbook.see("Stopped")
     assert start_of_successor(n2, role, tmp_path / "next") > last_alive(first)
     assert state_of(runbook.pid) == "T"
     runbook.send("fg\n")
@@ -481,7 +489,7 @@ def test_ctrl_z_keeps_the_lock_of_a_command_that_cannot_be_killed(start, sudo, h
     runbook = start(line, f"echo $$ >step.pid; {PROMPTS}")
     step = runbook.wait_for_step()
     runbook.send(CTRL_Z)
-    runbook.terminal.see("Stopped")
+    runbook.see("Stopped")
     runbook.send("sleep 6; echo slept$?\n")  # longer than the command could run without a renewal
     runbook.terminal.see("slept0")
     assert state_of(step) == "T"
