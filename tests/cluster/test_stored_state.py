@@ -18,6 +18,7 @@ from tests.support.releases import (
     BEFORE_RECORDS,
     BEFORE_ROLLBACKS,
     BEFORE_SPARES,
+    BEFORE_STOP,
     BEFORE_WORK_LOCKS,
     BEFORE_ZONES,
     LATEST,
@@ -35,6 +36,7 @@ WITH_USES = [
     pytest.param(BEFORE_SPARES, marks=pytest.mark.release),
     pytest.param(BEFORE_ZONES, marks=pytest.mark.release),
     pytest.param(BEFORE_PROBATIONS, marks=pytest.mark.release),
+    pytest.param(BEFORE_STOP, marks=pytest.mark.release),
     LATEST,
 ]
 

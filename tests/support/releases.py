@@ -27,6 +27,7 @@ RELEASES = (
     "10fad8ea",
     "0e60ab10",
     "02d51dd0",
+    "aa49b4dc",
 )
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
