@@ -1,25 +1,56 @@
-"""`only_if` also works in a thread of a program that ignores SIGCHLD, which hides exit codes."""
+"""`only_if` also works in a program that takes the exit statuses of its children away."""
 
-import signal
+import subprocess
+import sys
 
 import pytest
 
+PROGRAM = """
+import contextlib, os, signal, sys, threading, time
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.only_if import check_eligible
 from polity_cli.errors import NotFit
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 
+def reap(*_):
+    with contextlib.suppress(ChildProcessError):
+        while os.waitpid(-1, os.WNOHANG)[0]:
+            pass
 
-def test_a_failed_only_if_command_is_detected_in_a_thread_although_sigchld_is_ignored():
-    def check(command):
-        policy = FailoverPolicy("web", only_if=(command,))
-        run_in_thread("check", lambda: check_eligible(policy, "n1", Stop())).result(20)
+def reap_forever():
+    while True:
+        try:
+            os.wait()
+        except ChildProcessError:
+            time.sleep(0.0005)
 
-    before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+def check(script):
     try:
-        check("true")
-        with pytest.raises(NotFit):
-            check("false")
-    finally:
-        signal.signal(signal.SIGCHLD, before)
+        check_eligible(FailoverPolicy("web", only_if=("sh", "-c", script), only_if_timeout=60), "n1", Stop())
+    except NotFit as error:
+        return error.why
+    return "eligible"
+
+REAPER
+for script in ["sleep 0.02", "sleep 0.02; echo 0 >&2; exit 4", "exit 4", "kill -9 0"]:
+    print(*{check(script), run_in_thread("check", lambda: check(script)).result()})
+"""
+REAPERS = {
+    "none": "",
+    "ignored": "signal.signal(signal.SIGCHLD, signal.SIG_IGN)",
+    "handler": "signal.signal(signal.SIGCHLD, reap)",
+    "thread": "threading.Thread(target=reap_forever, daemon=True).start()",
+}
+
+
+@pytest.mark.parametrize("reaper", REAPERS.values(), ids=REAPERS)
+def test_the_commands_own_exit_status_decides_in_any_thread(reaper):
+    program = PROGRAM.replace("REAPER", reaper)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
+    assert done.stdout.splitlines() == [
+        "eligible",
+        "only_if exited with status 4: 0",
+        "only_if exited with status 4",
+        "only_if exited with status -9",
+    ], done.stderr
