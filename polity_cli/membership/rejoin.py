@@ -11,7 +11,8 @@ not show as alive:
 
 A join also exchanges both sides' recent user events, and only the joining side can ignore them. A Serf that
 has restarted without a snapshot handles them all again if it is joined. So a node with a quorum first leaves
-time for the other's own join, while a node without one cannot afford to wait.
+time for the other's own join. A node without one cannot afford to wait. Nor can a node that has not seen the
+other since it connected to Serf: after a rescue by the other, both sides would hold elections meanwhile.
 
 A node that joined while a voter was absent asks the other nodes for that voter's address, because the two may
 one day be needed for a quorum. Reconnecting decides nothing, so no safety guarantee depends on it.
@@ -146,6 +147,8 @@ class Rejoiner:
         self._refusals = 0
         self._open_since_s: dict[str, float] = {}
         """When each absent voter's address began to accept connections, while this node had a quorum."""
+        self._seen_voters: set[str] = set()
+        """The nodes in the address book that Serf has listed during this connection, in any state."""
         self._has_met_quorum = False
         """Whether this Serf process has ever listed a quorum. Its restart would end the connection."""
 
@@ -176,8 +179,10 @@ class Rejoiner:
         Raises SerfError if Serf itself does not answer.
         """
         view = self.view()
-        self._has_met_quorum |= view.is_quorum({member.name for member in view.members})
+        listed = {member.name for member in view.members}
+        self._has_met_quorum |= view.is_quorum(listed)
         self._book = updated(self._book, view)
+        self._seen_voters = (self._seen_voters | listed) & self._book.keys()
         avoided = self._voters_to_avoid(view)
         if view.should_reconnect:
             for name in view.listed_voters - self._book.keys() - avoided:
@@ -273,10 +278,14 @@ class Rejoiner:
     def _take_due(self, reachable: set[str], view: SerfView) -> set[str]:
         """Return the addresses to join now, and keep timing the others."""
         now_s = monotonic()
-        since_s = {address: self._open_since_s.get(address, now_s) for address in reachable}
-        delay_s = OWN_JOIN_S if view.has_quorum else 0.0
-        self._open_since_s = {address: at_s for address, at_s in since_s.items() if now_s < at_s + delay_s}
+        delayed = reachable & self._addresses_left_to_serf(view)
+        since_s = {address: self._open_since_s.get(address, now_s) for address in delayed}
+        self._open_since_s = {address: at_s for address, at_s in since_s.items() if now_s < at_s + OWN_JOIN_S}
         return reachable - self._open_since_s.keys()
+
+    def _addresses_left_to_serf(self, view: SerfView) -> set[str]:
+        """Return the addresses of the voters that first get time to join by themselves."""
+        return {self._book[name] for name in self._seen_voters} if view.has_quorum else set()
 
     def _should_replay(self, addresses: Collection[str], view: SerfView) -> bool:
         """Return whether the local Serf should handle the user events that a join brings.

@@ -122,8 +122,7 @@ def test_a_voter_contacts_the_voters_that_serf_has_forgotten_or_seen_leave(serf)
 
 @pytest.mark.parametrize("others", [{"n3": "failed"}, {"n3": "left"}, {}], ids=str)
 def test_with_a_quorum_a_voter_is_joined_a_minute_after_its_port_last_opened(serf, others):
-    serf.calls("n1 n2 n3")
-    serf.show("n1 n2", **others)
+    serf.show("n1 n2 n3")
     with closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as rejoiner:
 
         def joined_after(seconds):
@@ -132,6 +131,8 @@ def test_with_a_quorum_a_voter_is_joined_a_minute_after_its_port_last_opened(ser
             return serf.joined
 
         rejoiner.try_lock()
+        rejoiner.reconnect_absent()
+        serf.show("n1 n2", **others)
         assert not joined_after(0)
         serf.ports["n3"].close()
         assert not joined_after(59)
@@ -142,11 +143,21 @@ def test_with_a_quorum_a_voter_is_joined_a_minute_after_its_port_last_opened(ser
     assert serf.replays == {True}
 
 
-def test_losing_the_quorum_ends_the_wait_for_a_voter(serf):
+@pytest.mark.parametrize(("others", "joined"), [({}, ["n3"]), ({"n3": "failed"}, [])], ids=str)
+def test_a_voter_that_serf_has_never_listed_is_joined_at_once(serf, others, joined):
+    """That voter may have rescued the cluster while this node was down."""
     serf.calls("n1 n2 n3")
+    serf.show("n1 n2", **others)
     with closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as rejoiner:
         rejoiner.try_lock()
-        for alive in ("n1 n2", "n1"):
+        rejoiner.reconnect_absent()
+    assert serf.joined == joined
+
+
+def test_losing_the_quorum_ends_the_wait_for_a_voter(serf):
+    with closing(rejoin.Rejoiner(serf, str(serf.folder), "polity")) as rejoiner:
+        rejoiner.try_lock()
+        for alive in ("n1 n2 n3", "n1 n2", "n1"):
             serf.show(alive)
             rejoiner.reconnect_absent()
     assert sorted(serf.joined) == ["n2", "n3"]
@@ -197,7 +208,7 @@ def test_with_a_quorum_the_hooks_rejoin_process_tries_at_most_one_join(
     serf, monkeypatch, is_open, lifetime_s
 ):
     serf.calls("n1 n2 n3")
-    serf.show("n1 n2")
+    serf.show("n1 n2", n3="failed")
     serf.refuses = True
     if not is_open:
         serf.ports["n3"].close()
@@ -329,7 +340,7 @@ def test_a_damaged_address_book_is_rewritten(serf):
     assert serf.calls("n1") == "n2 n3"
 
 
-@pytest.mark.parametrize(("every_s", "calls"), [("20", 6), ("0", 0)])
+@pytest.mark.parametrize(("every_s", "calls"), [("20", 7), ("0", 0)])
 def test_the_hooks_rejoin_process_retries_until_it_sees_a_quorum(serf, monkeypatch, every_s, calls):
     serf.calls("n1 n2 n3")
     serf.show("n1")

@@ -3,6 +3,7 @@
 - RJ1: A Serf that kept running handles every event, even after it has forgotten the other side.
 - RJ2: While the others have a quorum, restarted nodes without a snapshot handle no event twice.
 - RJ3: All nodes meet again: at once without a quorum, and otherwise even if a node never tries by itself.
+- RJ4: A restarted majority meets the other voters at once, since those may have rescued the cluster.
 """
 
 import random
@@ -111,8 +112,14 @@ class Site:
         self.run(2)
         assert all(events <= set(node.handled) for node in self.all), "RJ1"
 
+    def forget(self, *nodes):
+        for other in set(self.all) - set(nodes):
+            other.listed = other.listed - set(nodes)
+
     def late_join(self, first, second, third):
         first.reboot()
+        if self.rng.random() < 0.5:
+            self.forget(first)
         self.run(self.rng.uniform(2, 58))
         first.join([second.address])
         assert not first.buffer, "RJ2"
@@ -130,6 +137,19 @@ class Site:
     def no_own_join(self, first, second, third):
         first.reboot()
         self.run(64)
+
+    def majority_returns(self, *majority):
+        """The others have rescued the cluster, so they no longer contact these voters."""
+        for node in self.all:
+            node.close()
+        for node in majority:
+            node.reboot()
+        for node in majority[1:]:
+            node.join([majority[0].address])
+        for node in majority:
+            node.start_agent()
+        self.run(2)
+        assert len(majority[0].group) == 5, "RJ4"
 
     def power_cut(self, *_):
         for node in self.all:
@@ -160,7 +180,8 @@ def simulate(seed, folder):
             stack.enter_context(closing(node))
             node.join([site.all[0].address])
         site.recover()
-        outages = [site.partition, site.late_join, site.two_meet_first, site.no_own_join, site.power_cut] * 2
+        outages = [site.partition, site.late_join, site.two_meet_first, site.no_own_join, site.power_cut]
+        outages = [*outages, site.majority_returns] * 2
         for outage in site.rng.sample(outages, len(outages)):
             outage(*site.rng.sample(site.all, 3))
             site.recover()

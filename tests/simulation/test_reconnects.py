@@ -1,4 +1,4 @@
-"""Reconnecting keeps the invariants RJ1 to RJ3 of `reconnects.py`."""
+"""Reconnecting keeps the invariants RJ1 to RJ4 of `reconnects.py`."""
 
 from math import inf
 
@@ -20,6 +20,16 @@ BUGS = {
         lambda self, addresses, view: self._has_met_quorum or len(view.members) > 1,
     ),
     "races the node's own join": ("RJ2", "OWN_JOIN_S", 0),
+    "races a forgotten voter": (
+        "RJ2",
+        "Rejoiner._addresses_left_to_serf",
+        lambda self, view: {self._book[m.name] for m in view.members if view.has_quorum},
+    ),
+    "waits for a voter that Serf has never listed": (
+        "RJ4",
+        "Rejoiner._addresses_left_to_serf",
+        lambda self, view: set(self._book.values()) if view.has_quorum else set(),
+    ),
     "waits forever": ("RJ3", "OWN_JOIN_S", inf),
 }
 
