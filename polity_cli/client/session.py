@@ -103,6 +103,9 @@ class Session:
     `voters`, `records`, `names`, `ledger` and `ledger_reader` are internal to this package.
     """
 
+    reads_start_times = False
+    """Whether a note on a role's holder is worth another query, because a person will read it."""
+
     def __init__(
         self,
         connections: Connections,

@@ -5,6 +5,7 @@ import re
 import shlex
 import subprocess
 import sys
+import time
 from contextlib import ExitStack
 from types import SimpleNamespace
 
@@ -16,6 +17,7 @@ from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import wait_for
 from tests.cli.on_nodes import ask, run
+from tests.cluster.autoscaling import OPTIONS
 from tests.cluster.holds import connect
 from tests.support.forked_commands import run_on
 from tests.support.pages import blocks
@@ -27,6 +29,10 @@ REASON = "testing `polity drain n2`"
 def has_note(text, role, holder="n1"):
     since = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d"
     return re.search(f"{holder} has held {role} since {since}; reason: {REASON}", text)
+
+
+def has_only_reason(text, role):
+    return f"n1 acquired {role} with the reason: {REASON}" in text and "since" not in text
 
 
 def wait_until_logged(node, role):
@@ -48,10 +54,10 @@ def test_a_lost_election_and_who_on_a_terminal_show_the_reason_and_the_start(nod
     wait_until_logged(n2, "why")
     assert has_note(run(n2, "elect", "why", code=3)[1], "why")
     assert has_note(on_terminal(n2, "who", "why"), "why")
-    assert has_note(on_terminal(n2, "who", "why", "--cached"), "why")
+    assert has_only_reason(on_terminal(n2, "who", "why", "--cached"), "why")
     with connect(n2) as polity, pytest.raises(LostElection) as lost:
         polity.run_election("why").result()
-    assert has_note(*lost.value.__notes__, "why")
+    assert has_only_reason(*lost.value.__notes__, "why")
 
     assert run(n2, "elect", "why", "--quiet", code=3) == ("", "")
     assert run(n2, "who", "why", code=0) == ("n1 holds why (term 1)\n", "")
@@ -67,7 +73,31 @@ def test_a_refused_lock_shows_them_on_the_holder_and_on_other_nodes(nodes, optio
             wait_until_logged(node, role)
             refused = node.polity("run", role, *options, "--", "true")
             assert refused.returncode == 3
-            assert has_note(refused.stderr, role)
+            assert (has_only_reason if options else has_note)(refused.stderr, role)
+
+
+@pytest.mark.slow
+def test_a_voter_that_was_down_does_not_show_its_return_as_the_start(cluster):
+    n1, n2, n3 = cluster(3, **OPTIONS).nodes
+    run(n1, "elect", "first", "--wait", "--timeout", "60", code=0)
+    n3.kill()
+    with connect(n1) as polity:
+        polity.run_election("primary").result()
+        won_at = time.time()
+        wait_for(lambda: time.time() > won_at + 3, 30, "a later second")
+    n3.start()
+    run(n1, "voters", "--ready", "--wait", "--timeout", "60", code=0)
+    n2.kill()  # the next election needs n3, which then logs the term
+    run(n3, "elect", "primary", "--wait", "--timeout", "60", code=3)
+
+    def logged(*options):
+        return re.search(r"\d{4}-\S+ \S+", run(n3, "log", "primary", *options, code=0)[0])[0]
+
+    wait_for(lambda: run_on(n3, "log", "primary", "--cached").returncode == 0, 30, "the announcement")
+    assert logged("--cached") > logged()
+    assert f"since {logged()}" in run(n3, "elect", "primary", code=3)[1]
+    assert f"since {logged()}" in on_terminal(n3, "who", "primary")
+    assert "since" not in on_terminal(n3, "who", "primary", "--cached")
 
 
 def test_the_reason_of_a_proposal_that_lost_is_not_shown():
@@ -76,7 +106,7 @@ def test_the_reason_of_a_proposal_that_lost_is_not_shown():
     ledger = SimpleNamespace(history=lambda *_: log)
     assert note_in_ledger(ledger, "role", chosen) == ""
     log.append(entry_of(chosen, 0, is_chosen=False, reason="nightly [command 12ab]"))
-    assert note_in_ledger(ledger, "role", chosen).endswith("; reason: nightly")
+    assert note_in_ledger(ledger, "role", chosen).endswith(" reason: nightly")
 
 
 def test_who_self_answers_without_competing(nodes):

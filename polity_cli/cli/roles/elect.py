@@ -70,6 +70,7 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
     if take_over and not options.has_timeout:
         options = options._replace(timeout=TAKE_OVER_TIMEOUT_S)
     with open_invocation("elect", options) as invocation:
+        invocation.connect().reads_start_times = not (quiet or options.as_json)
         answer = _elect(invocation, role, seats, reason, take_over=take_over)
         if not quiet:
             return invocation.report(answer)
@@ -80,7 +81,7 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
 
 
 def _elect(invocation: Invocation, role: str, seats: int, reason: str, *, take_over: bool) -> Answer:
-    session = invocation.connect()
+    session = invocation.session
     operation: Operation = partial(elect_or_found, session, reason=reason)
     if take_over:
         from polity_cli.failover.election import TakeOverElection  # noqa: PLC0415 - slows a plain election

@@ -82,6 +82,8 @@ def who(
         raise click.UsageError(f"--self and {'--cached' if cached else '--address'} cannot be used together")
     quiet = quiet or address
     with open_invocation("who", options) as invocation:
+        if not cached:
+            invocation.connect().reads_start_times = _is_on_terminal() and not (quiet or options.as_json)
         if seats > 1:
             answer = _answer_for_seats(invocation, role, seats, cached=cached, quiet=quiet, address=address)
         else:
@@ -145,7 +147,7 @@ def _read_seats(
         seats = [Seat(number, name, known_tenure(ledger, name)) for number, name in enumerate(names, 1)]
         notes = [note_in_ledger(ledger, seat.role, seat.tenure) for seat in seats]
         return Seating(role, seats), (), _standbys_in_ledger(ledger, role), notes
-    session = invocation.connect()
+    session = invocation.session
 
     def ask() -> Seating:
         with invocation.admitted(Caller.OTHER):
@@ -200,7 +202,7 @@ def _standbys_in_ledger(ledger: Ledger, role: str) -> list[str]:
 
 
 def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
-    session = invocation.connect()
+    session = invocation.session
     decision = decide(invocation, Purpose.QUERY, role, session.who)
     tenure = decision.outcome.tenure
     if decision.error is not None or tenure is None:

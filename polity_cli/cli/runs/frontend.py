@@ -30,6 +30,8 @@ class TerminalFrontend(Frontend):
         self._progress = ProgressLine(verbose=verbose, started=monotonic())
         # cron mails every line of output, so a run for a slot is quiet unless stderr is a terminal.
         self._is_quiet = bool(job.slot) and not verbose and not os.isatty(2)
+        # A run that waits looks at the holder again and again, and rarely reports it.
+        self._reads_start_times = not (job.wait or self._is_quiet)
 
     @property
     def was_signalled(self) -> bool:
@@ -44,6 +46,7 @@ class TerminalFrontend(Frontend):
         try:
             with client.session(self.stop, timeout_s, watch=progress) as session:
                 progress.members = session.members
+                session.reads_start_times = self._reads_start_times
                 self.interruption.defer_signals()
                 try:
                     yield session
