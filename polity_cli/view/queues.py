@@ -45,6 +45,7 @@ def read_member_view(session: Session) -> View:
         members={node.name: node.status for node in members},
         leaving={node.name: node.leaving_since for node in alive if node.is_leaving},
         retired={node.name for node in members if node.is_retired},
+        namespace=session.namespace,
     )
 
 

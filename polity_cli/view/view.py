@@ -46,6 +46,8 @@ class _ViewFields(NamedTuple):
     """The live nodes on which `polity leave` has been run, each with its `Node.leaving_since`."""
     retired: Collection[str] = ()
     """The nodes on which `polity leave` has succeeded, whether or not they are still running."""
+    namespace: str = "polity"
+    """The prefix of polity's Serf tags."""
 
 
 class View(_ViewFields):

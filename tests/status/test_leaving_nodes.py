@@ -21,6 +21,13 @@ def test_a_node_that_keeps_running_after_a_leave_causes_a_warning(since, warns):
     assert all("run `polity leave --cancel` on n1" in problem.hint for problem in work.problems)
 
 
+def test_only_a_node_that_has_finished_leaving_is_told_to_delete_its_tags():
+    view = View(members=ALIVE, leaving={"n1": 0}, namespace="blue")
+    assert "serf tags" not in evaluate([], view, NOW).problems[0].hint
+    (problem,) = evaluate([], view._replace(retired={"n1"}), NOW).problems
+    assert "`serf tags -delete blue-auto " in problem.hint
+
+
 def test_the_warning_comes_at_once_if_all_nodes_are_leaving():
     work = evaluate([], View(members=ALIVE | {"n3": "left"}, leaving=dict.fromkeys(ALIVE, NOW)), NOW)
     assert [problem.node for problem in work.problems] == ["n1", "n2"]
