@@ -1,5 +1,6 @@
 """Describes the result of `polity agent --detach` to a person at a terminal."""
 
+import os
 from collections.abc import Iterator
 
 from polity_cli.agent.detach import DetachResult
@@ -32,7 +33,8 @@ def describe(result: DetachResult, settings: Settings) -> Iterator[str]:
         yield f"  {agent.kill_hint}. Then repeat this command"
     else:
         yield f"an agent is already running as {agent.process}{log}"
-        how = f": correct any cron lines, run {stop}, and repeat this command" if agent.log else ""
+        as_owner = "" if agent.uid == os.geteuid() else " as that user"
+        how = f": correct any cron lines, run {stop}, and repeat this command{as_owner}" if agent.log else ""
         yield f"  new options need a restart{how}"
 
     try:

@@ -22,6 +22,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.shell import shell_word
 from polity_cli.serf.listener import account_name
 from polity_cli.system import systemd
+from polity_cli.system.sudo import sudo_for
 
 _PREFIXES = "/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"
 """The parents of systemd's directories, in order of precedence."""
@@ -37,10 +38,12 @@ class AgentUnit(NamedTuple):
     is_user_unit: bool = False
 
     def systemctl(self, verb: str) -> str:
-        return f"systemctl {'--user ' if self.is_user_unit else ''}{verb} {shell_word(self.name)}"
+        program = "systemctl --user" if self.is_user_unit else f"{sudo_for(0)}systemctl"
+        return f"{program} {verb} {shell_word(self.name)}"
 
     def journalctl(self) -> str:
-        return f"journalctl {'--user-unit' if self.is_user_unit else '-u'} {shell_word(self.name)}"
+        program = "journalctl --user-unit" if self.is_user_unit else f"{sudo_for(0)}journalctl -u"
+        return f"{program} {shell_word(self.name)}"
 
 
 def enabled_unit(settings: Settings) -> AgentUnit | None:

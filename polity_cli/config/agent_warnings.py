@@ -10,20 +10,31 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from polity_cli.config.agent_target import target_at
+from polity_cli.config.file import read_config
 from polity_cli.config.paths import is_in_use
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadConfiguration, BadInput
+from polity_cli.serf.listener import account_name
 
 _CONFIG_VARIABLES = "POLITY_CONFIG", "XDG_CONFIG_HOME"
 
 
-def state_dir_warning(settings: Settings, agent_log: str | None) -> BadConfiguration | None:
-    """Warn if the agent with this log file uses another state directory than these settings."""
+def state_dir_warning(settings: Settings, agent_log: str | None, uid: int | None) -> BadConfiguration | None:
+    """Warn if the agent with this log file and user has another state directory than these settings."""
     if agent_log is None:
         return None
     running = os.path.dirname(agent_log)
     if _is_same_directory(running, settings.state_dir):
         return None
+    if uid is not None and uid != os.geteuid():
+        # Saving that directory would not help: this user cannot write to it, or would leave root's files.
+        owner, me = (account_name(user) or f"user {user}" for user in (uid, os.geteuid()))
+        return BadConfiguration(
+            f"the agent runs as {owner} and has its votes in {running}, but this command would restart it as "
+            f"{me}, without them",
+            hint=f"start the agent only as {owner}, also from cron. To run it as {me} instead, repeat this "
+            "command without --detach, which shows how to move the votes",
+        )
     return BadConfiguration(
         f"the agent's state directory is {running}, but this command would restart it in "
         f"{settings.state_dir}, without its votes",
@@ -69,8 +80,14 @@ def _warning(effect: str, hint: str, *variables: str) -> BadConfiguration:
 
 
 def _save_hint(key: str, value: str, settings: Settings) -> str:
-    path = settings.config or "~/.config/polity/polity.toml"
-    return f"add the line `{key} = {json.dumps(value, ensure_ascii=False)}` at the top of {path}"
+    line = f"`{key} = {json.dumps(value, ensure_ascii=False)}`"
+    path = settings.config
+    if not path:
+        return f"add the line {line} at the top of ~/.config/polity/polity.toml (create it if necessary)"
+    as_root = "" if os.access(path, os.W_OK) else "as root, "
+    if key in read_config(path).values:  # a second line with that key would make the file invalid
+        return f"{as_root}change the line for {key} to {line} in {path}"
+    return f"{as_root}add the line {line} at the top of {path}"
 
 
 def _is_same_directory(first: str, second: str) -> bool:

@@ -16,6 +16,7 @@ import shlex
 import socket
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
@@ -211,8 +212,10 @@ def _how_to_replace(other: RunningAgent, settings: Settings, node: str) -> str:
         old_files = shlex.quote(file_of(other.state_dir, settings.namespace, node, "")) + "*"
         folder = shlex.quote(new_dir)
         commands = [f"test ! -e {shlex.quote(ledger)}"]
-        if not os.path.isdir(new_dir):
-            commands.append(f"install -d -m 700 -o {os.geteuid()} {folder}")
+        # `install` would create the parents for root, even in this user's home directory.
+        missing = [str(path) for path in (Path(new_dir), *Path(new_dir).parents) if not os.path.isdir(path)]
+        if missing:
+            commands.append(f"install -d -m 700 -o {os.geteuid()} {shlex.join(reversed(missing))}")
         commands.append(f"mv -- {old_files} {folder}")
         as_root = ""
         if other.uid != os.geteuid():

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from polity_cli.serf.listener import account_name
 from polity_cli.system.clock import sleep
+from polity_cli.system.sudo import sudo_for
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.access import credentials_of
 
@@ -44,8 +45,8 @@ class RunningAgent(NamedTuple):
     def kill_hint(self) -> str:
         """The advice for an agent that hangs. Killing it is safe, because it saves each vote first."""
         if self.pid is None:
-            return "if this lasts, find the process with `ss -xlp | grep polity-`, and kill it"
-        return f"if this lasts, run `kill -KILL {self.pid}`"
+            return "if this lasts, find the process with `ss -xlp | grep polity-` as root, and kill it"
+        return f"if this lasts, run `{sudo_for(self.uid)}kill -KILL {self.pid}`"
 
 
 def serve_replies(thread_name: str, listener: socket.socket, reply: Callable[[], bytes]) -> None:

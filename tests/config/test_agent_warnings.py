@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from polity_cli.config import environment
-from polity_cli.config.agent_warnings import cron_warnings
+from polity_cli.config.agent_warnings import cron_warnings, state_dir_warning
 from polity_cli.config.settings import load
 
 
@@ -45,6 +45,20 @@ def test_the_suggested_line_ends_the_warning(config, tmp_path, monkeypatch, name
     assert name in str(warning)
     config.write_text(re.search(r"`(.*)`", warning.hint)[1])
     assert warnings() == []
+
+
+def test_a_setting_that_the_file_has_is_changed_and_not_repeated(config, monkeypatch):
+    config.write_text('state_dir = "/srv/old"')
+    monkeypatch.setenv("POLITY_STATE_DIR", "/srv/new")
+    assert warnings()[0].hint == f'change the line for state_dir to `state_dir = "/srv/new"` in {config}'
+    monkeypatch.setattr(os, "access", lambda *_: False)
+    assert warnings()[0].hint.startswith("as root, change")
+
+
+@pytest.mark.parametrize(("uid", "is_suggested"), [(1000, True), (0, False), (1001, False)])
+def test_only_the_users_own_state_directory_is_suggested(uid, is_suggested):
+    warning = state_dir_warning(load(), "/srv/votes/polity@n1.log", uid)
+    assert ('state_dir = "/srv/votes"' in warning.hint) == is_suggested
 
 
 def test_variables_without_an_effect_cause_no_warning(tmp_path, monkeypatch):

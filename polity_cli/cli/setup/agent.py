@@ -142,7 +142,7 @@ def _detach(load_settings: Callable[..., Settings], serve: Callable[[AgentLaunch
                 say(line)
 
     # If the agent has another directory than this shell, saving the shell's would lose the votes.
-    if warning := state_dir_warning(settings, running.log):
+    if warning := state_dir_warning(settings, running.log, running.uid):
         print_error(warning)
     elif has_terminal and running.log:
         for warning in cron_warnings(settings, load_settings):
@@ -158,7 +158,7 @@ def _stop(settings: Settings) -> None:
         return
     write_answer(printable(f"stopped the agent, {stopped.process}"))
     # Another user's agent restarts with that user's settings.
-    if stopped.uid == os.geteuid() and (warning := state_dir_warning(settings, stopped.log)):
+    if stopped.uid == os.geteuid() and (warning := state_dir_warning(settings, stopped.log, stopped.uid)):
         print_error(warning)
 
 
