@@ -28,7 +28,7 @@ def check_ledger(ledger: Ledger) -> None:
     if problems:
         raise LedgerError(
             f"the ledger {ledger.path} is damaged: {problems[0]}",
-            hint="this node cannot vote, because the ledger stores its votes. Move the file away (keep it) "
-            "and restart `polity agent`; the node then becomes a new voter",
+            hint="this node cannot vote, because the ledger stores its votes. Move the file away with its "
+            "-wal and -shm files (keep them), and restart `polity agent`; the node then becomes a new voter",
         )
     ledger.check_writable()

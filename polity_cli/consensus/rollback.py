@@ -48,6 +48,13 @@ NO_CHECK = b"no check".ljust(SERIAL_ENTRY_BYTES)
 _TAG_BYTES = 8
 _PRIME = 2**61 - 1
 
+REPLACE_LEDGER = (
+    "disable any cron line for `polity agent`, stop the agent (or Serf, if it uses polity-hook), and move "
+    "the ledger away with its -wal and -shm files (`polity doctor` there shows the path). Start the program "
+    "again, and restore the cron line"
+)
+"""The steps that give a node a new ledger. A voter refuses to start next to a leftover -wal file."""
+
 
 def serial_entry(source: Source, serial: int) -> bytes:
     """Encode a serial number that a voter has shown, to be sent with a request."""
@@ -137,8 +144,6 @@ def rollback_problem(nodes: Iterable[str]) -> tuple[str, str]:
         what = "their ledgers were rolled back to an older state, so their votes do not count"
     return (
         f"{', '.join(names)}: {what}",
-        "Disable any cron line for `polity agent` there, stop the agent (or Serf, if it uses polity-hook), "
-        "and move the ledger away (`polity doctor` there shows the path of this file). Start the program "
-        f"again, and restore the cron line. Then run `polity voters add {shell_word(*names)}`, unless "
+        f"There, {REPLACE_LEDGER}. Then run `polity voters add {shell_word(*names)}`, unless "
         "`polity agent` has already added the new voter",
     )

@@ -11,6 +11,7 @@ from polity_cli.client.sightings import is_quorum_heard
 from polity_cli.client.stale_nodes import describe_stale, in_other_clusters
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
+from polity_cli.consensus.rollback import REPLACE_LEDGER
 from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.doctor.zones import check_zones
@@ -297,10 +298,8 @@ def _check_copies(electorate: Electorate, node: str, answers: Present) -> Iterat
             # The copy's votes do not count, so only the node with the copy loses its vote.
             FAIL if node in copies else WARN,
             text,
-            "votes from a copied ledger do not count. On the node with the copy, disable any cron line for "
-            "`polity agent`, stop the agent (or Serf, if it uses polity-hook), and move its ledger away "
-            "(`polity doctor` there shows the path of this file). Start the program again, and restore the "
-            "cron line. If the node is not added automatically, run `polity voters add NODE`",
+            f"votes from a copied ledger do not count. On the node with the copy, {REPLACE_LEDGER}. "
+            "If the node is not added automatically, run `polity voters add NODE`",
         )
 
 

@@ -1,7 +1,7 @@
 """Builds the JSON output of `polity voters`, and advice on any problems with the voters."""
 
 from polity_cli.client.sightings import STILL_HEARD
-from polity_cli.consensus.rollback import rollback_advice
+from polity_cli.consensus.rollback import REPLACE_LEDGER, rollback_advice
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.membership.voters import VoterList
 from polity_cli.serf.member_status import MemberStatus
@@ -77,10 +77,8 @@ def advice_on_voters(voter_list: VoterList) -> str:
     ]
     if copies:
         parts.append(
-            f"{', '.join(copies)}: the ledger is a copy of another node's. Disable any cron line for `polity "
-            "agent` there, stop the agent (or Serf, if it uses polity-hook), and move the ledger away "
-            "(`polity doctor` there shows the path of this file). Start the program again, and restore the "
-            "cron line; the node then becomes a new voter."
+            f"{', '.join(copies)}: the ledger is a copy of another node's. There, {REPLACE_LEDGER}; "
+            "the node then becomes a new voter."
         )
     if replaced:
         remedy = "run `polity voters sync` to add the node again"

@@ -20,7 +20,7 @@ from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
-from polity_cli.consensus.rollback import rollback_advice
+from polity_cli.consensus.rollback import REPLACE_LEDGER, rollback_advice
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.voter_change import VoterChange, change_for
 from polity_cli.errors import BadInput, Unfit
@@ -277,10 +277,7 @@ def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList)
         if elsewhere not in (None, name):
             raise Unfit(
                 f"{name} answers with the voter id of {elsewhere}: its ledger is a copy",
-                hint=f"on {name}, disable any cron line for `polity agent`, stop the agent (or Serf, if it "
-                "uses polity-hook), and move its ledger away (`polity doctor` there shows the path of this "
-                "file). Start the program again, and restore the cron line; the node then gets its own "
-                "voter id",
+                hint=f"on {name}, {REPLACE_LEDGER}; the node then gets its own voter id",
             )
         add.append(Enrolled(present[name], name))
     return VoterChange(add=tuple(add))

@@ -109,7 +109,7 @@ def test_a_rolled_back_voter_is_ignored_until_it_gets_a_new_ledger(
     assert "n2: its ledger was rolled back" in answer.data["hint"]
     level, text, advice = found_by(n3, "set back") or ("", "", "")
     assert (level, text.partition(":")[0]) == ("FAIL", "n2")
-    assert "move the ledger away" in advice
+    assert "move the ledger away with its -wal and -shm files" in advice
     named = ask(n3, "voters", "add", "n2")
     assert named.code == UNFIT, named
     assert "the ledger of n2 was rolled back" in named.data["error"], named
@@ -210,7 +210,7 @@ def test_a_copied_ledger_is_reported_until_its_node_gets_a_new_one(
     start(n4)
     level, text, advice = found_by(n4, "copies") or ("", "", "")
     assert (level, text) == ("FAIL", "n4 answers with the voter id of n2: its ledger is a copy")
-    assert "move its ledger away" in advice
+    assert "move the ledger away with its -wal and -shm files" in advice
     assert (found_by(n1, "copies") or ("",))[0] == "warn"
     answer = ok(ask(n1, "voters"))
     assert "n4: the ledger is a copy of another node's" in answer.data["hint"], answer
