@@ -101,7 +101,8 @@ def test_cron_and_timer_schedules_match_the_schedule_passed_to_polity() -> None:
 
 def test_sample_files_have_the_right_modes_and_names_for_installation() -> None:
     executable = [name for name in _FILES if Path(SAMPLES / name).stat().st_mode & 0o100]
-    assert executable == ["polity-entrypoint", "serf/on-deploy"]
+    handlers = [f"serf/on-{name}" for name in ("deploy", "members", "purge", "version")]
+    assert executable == ["polity-entrypoint", *handlers]
     assert [name for name in _FILES if "." in Path(name).name and name.startswith("cron")] == [
         "cron.d-backup"
     ]

@@ -1,6 +1,8 @@
-"""Runs the examples of elections.md as written, as an ordinary user, with real Serf agents and cron."""
+"""Runs the examples of elections.md as written, as an ordinary user, with real Serf agents and cron.
 
-import json
+`test_serf_handlers.py` covers the handlers.
+"""
+
 import re
 import shlex
 import time
@@ -10,7 +12,7 @@ import pytest
 from tests.hosts.hosts import on_all, wait_for
 from tests.hosts.machine import ROOT
 from tests.hosts.tutorial import steps, without_time
-from tests.hosts.users_serf import HOME, RPC_ADDR, SERF_ENV, add_user, as_ops, start_serf
+from tests.hosts.users_serf import HOME, SERF_ENV, add_user, as_ops, start_serf
 from tests.support.pages import blocks
 
 GUIDE = "docs/guides/elections.md"
@@ -19,24 +21,15 @@ _RECORD_CALL = '#!/bin/sh\necho "$(hostname)" "$@" >>"/run/shared/${0##*/}"\n'
 
 def install(host):
     """Give ops the guide's files, and stand-ins for the reader's own scripts."""
-    configure, *scripts = blocks("guides/elections", "sh")
+    configure, _, runbook = blocks("guides/elections", "sh")
     add_user(host)
-    host.do(as_ops("mkdir -p .local/bin; ln -s /opt/polity/bin/polity .local/bin/; echo 2.1 >version"))
+    host.do(as_ops("mkdir -p .local/bin; ln -s /opt/polity/bin/polity .local/bin/"))
     host.do("rm /usr/local/bin/polity; rm -f /usr/sbin/sendmail; chmod 777 /run/shared")
     host.install("/usr/sbin/sendmail", "#!/bin/sh\ncat >>/run/shared/mail\n", mode=0o755)
-    files = dict(zip(("on-members", "on-deploy", "on-version", "runbook"), scripts, strict=True))
-    files |= dict.fromkeys(("migrate-database", "promote", "send-report"), _RECORD_CALL)
-    files["set-backends"] = "#!/bin/sh\nsort >/run/shared/backends\n"
-    files["on-members"] = (
-        files["on-members"].replace("# export", "export").replace("127.0.0.1:7373", RPC_ADDR)
-    )
+    files = {"runbook": runbook, "promote": _RECORD_CALL, "send-report": _RECORD_CALL}
     for name, text in files.items():
         host.install(f"{HOME}/bin/{name}", text, mode=0o755)
     host.do(as_ops(f"{SERF_ENV}\n{configure}"))
-
-
-def start_serf_with_handlers(host, **settings):
-    start_serf(host, **json.loads(blocks("guides/elections", "json")[0]), **settings)
 
 
 def calls(site, script):
@@ -52,12 +45,6 @@ def follow(site, heading):
         assert done.returncode == (3 if output.startswith("polity: db1 holds") else 0), output
 
 
-def serf(host, verb):
-    """Run the guide's `serf VERB` command."""
-    command = re.search(rf"`(serf {verb} .+?)`", (ROOT / GUIDE).read_text())[1]
-    return host.do(as_ops(f"{SERF_ENV} {command}"))
-
-
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_the_examples_in_the_elections_guide_work(site_of):
@@ -65,16 +52,13 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     db1, db2, db3 = site.hosts
     for host in site.hosts:
         install(host)
-        start_serf_with_handlers(host)
+        start_serf(host)
     for name, command, _ in steps(GUIDE, "Setting up"):
         site[name].do(as_ops(command))
     follow(site, "From a shell")
 
-    # db1 gets the roles, so that its death makes cron and the handler take over.
-    # The first joins came before the agents, so their handlers may have failed or elected any node.
-    wait_for(lambda: all(h.run("pgrep -f 'on-member[s]'").returncode for h in site.hosts), 90, "the handlers")
-    on_all(site, as_ops("polity resign backends || true; : >handlers.log"))
-    db1.do(as_ops("polity elect report; polity elect backends"))
+    # db1 gets the role, so that its death makes cron take over.
+    db1.do(as_ops("polity elect report"))
     crontab = "".join(blocks("guides/elections", "crontab")[:2])
     on_all(site, as_ops(f"printf %s {shlex.quote(crontab)} | crontab -"))
     db3.install("/etc/cron.d/control", "* * * * * ops echo cron can send mail\n")
@@ -91,12 +75,6 @@ def test_the_examples_in_the_elections_guide_work(site_of):
         "leading in term 1\n",
         "not leading: db2 holds indexer (term 1)\n",
     ]
-
-    serf(db1, "event")
-    wait_for(lambda: calls(site, "migrate-database"), 60, "the deployment")
-    deployer = db1.do(as_ops("polity who -q deployer")).strip()
-    assert re.findall(r"Response from '(\w+)': (.*)", serf(db2, "query")) == [(deployer, "2.1")]
-    assert calls(site, "migrate-database") == [[deployer, "2.1"]]
 
     def wait_until_cron_is_idle():
         wait_for(
@@ -117,15 +95,12 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     wait_until_cron_is_idle()
     after = calls(site, "send-report")[len(before) :]
     assert [name for (name,) in after] == db2.do(as_ops("polity who -q report")).split()
-    assert calls(site, "backends") == [["db2", "10.0.0.2"], ["db3", "10.0.0.3"]]
     subjects = set(re.findall(r"Subject: Cron <.+> (.*)", (site.shared / "mail").read_text()))
     assert subjects == {"echo cron can send mail"}, (site.shared / "mail").read_text()
-    assert [host.read(f"{HOME}/handlers.log") for host in (db2, db3)] == ["", ""]
     follow(site, "When a holder dies")
 
     site.plug_in(db1)
-    start_serf_with_handlers(db1, start_join=["10.0.0.2:8946"])
-    wait_for(lambda: ["db1", "10.0.0.1"] in calls(site, "backends"), 60, "db1 to be a backend again")
+    start_serf(db1, start_join=["10.0.0.2:8946"])
     log = f"{HOME}/.local/state/polity/polity@db1.log"
     wait_for(lambda: db1.read(log).count("voting as db1") == 2, 150, "cron to start the agent")
     assert db1.run(as_ops("polity elect report --take-over --wait")).returncode == 3

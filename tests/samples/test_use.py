@@ -145,7 +145,10 @@ def test_the_agent_unit_is_active_when_it_votes_and_stops_cleanly(site: Site) ->
 def test_one_node_handles_an_event(agents: Site) -> None:
     for host in agents.hosts:
         host.install("/usr/local/bin/run-deploy", JOB, mode=0o755)
-    on_all(agents, installation("Serf event"))
+    # The commands of earlier manuals, which users have in their scripts.
+    on_all(agents, "install -m 755 docs/samples/serf/on-deploy /usr/local/bin/")
+    on_all(agents, "install -m 644 docs/samples/serf/deploy.json /etc/serf/")
+    on_all(agents, "systemctl kill --kill-who=main --signal=HUP serf")
     on_all(agents, "rm -f /var/log/jobs")
 
     def units() -> str:
