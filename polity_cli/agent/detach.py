@@ -32,6 +32,7 @@ from polity_cli.system.process_exit import process_exit
 from polity_cli.system.shortage import shortage
 from polity_cli.system.signals import STOP_SIGNALS, wake_main_thread_on_signals
 from polity_cli.system.threads import start_thread
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.agent_socket import RunningAgent
 from polity_cli.transport.presence import ask_presence, bind_presence, log_path, serve_presence
 from polity_cli.voter.schema import make_folder
@@ -112,7 +113,7 @@ def ensure_agent(
     log = log_path(settings)
     _create_log(log, warn)
     to_agent, to_command = socket.socketpair()
-    # The only other thread is the signal waker, which holds no lock.
+    # The signal waker holds no lock, and the child replaces that of the status line.
     if pid := os.fork():
         presence.close()
         to_command.close()
@@ -149,6 +150,7 @@ def _create_log(path: str, warn: Callable[[str], None]) -> None:
         warn(f"the agent has no log until {path} can be written: {error.strerror}")
 
 
+@waiting_for("the agent to start")
 def _wait_for_start(agent: socket.socket, pid: int, log: str) -> None:
     agent.settimeout(_START_WAIT_S)
     try:

@@ -12,6 +12,7 @@ from polity_cli.errors import Unfit
 from polity_cli.serf.process import user_of
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.processes import is_running
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.agent_socket import RunningAgent
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S
 
@@ -59,6 +60,7 @@ def stop_agent(settings: Settings) -> RunningAgent | None:
     return agent
 
 
+@waiting_for("the agent to exit")
 def wait_for_exit(pid: int, deadline: Deadline) -> bool:
     """Return whether the process has exited by the deadline."""
     while is_running(pid) and deadline.left_s():
@@ -66,6 +68,7 @@ def wait_for_exit(pid: int, deadline: Deadline) -> bool:
     return not is_running(pid)
 
 
+@waiting_for("the agent to respond")
 def _identify(settings: Settings) -> RunningAgent | None:
     """Ask until two replies agree. At a start, the kernel first names the command that forks the agent."""
     deadline = Deadline(_REPLY_WAIT_S)

@@ -48,6 +48,7 @@ def main() -> NoReturn:
         code = Unfit.exit_code
     # While stderr is blocked, a signal cuts the wait short but does not change the exit code.
     stop_timer()
+    terminal.status_line.stop()
     handle_stop_signals(partial(_exit_on_signal, code))
     terminal.flush()
     # The interpreter's cleanup takes longer than an election, and waits for threads that may hang.

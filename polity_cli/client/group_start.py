@@ -18,6 +18,7 @@ from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import FoundingRefused, LedgerError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.direct import MEMBERS_CACHE_S
 from polity_cli.transport.port import ANSWER_S
 
@@ -59,11 +60,12 @@ def wait_for_group_start(session: Session, limit: Deadline, deadline: Deadline) 
     if session.records.stored() is None and all_await_cluster(session.members()):
         return True
     electorate = _local_list(session, deadline) or session.records.find(deadline)
-    while awaits_trim(electorate, session.connections.settings.reconcile):
-        if not limit.left_s() or session.stop.wait(_POLL_S):
-            break
-        session.records.current = None  # the election must not use the list from before the wait
-        electorate = _local_list(session, deadline) or electorate
+    with waiting_for("the agents to choose the voters of the new cluster"):
+        while awaits_trim(electorate, session.connections.settings.reconcile):
+            if not limit.left_s() or session.stop.wait(_POLL_S):
+                break
+            session.records.current = None  # the election must not use the list from before the wait
+            electorate = _local_list(session, deadline) or electorate
     # Fetching the list again would go to every node, until the agent's links have caught up with the trim.
     if session.ledger is None and electorate and not may_be_from_stale_node(session.voters, electorate):
         session.records.current = electorate
@@ -92,6 +94,7 @@ def _local_list(session: Session, deadline: Deadline) -> Electorate | None:
     return whole_record(send, session.node, page, deadline)
 
 
+@waiting_for("the agents to bootstrap the cluster")
 def _wait_for_bootstrap(session: Session, limit: Deadline, deadline: Deadline) -> None:
     """Wait until `limit`, or until `deadline` once an attempt has begun, which another would interrupt."""
     ballot = bootstrap_ballot(session)

@@ -13,6 +13,7 @@ from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus import log_copy
 from polity_cli.errors import PolityError
 from polity_cli.system.clock import Deadline
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.voter.log_store import FILE_KIND, LogStore, PendingCopy
 from polity_cli.wire.log_pages import LOG_PAGE, LOGS_COPIED, LogPage
@@ -26,6 +27,7 @@ _PAUSE_FACTOR = 3
 """After querying one role, pause this many times as long, so that elections find the hooks idle."""
 
 
+@waiting_for("the new voters to copy the roles' logs")
 def wait_for_log_copies(session: Session, deadline: Deadline) -> list[str]:
     """Give the voters up to LOG_COPY_S to copy the logs, and return those that have not finished.
 

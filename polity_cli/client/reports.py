@@ -9,6 +9,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s, monotonic, time
 from polity_cli.system.disks import HUNG_S
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.port import ANSWER_S, Node
 from polity_cli.wire.report import CLEAR, REPORT, NodeReport, WorkReport
 
@@ -18,6 +19,7 @@ _RETRY_DELAYS_S = 0.01, 0.25
 """The first and longest retry delays for a stale report. A healthy disk needs only the first."""
 
 
+@waiting_for("the reports of the nodes")
 def read_reports(
     session: Session,
     nodes: Collection[str] | None = None,

@@ -7,6 +7,7 @@ from polity_cli.client.session import Session
 from polity_cli.errors import FoundingRefused, NoQuorum
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.port import ANSWER_S, GOSSIP_TICK_S
 
 T = TypeVar("T")
@@ -36,10 +37,18 @@ def _await_change(session: Session, voters: set[str], deadline: Deadline) -> boo
     if len(voters) >= needed:
         # Another node may have tried to bootstrap with a voter whose tag is still on its way here.
         deadline = deadline.within(ANSWER_S)
-    while deadline.left_s() > GOSSIP_TICK_S and not session.stop.wait(GOSSIP_TICK_S):
-        if session.records.stored() is not None or _live_voters(session) != voters:
-            return True
+    with waiting_for(agents_so_far(len(voters), needed)):
+        while deadline.left_s() > GOSSIP_TICK_S and not session.stop.wait(GOSSIP_TICK_S):
+            if session.records.stored() is not None or _live_voters(session) != voters:
+                return True
     return False
+
+
+def agents_so_far(count: int, needed: int) -> str:
+    """Describe the wait for the voters of a new cluster, for `waiting_for`."""
+    if count >= needed:
+        return "the other nodes' agents"
+    return f"agents: {count} of {needed} (`polity agent --vote`)"
 
 
 def _live_voters(session: Session) -> set[str]:

@@ -6,6 +6,7 @@ from polity_cli.errors import NotFit
 from polity_cli.system.clock import SYSTEM
 from polity_cli.system.processes import EXIT_POLL_S
 from polity_cli.system.stop import Stop
+from polity_cli.system.waits import waiting_for
 
 
 class CheckFailed(NotFit):
@@ -23,6 +24,7 @@ def check_failed(text: str, why: str, hint: str, *, cause: str = "") -> CheckFai
     return error
 
 
+@waiting_for("the only_if command")
 def check_eligible(policy: FailoverPolicy | None, node: str, stop: Stop) -> None:
     """Run the role's `only_if` command, if there is one. Raises NotFit unless it succeeds."""
     if policy is None or not policy.only_if:

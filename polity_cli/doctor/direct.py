@@ -23,6 +23,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.process import ALL_ADDRESSES, bound_host
 from polity_cli.serf.types import Member
 from polity_cli.system.clock import Deadline, random_bytes, sleep
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.agent_lock import why_not_serving
 from polity_cli.transport.direct import NOTICE, AgentLink, ask_and_listen
 from polity_cli.transport.endpoint import Endpoint, tag_name
@@ -221,6 +222,7 @@ def _check_status(node: str, seen: Mapping[str, bytes]) -> Iterator[Finding]:
         )
 
 
+@waiting_for("the other nodes' agents")
 def _ask_directly(link: AgentLink, message: bytes, voters: Collection[str]) -> dict[str, bytes]:
     """Return the direct answers by node.
 

@@ -21,6 +21,7 @@ from polity_cli.serf.tags import tags_of
 from polity_cli.serf.types import Done, Response
 from polity_cli.system.clock import Deadline, monotonic, random_bytes
 from polity_cli.system.disks import file_system, is_on_network
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.direct import NOTICE, AgentLink, ask_and_listen
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.serf_queries import RELAY_FACTOR
@@ -158,6 +159,7 @@ def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: 
     yield from _check_answer(settings, node, answers[0], took_ms)
 
 
+@waiting_for("this node's `polity agent`")
 def _ask_agent(settings: Settings, serf: SerfClient, node: str) -> tuple[list[bytes], float]:
     """Like `_ask_voter`, but through the agent's socket, so that no event handler is started."""
     started = monotonic()
@@ -171,6 +173,7 @@ def _ask_agent(settings: Settings, serf: SerfClient, node: str) -> tuple[list[by
     return [], 0.0
 
 
+@waiting_for("this node's voter")
 def _ask_voter(
     settings: Settings, serf: SerfClient, node: str, timeout_s: float
 ) -> tuple[list[bytes], float]:

@@ -36,6 +36,7 @@ from polity_cli.membership.voters import answering_voters, carry_out
 from polity_cli.run.spread import services_in
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.manual import manual_page
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.direct import MEMBERS_CACHE_S
 from polity_cli.transport.port import Node
 
@@ -134,6 +135,7 @@ class NodeRetirement:
             hint="run `polity status` to see what to fix on the standbys, and then run this command again",
         )
 
+    @waiting_for("the other nodes to notice the leave, and to take over the vote")
     def _give_up_roles_and_vote(self, session: Session) -> Obstacle | None:
         if obstacle := self._release_for_good(session):
             return obstacle

@@ -14,6 +14,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum, OutcomeUnknown
 from polity_cli.run import pins
 from polity_cli.system.clock import Deadline
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.port import GOSSIP_TICK_S
 
 _CHANGE_VERDICTS = (Verdict.RECALLED, Verdict.TRANSFERRED)
@@ -61,6 +62,7 @@ def _elected_tenure(session: Session, seat: str) -> Tenure | None:
     return tenure if lock.is_unused and not own_voter.is_unreadable(session) else None
 
 
+@waiting_for("the supervisor on the previous holder")
 def _check_no_late_pin(session: Session, seat: str, node: str, deadline: Deadline) -> None:
     """Raise Pinned if a concurrent pin overrode the change that took the seat from `node`.
 

@@ -15,6 +15,7 @@ from polity_cli.consensus.tenure import LEASED, PAUSED
 from polity_cli.errors import NoQuorum
 from polity_cli.run.reasons import is_requested_move
 from polity_cli.system.clock import Deadline, sleep
+from polity_cli.system.waits import waiting_for
 from polity_cli.view.queues import read_queue_view
 from polity_cli.view.reader import read_view
 from polity_cli.view.view import View
@@ -40,6 +41,7 @@ def read_target(session: Session, seat: str, node: str, deadline: Deadline, *, w
     return read_view(session, [seat], target=node, fresh_s=NOW_S, deadline=deadline)
 
 
+@waiting_for("the target to stand by")
 def _await_queue_entry(session: Session, seat: str, node: str, deadline: Deadline) -> None:
     view = read_queue_view(session, seat, deadline.within(_QUERY_TIMEOUT_S))
     while view.queues and node not in view.places(seat):

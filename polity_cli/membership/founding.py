@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from polity_cli.client.founding import found_with, known_record, record_of_others
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
-from polity_cli.client.starting_agents import MIN_VOTERS
+from polity_cli.client.starting_agents import MIN_VOTERS, agents_so_far
 from polity_cli.client.unfinished_bootstrap import predict_failure
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.consensus.electorate import Electorate
@@ -22,6 +22,7 @@ from polity_cli.errors import (
 )
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.direct import MEMBERS_CACHE_S
 from polity_cli.transport.port import GOSSIP_TICK_S, Node
 from polity_cli.wire import electorate_codec
@@ -65,7 +66,8 @@ def found(
     members = _await_voters(session, expect, rule, deadline.within(_AGENT_START_S))
     while _could_bootstrap_twice(members) and deadline.left_s() > 2 * TAG_SPREAD_S:
         earlier = set(future_voters(members))
-        session.stop.wait(TAG_SPREAD_S)
+        with waiting_for("the other nodes' agents"):
+            session.stop.wait(TAG_SPREAD_S)
         members = _await_voters(session, expect, rule, deadline.within(_AGENT_START_S))
         if set(future_voters(members)) == earlier:
             break
@@ -107,16 +109,18 @@ def _await_voters(
 
     This waits only if Serf has enough nodes, since some of them may just be starting their agents.
     """
-    while True:
-        members = session.members()
-        candidates = future_voters(members)
-        # A cluster of one or two voters must be asked for explicitly. None of them may ever fail, and a node
-        # that has lost its ledger and sees no others must not bootstrap a second cluster.
-        expected = expect or max(expected_voters(members) if rule is None else rule.min_votes, MIN_VOTERS)
-        if len(candidates) >= expected:
-            return members
-        if len(members) < expected or not deadline.left_s() or session.stop.wait(GOSSIP_TICK_S):
-            break
+    with waiting_for("agents") as wait:
+        while True:
+            members = session.members()
+            candidates = future_voters(members)
+            # A cluster of one or two voters must be asked for explicitly. None of them may ever fail, and a
+            # node that has lost its ledger and sees no others must not bootstrap a second cluster.
+            expected = expect or max(expected_voters(members) if rule is None else rule.min_votes, MIN_VOTERS)
+            if len(candidates) >= expected:
+                return members
+            wait.what = agents_so_far(len(candidates), expected)
+            if len(members) < expected or not deadline.left_s() or session.stop.wait(GOSSIP_TICK_S):
+                break
     text = "no node is set up as a voter yet"
     if candidates:
         names = ", ".join(node.name for node in candidates)

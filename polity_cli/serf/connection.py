@@ -53,6 +53,7 @@ from polity_cli.serf.codec import Decoder, check_text, encode, parse_header
 from polity_cli.serf.listener import check_listener
 from polity_cli.system.clock import monotonic
 from polity_cli.system.greenlets import refuse_eventlet
+from polity_cli.system.waits import waiting_for
 
 R = TypeVar("R")
 
@@ -218,7 +219,8 @@ class Connection:
         """
         call = Call(command)
         try:
-            self.request(call, request, timeout_s)
+            with waiting_for(f"the Serf agent at {self.addr}"):
+                self.request(call, request, timeout_s)
         except (SerfUnreachable, SerfTimeout):
             if not call.error:
                 raise
@@ -428,7 +430,8 @@ def _open_socket(addr: str, deadline: float) -> socket.socket:
         try:
             sock = socket.socket(family, kind, proto)
             sock.settimeout(max(0.001, deadline - monotonic()))
-            sock.connect(address)
+            with waiting_for(f"the Serf agent at {addr}"):
+                sock.connect(address)
             # On loopback, a connection to an unused port can by chance connect to itself.
             if sock.getsockname() != sock.getpeername():
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -23,6 +23,7 @@ from polity_cli.status.node_problems import VoterHealth
 from polity_cli.status.survey import StatusSurvey
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline, monotonic, thread_time, time, utc
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.port import Node
 from polity_cli.wire.report import NodeReport
 
@@ -103,6 +104,7 @@ class Status:
         self._addresses: dict[str, str] = {}
         self._confirmed_at: int | None = None
 
+    @waiting_for("the voters, and for the reports of the nodes")
     def read(self) -> StatusView:
         """Return the state of the cluster. Blocks while it asks the voters, if the cache has expired."""
         if monotonic() < self._expires_s:

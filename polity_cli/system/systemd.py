@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from polity_cli.errors import Unfit
 from polity_cli.system.log import logger
+from polity_cli.system.waits import waiting_for
 
 _PROPERTIES = ("LoadState", "SubState", "MainPID", "UnitFileState", "ExecStart", "User")
 _TIMEOUT_S = 120
@@ -296,15 +297,16 @@ def run(
 ) -> str:
     """Run a program and return its output. Raises Unfit."""
     try:
-        done = subprocess.run(
-            args,
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            errors="replace",
-            timeout=timeout_s,
-            cwd=folder,
-            env=environment,
-        )
+        with waiting_for(f"`{shlex.join(args)}`"):
+            done = subprocess.run(
+                args,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+                errors="replace",
+                timeout=timeout_s,
+                cwd=folder,
+                env=environment,
+            )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Unfit(f"`{shlex.join(args)}` failed: {error}") from None
     if done.returncode:

@@ -52,7 +52,7 @@ except BlockingIOError:
     os.set_blocking(full, True)
 def run_command():
     os.dup2(full, 2)
-    Interruption().listen(lambda: None)
+    Interruption().listen()
     terminal.never_wait_for_stderr()
     terminal.say("the last line")
     terminal._writer.flush = lambda _: os.kill(os.getpid(), signal.SIGTERM)

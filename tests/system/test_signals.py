@@ -97,7 +97,7 @@ def test_a_signal_that_another_thread_receives_wakes_the_main_thread(process):
     assert done.returncode == 0
 
 
-@pytest.mark.parametrize("create", ["StopSignal()", "Interruption(); stop.listen(int); stop.defer_signals()"])
+@pytest.mark.parametrize("create", ["StopSignal()", "Interruption(); stop.listen(); stop.defer_signals()"])
 def test_a_repeated_signal_ends_the_process_only_after_a_pause(create):
     program = f"""
 import signal, types

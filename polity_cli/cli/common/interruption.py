@@ -6,7 +6,6 @@ first, so that the command can report whether the outcome is known.
 
 import signal
 import sys
-from collections.abc import Callable
 from functools import partial
 
 from polity_cli.system.clock import SYSTEM
@@ -43,17 +42,15 @@ class Interruption(Stop):
         self._harmless = harmless
         self._has_sent_request = False
         self._is_repeatable = False
-        self._on_slow: Callable[[], None] | None = None
         self._ignores_signals = False
 
-    def listen(self, on_slow: Callable[[], None], *, has_asked: bool = False) -> None:
-        """Install the signal handlers. Calls `on_slow` after a second, unless `defer_signals` comes first.
+    def listen(self, *, has_asked: bool = False) -> None:
+        """Install the signal handlers.
 
-        `on_slow` runs in a signal handler, so it may only write. `has_asked` means that requests have already
-        been sent. Signals within the first second are then ignored, because they were meant for the step that
-        has just finished, such as the command of `polity run`.
+        `has_asked` means that requests have already been sent. Signals within the first second are then
+        ignored, because they were meant for the step that has just finished, such as the command of `polity
+        run`.
         """
-        self._on_slow = on_slow
         self._has_sent_request |= has_asked
         self._ignores_signals = has_asked
         for number in self._harmless:
@@ -107,8 +104,6 @@ class Interruption(Stop):
         if self.signal:
             raise Interrupted
         self._ignores_signals = False
-        if self._on_slow is not None:
-            self._on_slow()
 
 
 def reraise_dropped_interruptions() -> None:

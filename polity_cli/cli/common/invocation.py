@@ -1,4 +1,4 @@
-"""Manages one invocation of a command: its connection, deadline, signals, progress line and result.
+"""Manages one invocation of a command: its connection, deadline, signals, status line and result.
 
 A command uses it like this:
 
@@ -20,7 +20,8 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer, failure, report
 from polity_cli.cli.common.interruption import Interrupted, Interruption
 from polity_cli.cli.common.options import Options
-from polity_cli.cli.common.progress import ProgressLine
+from polity_cli.cli.common.progress import WAITING_FOR_VOTERS, ProgressLine
+from polity_cli.cli.common.terminal import status_line
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.gate import Caller, admitted
@@ -81,7 +82,6 @@ class Invocation:
         return self._client
 
     def _warn(self, text: str) -> None:
-        self.progress.clear()
         terminal.say(f"polity: {text}")
 
     @property
@@ -105,6 +105,7 @@ class Invocation:
             )
         )
         progress.members = session.members
+        status_line.start(WAITING_FOR_VOTERS)
         self.interruption.defer_signals()
         return session
 
@@ -112,7 +113,7 @@ class Invocation:
         """Like `connect`, for a command that then opens its own sessions."""
         self.connect()
         self.close()
-        self._resources.callback(self.progress.clear)
+        status_line.start(WAITING_FOR_VOTERS)
 
     def open_ledger(self) -> tuple[str, Ledger]:
         """Return this node's name and ledger, for --cached.
@@ -122,7 +123,6 @@ class Invocation:
         self._begin_serf_wait()
         with connect_to_serf(self.settings, self.options.timeout) as serf:
             node = node_name(serf)
-        self.progress.clear()
         self.interruption.defer_signals()
         if Client.dialer.is_disk_hung(self.settings, self.options.timeout):
             raise hung_disk(self.settings.state_dir)
@@ -177,12 +177,24 @@ class Invocation:
             terminal.print_error(PolityError(f"interrupted; the command {may} take effect"))
         elif self.interruption.signal and isinstance(error, ElectionAborted):
             code = 128 + self.interruption.signal
+        status_line.stop()
         answer = answer._replace(data={"command": self.command, **answer.data})
         return report(answer, as_json=self.options.as_json, code=code, is_error_shown=is_error_shown)
 
     def close(self) -> None:
-        """End the session or close the ledger, and remove the progress line. May be called twice."""
+        """End the session or close the ledger. May be called twice."""
         self._resources.close()
+        status_line.text = self._default_status
+
+    def show_status(self) -> None:
+        """Start the status line. With --json that is left to `connect`, because a program is reading."""
+        if not self.options.as_json:
+            status_line.start(self._default_status)
+
+    @property
+    def _default_status(self) -> str:
+        """The status line for a delay that no `waiting_for` block explains."""
+        return "" if self.options.as_json else f"polity {self.command} is still running"
 
     def disconnect(self) -> None:
         """Close the client. This waits for the disk, so it comes last."""
@@ -191,10 +203,9 @@ class Invocation:
                 self._client.close()
 
     def _begin_serf_wait(self) -> None:
-        """Handle signals from now on, and show a progress line if the Serf agent is slow to answer."""
-        line = f"waiting for the Serf agent at {self.settings.rpc_addr}"
-        self._resources.callback(self.progress.clear)
-        self.interruption.listen(lambda: self.progress.draw(line))
+        """Handle signals from now on, and show the status line if the Serf agent is slow to answer."""
+        status_line.start(f"waiting for the Serf agent at {self.settings.rpc_addr}")
+        self.interruption.listen()
 
 
 @contextmanager
@@ -207,6 +218,7 @@ def open_invocation(command: str, options: Options) -> Iterator[Invocation]:
     interruption = invocation.interruption
     try:
         with closing(invocation):
+            invocation.show_status()
             yield invocation
     except PolityError as error:
         raise click.exceptions.Exit(invocation.report(failure(command, error))) from None
@@ -218,6 +230,7 @@ def open_invocation(command: str, options: Options) -> Iterator[Invocation]:
         code = report(answer, as_json=options.as_json, code=128 + interruption.signal)
         raise click.exceptions.Exit(code) from None
     finally:
+        status_line.stop()
         invocation.disconnect()
 
 

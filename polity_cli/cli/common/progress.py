@@ -1,8 +1,9 @@
-"""Shows what a command waits for: one line on a terminal after a second, or every message with --verbose."""
+"""Shows how far an operation is: on the status line of a terminal, or message by message with --verbose."""
 
 from collections.abc import Callable, Sequence
 
 from polity_cli.cli.common import terminal
+from polity_cli.cli.common.terminal import status_line
 from polity_cli.client.broadcast import Replied, Sent, Waiting
 from polity_cli.consensus.describe import describe
 from polity_cli.consensus.messages import Accept, Announce, Prepare, Query, Read, Reply, Stand, State
@@ -13,8 +14,8 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import monotonic
 from polity_cli.transport.port import Node
 
-_SHOWN_AFTER_S = 1.0
-"""Most commands finish sooner than this, and a progress line would only flicker."""
+WAITING_FOR_VOTERS = "waiting for the voters"
+"""The status line of an open session, until there are answers to count."""
 
 # What an operation waits for in each phase. Other phases are shown under their own names.
 _AWAITED = {
@@ -45,7 +46,6 @@ class ProgressLine:
         self.members: Callable[[], tuple[Node, ...]] = tuple
         self._verbose = verbose
         self._started = started
-        self._status = terminal.StatusLine(enabled=not verbose)
         self._queries: dict[bytes, Query] = {}
         self._attempt = b""
         self._answered: set[str] = set()
@@ -78,19 +78,17 @@ class ProgressLine:
                 self._answered_since = set()
                 if self._verbose:
                     self._log(self._progress_text())
-        if self._status.is_enabled and self._is_slow():  # each line may cost a call to Serf
-            self.draw(self._progress_text())
+        # The details may cost a call to Serf.
+        status_line.text = self._progress_text() if status_line.is_due else WAITING_FOR_VOTERS
 
     def note(self, text: str) -> None:
         """Show why the command waits between two attempts."""
         if self._verbose:
             self._log(f"waiting: {text}")
-        elif self._is_slow():
-            self.draw(f"waiting: {text}")
+        status_line.text = f"waiting: {text}"
 
     def end(self, unreadable: int, rolled_back: Sequence[str] = ()) -> None:
-        """Remove the status line, and report unreadable answers and nodes whose ledgers were rolled back."""
-        self.clear()
+        """Report unreadable answers, and nodes whose ledgers were rolled back."""
         self._queries.clear()  # a run may stand by for months
         if rolled_back:
             terminal.say(rollback_advice(rolled_back))
@@ -98,17 +96,6 @@ class ProgressLine:
             plural = "" if unreadable == 1 else "s"
             sender = "another version of polity, or another program"
             terminal.say(f"{unreadable} answer{plural} could not be read (sent by {sender})")
-
-    def draw(self, line: str) -> None:
-        """Replace the status line. A signal handler may call this."""
-        self._status.draw(line)
-
-    def clear(self) -> None:
-        """Remove the status line."""
-        self._status.clear()
-
-    def _is_slow(self) -> bool:
-        return monotonic() - self._started >= _SHOWN_AFTER_S
 
     def _log_message(self, before: str, message: Query | Announce | Reply, after: str) -> None:
         self._log(f"{before}{describe(message)}{after}")

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
-from polity_cli.cli.common.terminal import has_reader, print_error, write_answer
+from polity_cli.cli.common.terminal import has_reader, print_error, status_line, write_answer
 from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.system.clock import sleep
 
@@ -23,6 +23,7 @@ def print_changes(invocation: Invocation, poll: Callable[[], Answer]) -> int:
         if not has_reader():
             return 0
         try:
+            invocation.show_status()
             answer = poll()
             if interruption.signal:
                 break  # the answer may be incomplete
@@ -41,5 +42,6 @@ def print_changes(invocation: Invocation, poll: Callable[[], Answer]) -> int:
                 raise
             break
         previous = current
+        status_line.stop()
         sleep(_INTERVAL_S)
     return 128 + interruption.signal

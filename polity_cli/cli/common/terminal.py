@@ -3,20 +3,31 @@
 stdout carries only the answer: text, or one JSON object. Everything else goes to stderr.
 """
 
+import _thread
 import contextlib
 import logging
 import os
 import select
+import signal
 import sys
+import threading
 from collections.abc import Sequence
+from math import inf
 
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.stderr import StderrWriter
 from polity_cli.errors import PolityError
+from polity_cli.system import waits
+from polity_cli.system.clock import SYSTEM
 from polity_cli.system.log import JournalFormatter, LineFormatter, log_to, stderr_is_journal
 
 # How long a finished command waits for a blocked stderr to accept the last lines.
 _LAST_LINES_S = 5.0
+_SHOWN_AFTER_S = 1.0
+"""Most commands finish sooner than this, and a status line would only flicker."""
+_BRIEF_WAIT_S = 0.5
+"""A shorter wait, such as one call to Serf in a polling loop, does not replace the status line's text."""
+_REDRAW_S = 0.1
 
 _writer: StderrWriter | None = None
 """Writes to stderr after `never_wait_for_stderr`."""
@@ -27,6 +38,7 @@ def write_answer(text: str) -> bool:
     """Write a line to stdout, and return False if that fails. A closed pipe does not count as a failure."""
     if sys.stdout is None:
         return True
+    status_line.make_room()
     try:
         sys.stdout.write(text + "\n")
         sys.stdout.flush()
@@ -59,6 +71,7 @@ def print_error(error: PolityError) -> None:
 
 def say(text: str) -> None:
     """Write a line to stderr."""
+    status_line.make_room()
     if _writer is not None:
         write_stderr(printable(text) + "\n")
         return
@@ -117,23 +130,85 @@ def printable(text: str) -> str:
 
 
 class StatusLine:
-    """A line on a terminal that each `draw` replaces. Writes nothing unless stderr is a terminal."""
+    """Shows what a command waits for, on one line of stderr. Writes nothing unless that is a terminal.
 
-    def __init__(self, *, enabled: bool = True) -> None:
-        self.is_enabled = enabled and _has_terminal()
-        self._is_drawn = False
+    The line appears once the command has been silent for a second, and any other output erases it. It shows
+    the innermost `waiting_for` block, or else `text`. A thread draws it, because the command is blocked.
+    """
 
-    def draw(self, line: str) -> None:
-        """Show a line. A signal handler may call this."""
-        if self.is_enabled:
+    def __init__(self) -> None:
+        self.text = ""
+        self._shows_waits = True
+        self._lock = threading.RLock()  # reentrant, because a signal handler may print
+        self._due_s = inf
+        self._drawn = ""
+        self._has_thread = False
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the line has been started, and the command has been silent for long enough."""
+        return SYSTEM.monotonic() >= self._due_s
+
+    def start(self, text: str = "", *, shows_waits: bool = True) -> None:
+        """Set `text`, and start the line if necessary. Without `shows_waits`, it shows only that text."""
+        self.text = text
+        self._shows_waits = shows_waits
+        with self._lock:
+            if self._due_s == inf and _has_terminal():
+                self._due_s = SYSTEM.monotonic() + _SHOWN_AFTER_S
+                waits.observe_this_thread()
+                self._start_thread()
+
+    def stop(self) -> None:
+        """Remove the line until the next `start`. Do this before a prompt or a child uses the terminal."""
+        with self._lock:
+            self._due_s = inf
+            self._draw("")
+
+    def make_room(self) -> None:
+        """Remove the line for a second, so that other output can be written."""
+        with self._lock:
+            self._due_s = max(self._due_s, SYSTEM.monotonic() + _SHOWN_AFTER_S)
+            self._draw("")
+
+    def reset_after_fork(self) -> None:
+        """Leave the line to the parent, whose thread may have held the lock."""
+        self._lock = threading.RLock()
+        self._due_s = inf
+        self._drawn = ""
+        self._has_thread = False
+
+    def _start_thread(self) -> None:
+        if self._has_thread:
+            return
+        # The thread inherits this mask, so that all signals go to the main thread.
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        try:
+            with contextlib.suppress(RuntimeError):  # a command that is out of threads works without the line
+                _thread.start_new_thread(self._keep_drawing, ())  # a signal can break `Thread.start`
+                self._has_thread = True
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def _keep_drawing(self) -> None:
+        while True:
+            SYSTEM.sleep(_REDRAW_S)
+            with self._lock:
+                if self._due_s == inf:
+                    self._has_thread = False
+                    return
+                if self.is_due:
+                    what = waits.innermost_wait(_BRIEF_WAIT_S) if self._shows_waits else None
+                    self._draw(f"waiting for {what}" if what else self.text)
+
+    def _draw(self, line: str) -> None:
+        if line != self._drawn:
             write_stderr(f"\r\x1b[K{printable(line)[: _width() - 1]}")
-            self._is_drawn = True
+            self._drawn = line
 
-    def clear(self) -> None:
-        """Remove the line."""
-        if self._is_drawn:
-            write_stderr("\r\x1b[K")
-            self._is_drawn = False
+
+status_line = StatusLine()
+os.register_at_fork(after_in_child=status_line.reset_after_fork)
 
 
 def _has_terminal() -> bool:

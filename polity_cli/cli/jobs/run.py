@@ -10,6 +10,7 @@ from typing import Any
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.interruption import stop_timer
 from polity_cli.cli.common.invocation import Invocation
+from polity_cli.cli.common.terminal import status_line
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, PolityError
 from polity_cli.jobs import install, manual
@@ -30,7 +31,8 @@ def carry_out(invocation: Invocation, role: str) -> int:
         )
     install.check_root()
     interruption = invocation.interruption
-    interruption.listen(lambda: None)
+    status_line.stop()  # the job's output follows
+    interruption.listen()
     interruption.defer_signals()
     show = partial(_write, _STDERR if invocation.options.as_json else _STDOUT)
     report = manual.start(role, show, interruption)

@@ -14,7 +14,7 @@ def retry_loop_for(invocation: Invocation) -> RetryLoop:
     options = invocation.options
 
     def report(text: str) -> None:
-        progress.clear()
+        terminal.status_line.text = ""  # the next line explains the wait
         terminal.say(f"polity: waiting: {text}")
 
     watch = progress if options.verbose else lambda event: None

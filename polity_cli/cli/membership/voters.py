@@ -110,7 +110,8 @@ def _await_readiness(invocation: Invocation) -> Answer:
         status = voter_list(session, deadline=invocation.deadline)
         return status, check_readiness(session, status, invocation.deadline)
 
-    def wait_for_next_check() -> bool:
+    def wait_for_next_check(reason: str) -> bool:
+        invocation.progress.note(reason)
         # A check that the deadline cuts short would report healthy voters as missing.
         has_time = invocation.deadline.left_s() > _READY_RETRY_S + ANSWER_S
         return invocation.options.wait and has_time and not session.stop.wait(_READY_RETRY_S)
@@ -118,11 +119,11 @@ def _await_readiness(invocation: Invocation) -> Answer:
     while True:
         try:
             status, reason = invocation.with_retries(check)
-        except NotFounded:  # the agents of a new group may be about to bootstrap
-            if wait_for_next_check():
+        except NotFounded as missing:  # the agents of a new group may be about to bootstrap
+            if wait_for_next_check(str(missing)):
                 continue
             raise
-        if not reason or not wait_for_next_check():
+        if not reason or not wait_for_next_check(reason):
             break
     if invocation.options.as_json:  # the text shows no spares
         status = check_spares(session, status, Deadline(2 * ANSWER_S))

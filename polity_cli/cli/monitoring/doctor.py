@@ -10,6 +10,7 @@ from polity_cli.cli.common.terminal import printable
 from polity_cli.doctor.checks import run_checks
 from polity_cli.doctor.finding import FAIL
 from polity_cli.errors import SerfError, Unfit
+from polity_cli.system.waits import waiting_for
 
 
 @click.command(
@@ -27,7 +28,8 @@ def doctor(as_json: bool, location: Location) -> int:
     problem.
     """
     with open_invocation("doctor", Options(as_json=as_json)) as invocation:
-        findings = run_checks(location.settings)
+        with waiting_for("Serf and the voters to answer the checks"):
+            findings = run_checks(location.settings)
         lines = []
         for finding in findings:
             lines.append(f"{finding.level:4}  {finding.check}: {printable(finding.text)}")

@@ -3,7 +3,7 @@
 import click
 
 from polity_cli.cli.common.options import Command, Location, expand_home_option, with_location
-from polity_cli.cli.common.terminal import write_answer
+from polity_cli.cli.common.terminal import status_line, write_answer
 from polity_cli.client.client import Client
 from polity_cli.errors import BadInput
 from polity_cli.http.metrics import Metrics
@@ -30,6 +30,7 @@ def metrics(output: str | None, location: Location) -> int:
     a quorum, in which case `polity_has_quorum` is 0.
     """
     settings = location.settings()
+    status_line.start()
     client = Client(settings)
     is_hung = client.avoid_hung_disk(HUNG_S)
     text = Metrics(settings, reads_disk=not is_hung).text(

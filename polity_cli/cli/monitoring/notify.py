@@ -17,6 +17,7 @@ from polity_cli.notify.message import sample_message
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.signals import kill_children_on_fatal_signals
 from polity_cli.system.stop import Stop
+from polity_cli.system.waits import waiting_for
 from polity_cli.watch.sinks import DeliveryFailed
 
 _RELOAD_S, _POLL_S = 5.0, 0.5
@@ -62,13 +63,15 @@ def send_test(as_json: bool, location: Location) -> int:
         channel = Channel(table, node, Stop())
         where = f"in the [notify] table of {settings.config}"
         try:
-            channel.send(sample_message(table, node))
+            with waiting_for("the delivery of the test message"):
+                channel.send(sample_message(table, node))
         except DeliveryFailed as error:
             hint = f"check {'exec' if table.exec else 'the URL and the format'} {where}"
             raise Unfit(f"the test message was not delivered: {error}", hint=hint) from None
         try:
             if channel.has_heartbeat:
-                channel.call_heartbeat_url()
+                with waiting_for("the heartbeat URL"):
+                    channel.call_heartbeat_url()
         except DeliveryFailed as error:
             text = f"the test message was delivered, but the heartbeat was not: {error}"
             raise Unfit(text, hint=f"check the heartbeat URL {where}") from None
@@ -77,6 +80,7 @@ def send_test(as_json: bool, location: Location) -> int:
         return invocation.report(Answer(data, text, note=". ".join(warnings)))
 
 
+@waiting_for("the agents to confirm that they send notifications")
 def _ask_agents(settings: Settings) -> tuple[str, list[str]]:
     """Return this node's name, and warnings about anything that keeps the agents from sending."""
     try:

@@ -9,7 +9,7 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
-from polity_cli.cli.common.terminal import has_reader, printable, write_answer
+from polity_cli.cli.common.terminal import has_reader, printable, status_line, write_answer
 from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import BadInput, WorkNotDone
@@ -67,7 +67,9 @@ def status(strict: bool, shows_all: bool, watch: bool, as_json: bool, location: 
         while watch:
             if not has_reader():
                 return 0
+            invocation.show_status()
             view = reader.read()
+            status_line.stop()
             if (current := _data(view) | {"asked": None, "confirmed": None}) != shown:
                 shown = current
                 if not write_answer(_format_update(view, as_json=as_json, shows_all=shows_all)):

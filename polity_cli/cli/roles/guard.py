@@ -6,7 +6,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, Seconds, expand_home_option
 from polity_cli.cli.common.quoted_command import suggesting_shell
-from polity_cli.cli.common.terminal import say
+from polity_cli.cli.common.terminal import say, status_line
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import GuardBusy, TermRefused
 from polity_cli.fencing import guard as guard_module
@@ -122,6 +122,7 @@ def guard(
     with open_invocation("guard", Options(as_json=as_json)) as invocation:
         if show or term is None:
             return invocation.report(_show(state))
+        status_line.stop()  # CMD may use the terminal, and `on_wait` reports a wait for the lock
         try:
             if command:
                 with suggesting_shell(command):

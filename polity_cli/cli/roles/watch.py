@@ -9,7 +9,7 @@ import click
 
 from polity_cli.cli.common.options import Command, Location, expand_home_option, seconds_option, with_location
 from polity_cli.cli.common.results import sentence
-from polity_cli.cli.common.terminal import log_to_terminal
+from polity_cli.cli.common.terminal import log_to_terminal, status_line
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import node_name
 from polity_cli.config.paths import file_of
@@ -120,8 +120,10 @@ def watch(
         return 0
     stop_signal = StopSignal()
     # Fail now if the address is wrong. Once it runs, the watcher waits for a Serf agent that is down.
+    status_line.start()
     with connect_to_serf(settings) as serf:
         node = node_name(serf)
+    status_line.stop()
     if state is None and (command or webhook):
         state = _default_state_file(watch_settings, settings, node)
     end_on_shortage()

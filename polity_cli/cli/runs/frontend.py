@@ -7,7 +7,8 @@ from contextlib import contextmanager
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.interruption import Interrupted, Interruption
-from polity_cli.cli.common.progress import ProgressLine
+from polity_cli.cli.common.progress import WAITING_FOR_VOTERS, ProgressLine
+from polity_cli.cli.common.terminal import status_line
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.errors import PolityError
@@ -40,12 +41,12 @@ class TerminalFrontend(Frontend):
     @contextmanager
     def session(self, client: Client, timeout_s: float) -> Iterator[Session]:
         progress = self._progress
-        self.interruption.listen(
-            lambda: progress.draw(f"waiting for the Serf agent at {client.settings.rpc_addr}")
-        )
+        self.interruption.listen()
         try:
+            status_line.start(f"waiting for the Serf agent at {client.settings.rpc_addr}")
             with client.session(self.stop, timeout_s, watch=progress) as session:
                 progress.members = session.members
+                status_line.text = WAITING_FOR_VOTERS
                 session.reads_start_times = self._reads_start_times
                 self.interruption.defer_signals()
                 try:
@@ -56,18 +57,18 @@ class TerminalFrontend(Frontend):
                     progress.end(session.undecodable_answers, sorted(unreported))
                     self._rolled_back.update(session.rolled_back)
         finally:
-            progress.clear()
+            status_line.stop()
 
     @contextmanager
     def releasing_role(self, held: HeldRole) -> Iterator[Stop]:
         slow_message = (
             f"still releasing {held.job.role}; press Ctrl-C to let polity on {held.node} release it later"
         )
-        status = terminal.StatusLine()
         interruption = Interruption()
         self._current_interruption = interruption
-        interruption.listen(lambda: status.draw(slow_message), has_asked=True)
+        interruption.listen(has_asked=True)
         try:
+            status_line.start(slow_message, shows_waits=False)
             yield interruption
         except (PolityError, Interrupted) as error:
             if interruption.signal:
@@ -75,12 +76,12 @@ class TerminalFrontend(Frontend):
             raise
         finally:
             interruption.defer_signals()  # stops its timer
-            status.clear()
+            status_line.stop()
 
     def show_progress(self, text: str) -> None:
         self._progress.note(text)
 
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
-        self._progress.clear()
+        status_line.text = ""  # the report explains the wait
         if is_urgent or not self._is_quiet:
             terminal.print_error(PolityError(text, hint=hint))

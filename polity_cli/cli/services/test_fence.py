@@ -66,6 +66,7 @@ def _fence_in_use() -> Fence:
 
 def _try_watchdog(invocation: Invocation, *, is_confirmed: bool) -> NoReturn:
     question = "This resets the machine immediately, without shutting anything down. Continue?"
+    terminal.status_line.stop()
     if not (is_confirmed or (os.isatty(0) and click.confirm(question, err=True))):
         raise BadInput(
             "the watchdog was not tested, because the reset was not confirmed",
@@ -75,6 +76,7 @@ def _try_watchdog(invocation: Invocation, *, is_confirmed: bool) -> NoReturn:
     fence_check.check_node_is_idle(invocation.connect(), invocation.deadline)
     device = fence_check.open_device()
     terminal.say(f"{device.candidate} should reset this machine in {device.timeout_s} s")
+    terminal.status_line.stop()
     fence_check.starve(device, invocation.interruption)
     if invocation.interruption.is_set():
         raise ElectionAborted("interrupted; the watchdog is disarmed", may_take_effect=False)

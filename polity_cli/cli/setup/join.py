@@ -10,7 +10,7 @@ import click
 
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, expand_home_option
-from polity_cli.cli.common.terminal import say
+from polity_cli.cli.common.terminal import say, status_line
 from polity_cli.cli.setup.node_setup import SetupOptions, set_up, this_machine, with_setup_options
 from polity_cli.errors import BadInput, NotFounded
 from polity_cli.serf.member_status import MemberStatus
@@ -25,6 +25,7 @@ from polity_cli.setup.scout import ClosedPort
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.interfaces import is_local
 from polity_cli.system.signals import kill_children_on_fatal_signals
+from polity_cli.system.waits import waiting_for
 
 _MAX_SEEDS = 3
 _STDIN_NOTICE_AFTER_S = 2.0
@@ -89,6 +90,7 @@ def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options:
         return invocation.report(set_up(machine, node, changes, options, target))
 
 
+@waiting_for("the other node to admit this one")
 def _admit_when_up(attempt: Callable[[], JoinAdmission], timeout_s: float) -> JoinAdmission:
     """Wait until `polity init` has run on the other node, so that all nodes can be set up at once."""
     deadline = Deadline(timeout_s)
@@ -112,9 +114,12 @@ def _ask_for_key() -> list[str]:
         if not select.select([sys.stdin], [], [], _STDIN_NOTICE_AFTER_S)[0]:
             say("polity: reading the cluster's key from stdin; use `ssh -t` to get a prompt instead")
         return parse_keys(sys.stdin.buffer.read())
+    status_line.stop()
     try:
         return parse_keys(
             getpass.getpass("Paste the key that `polity init` printed (input is hidden): ").encode()
         )
     except EOFError:
         return parse_keys(b"")
+    finally:
+        status_line.start()

@@ -165,18 +165,14 @@ def set_up(
             [*lines, *(f"  {command}" for command in steps.by_hand), _describe_ports(node, changes)]
         )
         return Answer({"outcome": "not_started", **data}, text, note=note)
-    status = terminal.StatusLine()
     ready = NodeReadiness(
         changes.settings,
         node,
         Deadline(options.timeout),
-        lambda what: status.draw(f"waiting for {what}"),
+        lambda what: terminal.status_line.start(f"waiting for {what}"),
         is_sole_voter=is_sole_voter,
     )
-    try:
-        progress, warnings = start_node(machine, node, changes, steps, seed, ready)
-    finally:
-        status.clear()
+    progress, warnings = start_node(machine, node, changes, steps, seed, ready)
     first_run.note_end(machine)
     text = "\n".join([f"{_describe_node(node)}. {_state(progress)}", _describe_ports(node, changes)])
     note = ". ".join([*node.notes, *warnings, *_advice(machine, node, progress)])

@@ -16,6 +16,7 @@ from polity_cli.client.session import Session
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, sleep
+from polity_cli.system.waits import waiting_for
 from polity_cli.units import pending_change
 from polity_cli.units.guards import inspection, layout
 from polity_cli.units.managed_service import ManagedService
@@ -144,6 +145,7 @@ def wait_for_other_nodes(session: Session, role: str, timeout_s: float, say: Cal
                 _wait_for_node(session, node, work, Deadline(timeout_s + _UNDO_S))
 
 
+@waiting_for("`polity service add` on another node")
 def _wait_for_node(session: Session, node: str, adopted: WorkReport, deadline: Deadline) -> None:
     hint = f"run this command again after `polity service add` has succeeded on {node}"
     while deadline.left_s() and not session.stop.wait(_POLL_S):

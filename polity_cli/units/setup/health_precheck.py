@@ -10,6 +10,7 @@ from polity_cli.system import precedence, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import ActiveState
 from polity_cli.system.unit_files import read
+from polity_cli.system.waits import waiting_for
 from polity_cli.units.definition import Definition
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
@@ -32,6 +33,7 @@ def is_due(service: ManagedService, command: SupervisorCommand, plan: ServicePla
     return all(unit["ActiveState"] in (ActiveState.ACTIVE, ActiveState.RELOADING) for unit in units)
 
 
+@waiting_for("the service's health check")
 def run(
     session: Session, service: ManagedService, job: Job, definition: Definition, plan: ServicePlan
 ) -> list[str]:

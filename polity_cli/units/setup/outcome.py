@@ -11,6 +11,7 @@ from polity_cli.errors import Unfit
 from polity_cli.run.reasons import cannot_run
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.stop import Stop
+from polity_cli.system.waits import waiting_for
 from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import layout
@@ -57,6 +58,7 @@ class OutcomeWatcher:
         units = " ".join(f"-u {shell_line([unit])}" for unit in (service.supervisor, *definition.units))
         self._journal = f"`journalctl {units}`"
 
+    @waiting_for("the service to be up and stable, or for this node to stand by")
     def wait(self, change: PendingChange | None = None) -> AddResult:
         """Wait until the service is stable, this node is a standby, or the timeout is over.
 
@@ -169,6 +171,7 @@ class OutcomeWatcher:
             hint=f"fix the cause, and run this command again. See {self._journal}",
         )
 
+    @waiting_for("the service to start with its previous definition")
     def _state_after_rollback(self) -> str:
         """Wait for the restored service, and return a sentence about it."""
         deadline = Deadline(self._timeout_s)

@@ -8,6 +8,7 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import needrestart, precedence_units, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.unit_files import apply
+from polity_cli.system.waits import waiting_for
 from polity_cli.units.fences import watchdog
 from polity_cli.units.guards import layout
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
@@ -90,6 +91,7 @@ def _why_service_would_stop(service: ManagedService, supervisor: SupervisorState
     return cause or definition_change.why_seat_is_lost(supervisor.seat, written)
 
 
+@waiting_for("a service's supervisor to reload")
 def _reload(service: ManagedService, *, may_restart_idle: bool) -> Reloaded:
     supervisor = state_of(service)
     if not supervisor.is_active:

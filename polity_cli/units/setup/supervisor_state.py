@@ -17,6 +17,7 @@ from polity_cli.system.clock import Deadline, monotonic, sleep
 from polity_cli.system.disks import HUNG_S
 from polity_cli.system.systemd import ActiveState, State, SubState, is_down
 from polity_cli.system.unit_files import read
+from polity_cli.system.waits import waiting_for
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.members.addresses import Address
 from polity_cli.units.members.states import time_of
@@ -115,6 +116,7 @@ class SupervisorState(NamedTuple):
             raise pins.refusal(role, pin)
 
 
+@waiting_for("the service's supervisor to respond")
 def state_of(service: ManagedService, limit_s: float = _START_S) -> SupervisorState:
     """Return a supervisor's state, waiting if it cannot respond yet. Raises Unfit."""
     deadline = Deadline(limit_s)
