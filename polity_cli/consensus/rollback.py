@@ -33,6 +33,7 @@ A rollback is detected only if some node had seen a higher serial number.
 from collections.abc import Iterable, Iterator, Mapping
 
 from polity_cli.consensus import messages
+from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.messages import MAX_SERIAL, Refusal, Reply
 from polity_cli.consensus.shell import shell_word
 
@@ -47,13 +48,6 @@ NO_CHECK = b"no check".ljust(SERIAL_ENTRY_BYTES)
 """A special serial entry that keeps hooks from checking the voter list. Earlier versions ignore it."""
 _TAG_BYTES = 8
 _PRIME = 2**61 - 1
-
-REPLACE_LEDGER = (
-    "disable any cron line for `polity agent`, stop the agent (or Serf, if it uses polity-hook), and move "
-    "the ledger away with its -wal and -shm files (`polity doctor` there shows the path). Start the program "
-    "again, and restore the cron line"
-)
-"""The steps that give a node a new ledger. A voter refuses to start next to a leftover -wal file."""
 
 
 def serial_entry(source: Source, serial: int) -> bytes:

@@ -1,7 +1,8 @@
 """Builds the JSON output of `polity voters`, and advice on any problems with the voters."""
 
 from polity_cli.client.sightings import STILL_HEARD
-from polity_cli.consensus.rollback import REPLACE_LEDGER, rollback_advice
+from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
+from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.membership.voters import VoterList
 from polity_cli.serf.member_status import MemberStatus

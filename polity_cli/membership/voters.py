@@ -17,10 +17,11 @@ from polity_cli.client.session import Session
 from polity_cli.client.sightings import is_quorum_heard
 from polity_cli.client.stale_nodes import describe_stale, in_other_clusters
 from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
+from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
-from polity_cli.consensus.rollback import REPLACE_LEDGER, rollback_advice
+from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.voter_change import VoterChange, change_for
 from polity_cli.errors import BadInput, Unfit
