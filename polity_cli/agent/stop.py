@@ -12,6 +12,7 @@ from polity_cli.errors import Unfit
 from polity_cli.serf.process import user_of
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.processes import is_running
+from polity_cli.system.sudo import sudo_for
 from polity_cli.system.waits import waiting_for
 from polity_cli.transport.agent_socket import RunningAgent
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S
@@ -35,7 +36,7 @@ def stop_agent(settings: Settings) -> RunningAgent | None:
     if agent.pid is None:
         raise Unfit("the agent runs in another container, so it was not stopped", hint="stop it there")
     if agent.log is None:
-        hint = f"stop it through whatever has started it, or run `kill {agent.pid}`"
+        hint = f"stop it through whatever has started it, or run `{sudo_for(agent.uid)}kill {agent.pid}`"
         if unit := enabled_unit(settings):
             hint = f"run `{unit.systemctl('stop')}`"
         raise Unfit(

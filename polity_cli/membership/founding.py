@@ -12,6 +12,7 @@ from polity_cli.client.starting_agents import MIN_VOTERS, agents_so_far
 from polity_cli.client.unfinished_bootstrap import predict_failure
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.quorum import QuorumRule, SimpleMajority
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import (
@@ -185,8 +186,8 @@ def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], name
         case BootstrapVerdict.CLONED:
             return FoundingRefused(
                 f"these nodes have the same voter id: {', '.join(outcome.missing)}",
-                hint="a ledger was copied from one node to another; move the copy away (`polity doctor` on "
-                "that node shows the path of this file), and run `polity found` again",
+                hint="a ledger was copied from one node to another. On the node with the copy, "
+                f"{REPLACE_LEDGER}. Then run `polity found` again",
             )
         case BootstrapVerdict.CLASH if outcome.other is None:
             return FoundingRefused(

@@ -217,7 +217,7 @@ def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float
             hint=f"if the node was renamed, rename the file back to {_former_name(path, node, owner)}, "
             f"along with its -wal and -shm files. Then either change the node name back to {owner}, or "
             f"run `polity voters replace {shell_word(owner, node)}`. If {owner} is running elsewhere, "
-            "this file is a copy and must not be used: move it away",
+            "this file is a copy and must not be used: move it away with those files",
         )
 
 

@@ -37,3 +37,13 @@ def test_an_agent_in_another_container_gets_no_signal(monkeypatch):
 def test_a_reused_process_id_gets_no_signal(monkeypatch):
     monkeypatch.setattr(stop, "user_of", lambda _: AGENT.uid + 1)
     assert signals_sent(monkeypatch, [AGENT] * 2, "unknown process") == []
+
+
+@pytest.mark.parametrize(("uid", "command"), [(1000, "kill 7"), (0, "sudo kill 7")])
+def test_the_hint_for_another_users_foreground_agent_has_sudo(monkeypatch, uid, command):
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    monkeypatch.setattr(stop, "enabled_unit", lambda _: None)
+    monkeypatch.setattr(stop, "find_running_agent", lambda _: RunningAgent(7, uid, has_replied=True))
+    with pytest.raises(Unfit) as refused:
+        stop.stop_agent(load())
+    assert f"`{command}`" in refused.value.hint
