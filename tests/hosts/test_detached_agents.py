@@ -129,6 +129,30 @@ def test_the_job_runs_on_one_node_throughout_the_life_of_its_holder(site_of):
     assert site[successor].do(monitor) == ""
 
 
+def test_removing_polity_from_one_node_and_then_from_all_leaves_no_tags(site_of):
+    site = site_of(4)
+    db1, db2, *_ = site.hosts
+    for host in site.hosts:
+        install(host)
+        start_serf(host)
+        host.do(as_ops(DETACH))
+    db1.do(as_ops("polity elect primary --wait --timeout 50"))
+    db1.do(as_ops("polity voters --ready --wait --timeout 50"))
+
+    def follow(heading):
+        for name, command, _ in steps("docs/guides/elections.md", heading):
+            site[name].do(as_ops(command), timeout_s=120)
+
+    follow("Removing polity from a node")
+    wait_for(lambda: "polity" not in db2.do("serf members -name db1"), 30, "db1 to have no tags")
+    db2.do(as_ops("polity elect primary"))
+    wait_for(lambda: db2.run(as_ops("polity status --strict")).returncode == 0, 30, "no warnings")
+
+    follow("Removing polity from all nodes")
+    wait_for(lambda: "polity" not in db2.do("serf members"), 30, "all nodes to have no tags")
+    assert not any(agents(host) for host in site.hosts)
+
+
 def test_cron_starts_the_agent_at_boot_in_the_directory_that_the_warning_has_saved(site_of):
     site = site_of(1)
     (host,) = site.hosts
