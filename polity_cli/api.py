@@ -53,11 +53,13 @@ from polity_cli.run.job import BlockSpec, Bounds, Job, Slot
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
 from polity_cli.status.work import Work
+from polity_cli.system import uwsgi
 from polity_cli.system.arguments import checks_types
 from polity_cli.system.clock import Deadline
+from polity_cli.system.forks import after_fork, check_for_fork
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.system.threads import complete, start_thread
+from polity_cli.system.threads import await_threads_before_fork, complete, start_thread
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S
 from polity_cli.view.queues import read_queue_view
 from polity_cli.view.standbys import waiting
@@ -109,12 +111,15 @@ class Polity:
         state_dir: str | os.PathLike[str] | None = None,
         quorum_func: Callable[[int], int] | None = None,
     ) -> None:
+        check_for_fork()
         if serf is None and events is not None:
             raise BadInput(
                 "events need the SerfClient that streams them",
                 hint="call Polity() without events, or call Polity(serf, events) with the client that "
                 "opened the stream: serf = polity_cli.serf.SerfClient.connect()",
             )
+        if events is not None:
+            uwsgi.check_background_work("a voter", logger.warning)
         if serf is not None and (rpc_addr or rpc_auth_file):
             raise BadInput(
                 "a SerfClient has its own address and token", hint="omit rpc_addr and rpc_auth_file"
@@ -152,7 +157,12 @@ class Polity:
 
         Args:
             vote: Pass False to connect without voting.
+
+        Raises:
+            BadConfiguration: The program would vote, but runs in uWSGI with threads disabled.
         """
+        if vote:
+            uwsgi.check_background_work("the voter of Polity.connect(vote=True)", logger.warning)
         given_settings = GivenSettings(
             rpc_addr, _path_string(rpc_auth_file), namespace, _path_string(state_dir)
         )
@@ -191,6 +201,7 @@ class Polity:
         If the Serf agent is busy, this takes a few seconds, because disconnecting at the wrong moment can
         crash it.
         """
+        check_for_fork()
         close_all(self._standbys)
         self._closed.set()
         notify_holds_of_close(self._closed)
@@ -206,6 +217,7 @@ class Polity:
         self._client.close()
         if self._voter is not None:
             self._voter.join(timeout=DISCONNECT_TIMEOUT_S + 2.0)
+        await_threads_before_fork()
 
     @property
     def _client(self) -> Client:
@@ -325,7 +337,11 @@ class Polity:
 
         Returns:
             The `Standby`. The call returns immediately, even while Serf is down.
+
+        Raises:
+            BadConfiguration: The program runs in uWSGI with threads disabled.
         """
+        uwsgi.check_background_work(f"the standby for {role}", self.log.warning)
         hold = partial(
             self.hold,
             role,
@@ -685,6 +701,7 @@ class Polity:
         self, purpose: Purpose, operation: Callable[..., Outcome], role: str, timeout_s: float
     ) -> Election:
         """Run `operation(session, role, deadline=...)` in a new thread."""
+        check_for_fork()
         election = Election()
         self._running.add(election)
         election.add_done_callback(self._running.discard)
@@ -736,5 +753,4 @@ def _after_fork() -> None:
 
 
 _instances: WeakValueDictionary[int, Polity] = WeakValueDictionary()
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+after_fork(_after_fork)

@@ -5,7 +5,6 @@ afresh on pooled connections (`connections.py`). The client keeps what the sessi
 numbers and the voter list.
 """
 
-import os
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
@@ -30,6 +29,7 @@ from polity_cli.errors import LedgerError, NoQuorum, PolityError, SerfError, Two
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import monotonic
 from polity_cli.system.disks import hung_disk
+from polity_cli.system.forks import after_fork, check_for_fork
 from polity_cli.system.greenlets import refuse_eventlet
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -75,6 +75,7 @@ class Client:
         uses_ledger: bool = True,
         warn: Callable[[str], None] = logger.warning,
     ) -> None:
+        check_for_fork()
         self.settings = settings
         self._given_serf = self._serf = serf
         self._is_service = is_service
@@ -110,6 +111,7 @@ class Client:
 
         Holders can still release their roles afterwards.
         """
+        check_for_fork()
         with self._lock:
             self._is_closed = True
             idle = self._idle
@@ -139,6 +141,7 @@ class Client:
 
         The first call raises SerfError if Serf is down.
         """
+        check_for_fork()
         old = self._serf
         if old is not None and (old is self._given_serf or self._is_closed or not is_lost(old)):
             return old
@@ -156,6 +159,7 @@ class Client:
 
     def replace_serf(self, serf: SerfClient) -> None:
         """Use this connection to Serf from now on. The owner of the old connection closes the new one."""
+        check_for_fork()
         self.settings = self.settings._replace(
             rpc_addr=serf.addr, rpc_auth=serf.auth_key, rpc_user=serf.serf_user
         )
@@ -181,6 +185,7 @@ class Client:
         `stop` ends an operation as if it had timed out. `limit_s` limits each call to Serf. `watch` gets the
         progress of operations.
         """
+        check_for_fork()
         refuse_eventlet()  # a pooled connection may predate the patching
         connections = self._borrow(limit_s, holding)
         is_healthy = False
@@ -214,6 +219,7 @@ class Client:
         place: Place | None = None,
     ) -> Follower:
         """Follow these roles, or all roles, without asking a quorum. `node` is this node. See `Follower`."""
+        check_for_fork()
         settings = self.settings
         with self._lock:
             if (key := (destination(settings), node)) not in self._sources:
@@ -400,5 +406,4 @@ def _after_fork() -> None:
 
 _clients: WeakSet[Client] = WeakSet()
 _inherited: list[object] = []
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+after_fork(_after_fork)

@@ -11,7 +11,7 @@ from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.client import SerfClient
-from polity_cli.system import disks
+from polity_cli.system import disks, uwsgi
 from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import start_thread
 from polity_cli.transport import direct, questions
@@ -132,7 +132,13 @@ class Dialer:
         start_thread(name, work)
 
     def in_background(self, name: str, work: Callable[[], object]) -> None:
-        """Run optional work in a new thread, or skip it if no thread can be started."""
+        """Run optional work in a new thread, or skip it if no thread can be started.
+
+        Where uWSGI could pause that thread or fork while it has the ledger locked, the caller does the work.
+        """
+        if uwsgi.pauses_threads() or uwsgi.will_fork():
+            work()
+            return
         with suppress(RuntimeError):
             start_thread(name, work)
 

@@ -14,6 +14,7 @@ from polity_cli.failover.election import TakeOverElection
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
+from polity_cli.system.threads import await_threads_before_fork
 
 
 class Election(Future[Tenure]):
@@ -33,6 +34,14 @@ class Election(Future[Tenure]):
 
     def __await__(self) -> Generator[Any, None, Tenure]:
         return asyncio.wrap_future(self).__await__()
+
+    def result(self, timeout: float | None = None) -> Tenure:
+        """Wait for up to `timeout` seconds or indefinitely, and return the tenure that was decided."""
+        try:
+            return super().result(timeout)
+        finally:
+            if self.done():
+                await_threads_before_fork()
 
     def cancel(self) -> bool:
         """Abort the operation if it still runs. Returns False, because votes cannot be taken back.

@@ -23,7 +23,6 @@ from polity_cli.client.client import Client
 from polity_cli.client.library_errors import library_errors
 from polity_cli.consensus.names import composed
 from polity_cli.errors import (
-    BadConfiguration,
     BadInput,
     Busy,
     ElectionAborted,
@@ -31,7 +30,7 @@ from polity_cli.errors import (
     PolityError,
     RoleLost,
 )
-from polity_cli.library.validity import Validity
+from polity_cli.library.validity import Validity, kill_timer
 from polity_cli.library.wait_list import WaitList
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.frontend import Frontend
@@ -41,14 +40,15 @@ from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, RunWork
+from polity_cli.system import uwsgi
 from polity_cli.system.arguments import checks_types
 from polity_cli.system.callers import Callers
 from polity_cli.system.clock import boottime_s
+from polity_cli.system.forks import after_fork, check_for_fork
 from polity_cli.system.log import logger
 from polity_cli.system.loop import wait_for_stop
 from polity_cli.system.stop import Stop
-from polity_cli.system.threads import start_thread_atomically
-from polity_cli.system.timers import KillTimer
+from polity_cli.system.threads import await_threads_before_fork, start_thread_atomically
 from polity_cli.wire.report import Phase
 
 T = TypeVar("T")
@@ -202,6 +202,7 @@ class Hold:
         If another thread or task is inside the `with` block, it is notified of a loss, and releases the role
         when it exits. A signal handler counts as part of the code that it interrupts.
         """
+        check_for_fork()
         if (
             self._decide_start(starts=False)
             and self._is_context_manager
@@ -258,11 +259,13 @@ class Hold:
         self._validity.finish()
         is_own = self._has_cancelled and self._task.uncancel() <= self._earlier_cancellations
         await wait_for_stop(self._ended)
+        await_threads_before_fork()
         if self.lost.is_set() and (kind is None or (is_own and kind is asyncio.CancelledError)):
             raise self._role_lost_error() from error
 
     def _check_can_enter(self, task: "asyncio.Task[object] | None") -> None:
         """Raise BadInput if this hold was already used, or Busy if the caller would deadlock on itself."""
+        check_for_fork()
         if self._thread is not None:
             raise BadInput(
                 f"this hold of {self.role} has already been used", hint="call `hold` for each block"
@@ -348,6 +351,8 @@ class Hold:
             hint="wait longer, or see `polity doctor`",
         )
         self._begin_release(None)
+        if uwsgi.pauses_threads() or uwsgi.will_fork():  # a paused thread would keep its place, or the role
+            self._release(None, RELEASE_S)
         with suppress(PolityError), library_errors():
             raise why
         return why
@@ -415,7 +420,7 @@ class Hold:
     def _acquire(self) -> Self:
         timer = None
         try:
-            timer = _kill_timer() if self._kill_on_loss else None
+            timer = kill_timer() if self._kill_on_loss else None
             held = self._win()
             self._validity.start(held, timer)
             timer = None
@@ -468,9 +473,11 @@ class Hold:
             self._begin_release(code)
             raise
         self._ended.wait(limit_s)
+        await_threads_before_fork()
 
     def _begin_release(self, code: int | None) -> None:
         """Start ending the hold. `code` is the block's exit code, or None if the block has not started."""
+        check_for_fork()
         if not self._decide_start(starts=False):
             code = None
         self._is_releasing = True
@@ -564,16 +571,6 @@ def notify_holds_of_close(closed: Stop) -> None:
             hold._validity.lose(_CLOSED_REASON)
 
 
-def _kill_timer() -> KillTimer:
-    try:
-        return KillTimer()
-    except OSError as error:
-        raise BadConfiguration(
-            f"cannot create the kernel timer that kill=True requires: {error.strerror}",
-            hint="allow timer_create(2) and raise `ulimit -i`, or omit kill=True",
-        ) from error
-
-
 def _drop_all_after_fork() -> None:
     holds = _all_holds()
     _open_holds.clear()
@@ -582,5 +579,4 @@ def _drop_all_after_fork() -> None:
         hold._drop_after_fork()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_drop_all_after_fork)
+after_fork(_drop_all_after_fork)

@@ -5,17 +5,17 @@ Python code cannot be stopped from outside, so the program is notified when it l
 """
 
 import logging
-import os
 import threading
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.errors import PolityError
+from polity_cli.errors import BadConfiguration, PolityError
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import Holder, HolderOrder
 from polity_cli.system.clock import boottime_s
+from polity_cli.system.forks import after_fork, check_for_fork
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread, start_thread_atomically
 from polity_cli.system.timers import Alarm, KillTimer
@@ -42,6 +42,7 @@ class Validity:
         self._callbacks: list[Callable[[], object]] = []
 
     def check_clock(self) -> None:
+        check_for_fork()
         # Avoid the lock while the hold is valid, because a signal handler may call this.
         if not self.over.is_set() and self._holder is not None and not self.renews(boottime_s()):
             self._apply_event(lambda holder: None)
@@ -105,6 +106,7 @@ class Validity:
                 self._report_loss(held, callbacks)
 
     def on_loss(self, callback: Callable[[], object]) -> None:
+        check_for_fork()
         with self._lock:
             if not self.lost.is_set():
                 self._callbacks.append(callback)
@@ -155,6 +157,17 @@ class Validity:
         self._log().warning(
             "%s has lost %s (term %d): %s", held.node, held.job.role, held.tenure.term, self.why
         )
+
+
+def kill_timer() -> KillTimer:
+    """Return the timer for `kill=True`. Raises BadConfiguration."""
+    try:
+        return KillTimer()
+    except OSError as error:
+        raise BadConfiguration(
+            f"cannot create the kernel timer that kill=True requires: {error.strerror}",
+            hint="allow timer_create(2) and raise `ulimit -i`, or omit kill=True",
+        ) from error
 
 
 def _report_overrun(log: logging.Logger, held: HeldRole) -> None:
@@ -228,5 +241,4 @@ class _Deadlines:
 
 
 _deadlines = _Deadlines()
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_deadlines.reset)
+after_fork(_deadlines.reset)

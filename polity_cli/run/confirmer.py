@@ -14,7 +14,6 @@ late heartbeat starts one depends on the cause:
 - If the voters are only slow, no renewer starts, because voters handle heartbeats before anything else.
 """
 
-import os
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Sequence
@@ -33,6 +32,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds
 from polity_cli.run.renewer import Renewer
 from polity_cli.system.clock import backoff_s, boottime_s
+from polity_cli.system.forks import after_fork
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.transport.direct import HEARTBEAT_S
@@ -371,5 +371,4 @@ def _forget_heartbeat_threads() -> None:
 
 _lock = threading.Lock()
 _heartbeat_threads: dict[_Key, _HeartbeatThread] = {}
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_forget_heartbeat_threads)
+after_fork(_forget_heartbeat_threads)

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from polity_cli.errors import BadConfiguration
+from polity_cli.system.forks import after_fork
 
 _running: set[Any] = set()
 _inherited: list[Any] = []
@@ -61,5 +62,4 @@ def _kill_inherited() -> None:
             gevent.kill(greenlet)
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_kill_inherited)
+after_fork(_kill_inherited)

@@ -13,12 +13,16 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from typing import TypeVar
 
+from polity_cli.system import uwsgi
 from polity_cli.system.clock import SYSTEM
+from polity_cli.system.forks import after_fork
 from polity_cli.system.greenlets import run_until_fork
 
 T = TypeVar("T")
 
 _LONGEST_START_S = 1.0
+_LONGEST_EXIT_S = 1.0
+"""How long to wait for threads that are about to exit. Those of an open hold or watch never do."""
 _starting: set[object] = set()
 """Has an entry for each thread that exists, but has not run yet."""
 _reserved_signals: set[int] = set()
@@ -95,6 +99,20 @@ def complete(future: Future[T], function: Callable[[], T]) -> None:
         future.set_result(result)
 
 
+def await_threads_before_fork() -> None:
+    """Let polity's threads exit if uWSGI may fork this process as soon as the caller returns.
+
+    uWSGI forks without taking the GIL. If another thread has it or is waiting for it, the child hangs.
+    """
+    if not uwsgi.will_fork() or threading.current_thread() is not threading.main_thread():
+        return
+    until_s = SYSTEM.monotonic() + _LONGEST_EXIT_S
+    while SYSTEM.monotonic() < until_s:
+        SYSTEM.sleep(0.005)
+        if not (_starting or any(thread.name.startswith("polity ") for thread in threading.enumerate())):
+            return
+
+
 def _await_starts() -> None:
     """Let new threads begin before the interpreter ends. Python before 3.11.6 would crash (gh-108987)."""
     until_s = SYSTEM.monotonic() + _LONGEST_START_S
@@ -103,5 +121,4 @@ def _await_starts() -> None:
 
 
 atexit.register(_await_starts)
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_starting.clear)
+after_fork(_starting.clear)

@@ -3,7 +3,8 @@
 A child inherits SQLite's in-memory record of its locks, but not the locks themselves. If the child closed
 such a connection later, it could delete a write-ahead log that contains other processes' votes. Its own
 connections would share that record too, and could use a log that others have deleted. A fork therefore waits
-until no connection is in use, and the child closes them all immediately.
+until no connection is in use, and the child closes them all immediately. A fork from C does not wait, so the
+child checks for itself which connections were in use.
 """
 
 import os
@@ -17,6 +18,7 @@ from weakref import WeakSet
 
 from polity_cli.errors import LedgerError
 from polity_cli.system.clock import monotonic
+from polity_cli.system.forks import after_fork, check_for_fork
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import fcntl
@@ -45,6 +47,7 @@ class LedgerConnection(sqlite3.Connection):
     """Holds `in_use` during each statement and each transaction. Only one thread at a time may use it."""
 
     def __init__(self, path: str, *, timeout_s: float, one_thread: bool) -> None:
+        check_for_fork()
         self.path = os.path.abspath(path)
         if self.path in _forks.unusable:
             raise LedgerError(
@@ -93,6 +96,10 @@ class LedgerConnection(sqlite3.Connection):
             self._is_using = False
             self.in_use.release()
 
+    @property
+    def is_idle(self) -> bool:
+        return not (self._is_using or self.in_transaction)
+
     def close_inherited(self) -> None:
         self._thread = None
         self.close()
@@ -123,12 +130,12 @@ class _Forks:
 
     def in_child(self) -> None:
         inherited = [connection for connection in self.connections if not connection.is_closed]
-        idle = self._idle
         self._idle = []
         self.opening = threading.RLock()
         self.connections = WeakSet()
-        for connection in idle:
-            connection.in_use.release()
+        for connection in inherited:
+            if connection.is_idle:
+                connection.in_use = threading.RLock()  # `before` has acquired it, unless the fork was from C
         for path in {connection.path for connection in inherited}:
             of_file = [connection for connection in inherited if connection.path == path]
             try:
@@ -138,7 +145,7 @@ class _Forks:
             except OSError:
                 self.unusable.add(path)
                 continue
-            if all(connection in idle and not connection.in_transaction for connection in of_file):
+            if all(connection.is_idle for connection in of_file):
                 for connection in of_file:
                     connection.close_inherited()
                 os.close(fd)
@@ -155,6 +162,5 @@ def _block_checkpoints(path: str) -> int:
 
 _forks = _Forks()
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(
-        before=_forks.before, after_in_parent=_forks.in_parent, after_in_child=_forks.in_child
-    )
+    os.register_at_fork(before=_forks.before, after_in_parent=_forks.in_parent)
+after_fork(_forks.in_child)

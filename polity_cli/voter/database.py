@@ -28,6 +28,7 @@ from typing import Any
 
 from polity_cli.consensus.shell import shell_line
 from polity_cli.errors import LedgerError
+from polity_cli.system.forks import after_fork
 from polity_cli.voter.schema import FAULTS, Damaged, as_ledger_error, ledger_error, roll_back, sync_folder
 
 _MAX_LOG_BYTES = 64 * 4096
@@ -39,8 +40,7 @@ _CHECKPOINT_TIMEOUT_S = 0.1
 _thread_locks: dict[str, threading.Lock] = {}
 """A lock for each ledger's path, on which the threads of this process queue for a transaction. SQLite's own
 lock has no queue: a waiting thread would sleep for some milliseconds between attempts."""
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_thread_locks.clear)  # the owning threads do not exist in the child
+after_fork(_thread_locks.clear)  # the owning threads do not exist in the child
 
 
 class LedgerDb:

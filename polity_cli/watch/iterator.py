@@ -16,8 +16,9 @@ from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, check_role
 from polity_cli.errors import BadInput
 from polity_cli.system.clock import monotonic
+from polity_cli.system.forks import check_for_fork
 from polity_cli.system.stop import Stop
-from polity_cli.system.threads import run_in_thread
+from polity_cli.system.threads import await_threads_before_fork, run_in_thread
 from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.poller import LastTerm, Poller, Reading, ask_quorum
 
@@ -74,6 +75,7 @@ class Feed:
         self._stop.set()
 
     def next(self) -> RoleChange:
+        check_for_fork()
         with self._outbox.updated:
             while not self._stop.is_set():
                 if change := self._pop_change():
@@ -82,6 +84,7 @@ class Feed:
         raise self._failure or StopIteration
 
     async def next_async(self) -> RoleChange:
+        check_for_fork()
         updated = asyncio.Event()
         wake = partial(asyncio.get_running_loop().call_soon_threadsafe, updated.set)
         self._async_waiters.add(wake)
@@ -189,6 +192,7 @@ class Watch:
         """End the iteration, and wait up to two seconds for the background thread. Safe in any thread."""
         self._feed.stop()
         futures.wait([self._feed.ended], CLOSE_TIMEOUT_S)
+        await_threads_before_fork()
 
     async def aclose(self) -> None:
         """Close the watch as `close` does, without blocking the event loop."""

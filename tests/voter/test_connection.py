@@ -1,5 +1,6 @@
 """A forked child must not harm the ledger that its parent had open."""
 
+import ctypes
 import os
 import threading
 from collections.abc import Callable, Iterator
@@ -21,10 +22,10 @@ def path(tmp_path) -> str:
 
 
 @contextmanager
-def forked(act: Callable[[], object]) -> Iterator[None]:
+def forked(act: Callable[[], object], fork: Callable[[], int] = os.fork) -> Iterator[None]:
     """Fork now, and have the child act after the block."""
     read, write = os.pipe()
-    if not (pid := os.fork()):
+    if not (pid := fork()):
         code = 1
         try:
             os.read(read, 1)
@@ -123,3 +124,18 @@ def test_a_child_that_was_forked_within_a_transaction_cannot_open_the_ledger(pat
     with closing(Ledger.open(path, "n1")) as ledger, ledger.group(), forked(act):
         ledger.remember({SOURCE: 1})
     assert saved(path) == 1
+
+
+def test_a_child_that_was_forked_from_c_closes_an_idle_ledger_and_opens_its_own(path):
+    ledger = Ledger.open(path, "n1")
+    ledger.remember({SOURCE: 1})
+    [inherited] = [each for each in connection._forks.connections if each.path == path]
+
+    def act() -> None:
+        assert saved(path) == 2
+        assert inherited.is_closed
+
+    with forked(act, ctypes.PyDLL(None).fork):
+        ledger.close()
+        commit_like_a_hook(path, 2)
+    assert saved(path) == 2
