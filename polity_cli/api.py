@@ -24,6 +24,7 @@ from polity_cli.client.seats import check_seats
 from polity_cli.client.session import TENURES, Session
 from polity_cli.client.user_reasons import user_reason
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S, TAKE_OVER_TIMEOUT_S
+from polity_cli.config.table_warnings import table_warning
 from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
@@ -135,6 +136,7 @@ class Polity:
         self._feeds: set[Feed] = set()
         self._standbys: WeakSet[Standby] = WeakSet()
         self._voter: threading.Thread | None = None
+        self._table_warnings: set[str] = set()
         _instances[id(self)] = self
         if events is not None:
             self._start_voting(events)
@@ -288,6 +290,7 @@ class Polity:
         check_seats(role, max, slot)
         if service and slot:
             raise BadInput("a service has no slots", hint="pass either service or slot")
+        self._check_table(role)
         job = Job(
             role,
             BlockSpec(is_service=service),
@@ -404,6 +407,7 @@ class Polity:
             timeout_s = TAKE_OVER_TIMEOUT_S if take_over else DEFAULT_TIMEOUT_S
         if take_over and slot:
             raise BadInput("an election cannot have both slot and take_over", hint="use hold(role, slot=...)")
+        self._check_table(role)
         elect = partial(
             elect_node,
             retry=wait,
@@ -644,6 +648,13 @@ class Polity:
         """
         with self._session() as session:
             return resume(session, role, user_reason(reason), Deadline(timeout_s))[1]
+
+    def _check_table(self, role: str) -> None:
+        """Warn once if a [roles.NAME] table that seems to be meant for `role` does not apply."""
+        warning = table_warning(self._client.settings, role)
+        if warning and warning not in self._table_warnings:
+            self._table_warnings.add(warning)
+            self._warn([warning])
 
     def _warn(self, warnings: Iterable[str]) -> None:
         for text in filter(None, warnings):

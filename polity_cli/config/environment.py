@@ -76,8 +76,13 @@ def config_path(option: str | None, environ: Mapping[str, str]) -> str:
     """Return the path of the configuration file, or "" if there is no file. `option` is `--config`."""
     if named := option or variable(environ, "POLITY_CONFIG"):
         return expanded(named)
-    home = environ.get("XDG_CONFIG_HOME") or expand_home("~/.config")
-    for path in (SYSTEM_CONFIG, os.path.join(home, "polity", "polity.toml")):
+    for path in (SYSTEM_CONFIG, user_config_path(environ)):
         if os.path.exists(path):
             return expanded(path)
     return ""
+
+
+def user_config_path(environ: Mapping[str, str]) -> str:
+    """Return the path of the user's own configuration file, which applies only if SYSTEM_CONFIG is absent."""
+    home = environ.get("XDG_CONFIG_HOME") or expand_home("~/.config")
+    return os.path.join(home, "polity", "polity.toml")

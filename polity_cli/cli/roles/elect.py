@@ -4,6 +4,7 @@ from functools import partial
 
 import click
 
+from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer, failure
 from polity_cli.cli.common.electorate_text import founded
 from polity_cli.cli.common.invocation import Invocation, open_invocation
@@ -16,6 +17,7 @@ from polity_cli.client.seat_choice import Operation
 from polity_cli.client.seats import check_seats, note_on_quorum
 from polity_cli.client.session import Session
 from polity_cli.config.duration import TAKE_OVER_TIMEOUT_S
+from polity_cli.config.table_warnings import table_warning
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.errors import BadInput, Drained, RoleTaken
@@ -70,6 +72,8 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
     if take_over and not options.has_timeout:
         options = options._replace(timeout=TAKE_OVER_TIMEOUT_S)
     with open_invocation("elect", options) as invocation:
+        if warning := table_warning(invocation.settings, role):
+            terminal.say(f"polity: {warning}")
         invocation.connect().reads_start_times = not (quiet or options.as_json)
         answer = _elect(invocation, role, seats, reason, take_over=take_over)
         if not quiet:

@@ -10,9 +10,8 @@ from polity_cli.cli.common.options import Options
 from polity_cli.cli.runs import report as run_report
 from polity_cli.cli.runs.frontend import TerminalFrontend
 from polity_cli.client.client import Client
-from polity_cli.client.explain import shell_word
 from polity_cli.client.seats import check_seats
-from polity_cli.consensus.names import invisible_in
+from polity_cli.config.table_warnings import table_warning
 from polity_cli.errors import LostElection, OutcomeUnknown, PolityError, SlotTaken
 from polity_cli.run.command_runs import CommandRuns, RunOutcome, check_machine, leaves_work_undone, result_of
 from polity_cli.run.frontend import not_started
@@ -33,10 +32,8 @@ def check(job: Job, options: Options) -> None:
     check_seats(job.role, job.seats, slot_name(job.slot))
     settings = options.location.settings()
     job.bounds.check()
-    table = settings.misspelt_table(job.role)
-    if table is not None:
-        why = "it has an invisible character" if invisible_in(job.role) else "names are case-sensitive"
-        terminal.say(f"polity: the [roles.{table}] table does not apply to {shell_word(job.role)}: {why}")
+    if warning := table_warning(settings, job.role):
+        terminal.say(f"polity: {warning}")
     if job.slot and job.slot.line:
         for warning in warnings_about(job.slot.line):
             terminal.say(f"polity: {warning}")
