@@ -12,6 +12,7 @@ from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.explain import error_of
 from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.session import TENURES, Session
+from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.config.settings import Settings
 from polity_cli.consensus import verdicts
 from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
@@ -90,6 +91,7 @@ class FakeSession(Session):
 
     def __init__(self, voters: FakeVoters, node: str, stop: Stop) -> None:
         self.node, self.stop, self._memory = node, stop, voters
+        self.namespace = DEFAULT_NAMESPACE
         self.voters = cast(Any, SimpleNamespace(rng=SystemRandomness()))
         # This ledger belongs to no listed voter, so queries about queues go to `self.voters`.
         identity = SimpleNamespace(voter=b"")
@@ -190,7 +192,9 @@ class FakeClient:
     """The part of `Client` that `Polity` and its watches use."""
 
     def __init__(self, voters: FakeVoters, node: str, new_session: Callable[[Stop], Session]) -> None:
-        self.settings = Settings(f"{voters.electorate.polity.hex()}/{node}", None, "", "polity", None)
+        self.settings = Settings(
+            f"{voters.electorate.polity.hex()}/{node}", None, "", DEFAULT_NAMESPACE, None
+        )
         self._voters, self._new_session = voters, new_session
 
     @contextmanager
