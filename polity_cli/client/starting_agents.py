@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from typing import TypeVar
 
+from polity_cli.client.agent_count import agents_so_far
 from polity_cli.client.session import Session
 from polity_cli.errors import FoundingRefused, NoQuorum
 from polity_cli.serf.member_status import MemberStatus
@@ -42,13 +43,6 @@ def _await_change(session: Session, voters: set[str], deadline: Deadline) -> boo
             if session.records.stored() is not None or _live_voters(session) != voters:
                 return True
     return False
-
-
-def agents_so_far(count: int, needed: int) -> str:
-    """Describe the wait for the voters of a new cluster, for `waiting_for`."""
-    if count >= needed:
-        return "the other nodes' agents"
-    return f"agents: {count} of {needed} (`polity agent --vote`)"
 
 
 def _live_voters(session: Session) -> set[str]:

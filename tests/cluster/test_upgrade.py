@@ -239,26 +239,26 @@ def test_a_program_of_the_latest_release_can_load_its_remaining_modules_after_an
     assert (program.returncode, output) == (0, "1\n"), errors
 
 
-LATE_IMPORTS_OF_AGENT = """
-import polity_cli.cli.setup.agent
-
-input("started\\n")
-import polity_cli.jobs.inventory
-import polity_cli.jobs.output
-import polity_cli.http.service
-import polity_cli.notify.service
-import polity_cli.watch.watcher
-"""
-
-
 @pytest.mark.slow
-def test_an_agent_of_the_latest_release_can_load_its_remaining_modules_after_an_upgrade(tmp_path):
+def test_agents_and_a_watcher_of_the_latest_release_keep_working_without_a_restart(cluster, tmp_path):
+    """As after an upgrade with pip or pipx. `tests/test_late_imports.py` covers their late imports."""
     files = exported(LATEST, tmp_path)
-    command = [sys.executable, "-P", "-c", LATE_IMPORTS_OF_AGENT]
-    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-    with subprocess.Popen(command, env={"PYTHONPATH": str(files)}, text=True, **pipes) as agent:
-        assert agent.stdout.readline() == "started\n"
-        shutil.rmtree(files / "polity_cli")
-        shutil.copytree(ROOT / "polity_cli", files / "polity_cli")
-        _, errors = agent.communicate("\n", 90)
-    assert agent.returncode == 0, errors
+    n1, n2, n3 = cluster(3, voters="agent", env={"PYTHONPATH": str(files), "PYTHONSAFEPATH": "1"}).nodes
+    assert n1.polity("found", "--expect", "3", "--min-votes", "3", "--wait").returncode == 0
+    assert n1.polity("elect", "web").returncode == 0
+    changes = tmp_path / "changes"
+    command = [sys.executable, "-m", "polity_cli", "watch", "web"]
+    with changes.open("w") as output, subprocess.Popen(command, env=n3.env, stdout=output) as watcher:
+        try:
+            wait_for(lambda: "n1" in changes.read_text(), 60, "the watcher to start")
+            shutil.rmtree(files / "polity_cli")
+            shutil.copytree(ROOT / "polity_cli", files / "polity_cli")
+            # Each decision needs the votes of all three agents.
+            assert n1.polity("transfer", "web", "--to", "n2").returncode == 0
+            assert n2.polity("elect", "web").returncode == 0
+            wait_for(lambda: "n2" in changes.read_text(), 60, "the watcher to report the transfer")
+            assert watcher.poll() is None
+        finally:
+            watcher.kill()
+    for node in n1, n2, n3:
+        assert "Traceback" not in node.voter_log.read_text()
