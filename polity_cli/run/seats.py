@@ -39,6 +39,13 @@ _READS_PER_ELECTION = 20
 """While a seat is vacant, about this many waiters from the back refresh their hints per election time."""
 LONGEST_SLEEP_S = 10.0
 """The maximum sleep. Nothing notifies a waiter that `only_if` fails, or that the waiters ahead have died."""
+_TIMER_SPREAD_S = 1.0
+"""How far apart cron and systemd's timers start the runs of one slot, on nodes whose clocks agree."""
+_FIRST_TURN_S = 5.0
+"""The minimum time that a new waiter with a priority leaves to the first waiter.
+
+That one may be waiting for a better priority itself, for as long as its own `election_s`.
+"""
 _NON_VOTER_REFRESH_S = 5.0
 """The refresh interval on a non-voter, needed because gossip may lose notifications.
 
@@ -61,6 +68,8 @@ class SeatState:
         """When the lease in the hint expires, or 0 if there is no active lease."""
         self.not_before_s = 0.0
         """The earliest time at which to request the seat while it is in this tenure."""
+        self.first_turn_ends_s = -inf
+        """In this tenure, the turns of the waiters after the first are counted from this time."""
         self.renewed_s = -inf
         """When a hint has last shown a renewal."""
         self._renewed_until_s = 0.0
@@ -83,6 +92,7 @@ class SeatState:
             return
         if self.tenure is not None:
             self.not_before_s = 0.0
+            self.first_turn_ends_s = -inf
             self.doubted_s = -inf
         self.tenure = tenure
         self.changed_s = monotonic()
@@ -152,6 +162,7 @@ class Seats:
         """The number of consecutive reads for which no voter returned a hint."""
         self._answer_s = 0.0
         self._quorum_s = 0.0
+        self._give_up_s = inf
 
     @property
     def queue(self) -> RoleQueue | None:
@@ -194,6 +205,19 @@ class Seats:
         """Update `position` from the Serf status of the waiters ahead. Raises SerfError."""
         if self._job.wait:
             self.position = self._view.position(session)
+
+    def await_better_priorities(self, give_up_s: float) -> None:
+        """Delay this run's turn, so that runs that are starting at the same time can join the queue first.
+
+        The delay is the same for all priorities, and never lasts beyond `give_up_s`.
+        """
+        slot = self._job.slot
+        is_from_timer = slot is not None and bool(slot.line) and slot.attempt == 1
+        started_s = monotonic() + (_TIMER_SPREAD_S if is_from_timer else 0.0)
+        self._give_up_s = give_up_s
+        for seat in self.all:
+            seat.not_before_s = min(started_s + self.election_s, give_up_s)
+            seat.first_turn_ends_s = started_s + max(self.election_s, _FIRST_TURN_S)
 
     def note_quorum(self, answer_s: float) -> None:
         """Record that a quorum has answered, and how long that took; 0 if the time is unknown."""
@@ -255,8 +279,11 @@ class Seats:
     def _turn(self, seats: Sequence[SeatState], index: int, ahead: int) -> tuple[float, int]:
         """Return the time and seat for this run, allowing one election for each round of waiters ahead."""
         seat = seats[index % len(seats)]
-        rounds_ahead = ahead // len(seats)
-        return max(seat.open_since_s + rounds_ahead * self.election_s, seat.not_before_s), seat.number
+        rounds_s = ahead // len(seats) * self.election_s
+        turn_s = max(seat.open_since_s + rounds_s, seat.not_before_s)
+        if rounds_s:
+            turn_s = max(turn_s, min(seat.first_turn_ends_s + rounds_s, self._give_up_s))
+        return turn_s, seat.number
 
     def poll_at_s(self) -> float:
         """Return when the result of `next_opening` may change even without a notification."""

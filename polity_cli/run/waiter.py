@@ -455,9 +455,8 @@ class Waiter:
         if self._balancer is not None and seats.position.ahead:
             self._place.wake_others(session)
         seats.is_outdated = seats.queue is not None
-        if priority:  # nodes with a better priority may be starting at this moment too
-            for seat in seats.all:
-                seat.not_before_s = min(monotonic() + seats.election_s, self._deadline_s)
+        if priority:
+            seats.await_better_priorities(self._deadline_s)
 
     def _move_back_for_balance(self, session: Session, seats: Seats) -> bool:
         """Move to the end of the queue if that balances the load (`spread.py`). Return whether it did."""

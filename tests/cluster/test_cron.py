@@ -143,3 +143,18 @@ def test_with_hooks_a_job_is_retried_on_another_node_and_one_node_reports(cluste
     assert first == ("1\n", "", OK)
     assert (last[0], last[2]) == ("2\n", 7)
     assert last[1].startswith("polity: attempt 2 for the slot 20")
+
+
+@pytest.mark.slow
+def test_the_node_with_the_lowest_priority_runs_each_job(cluster, tmp_path):
+    nodes = founded(cluster(3, voters="agent")).nodes
+    jobs = {"first": (1, 2, 3), "second": (100, 98, 99), "third": (1, 1, 0)}
+    for index, node in enumerate(nodes):
+        tables = [f"[roles.{role}]\npriority = {numbers[index]}\n" for role, numbers in jobs.items()]
+        (tmp_path / node.name).write_text("".join(tables))
+    line = (*minutes_ago(1), "--wait", "--conflict-exit-code", "0", "--", "printenv", "POLITY_NODE")
+    for role, numbers in jobs.items():
+        with ExitStack() as stack:
+            runs = [started(stack, node, role, f"--config={tmp_path / node.name}", *line) for node in nodes]
+            output = "".join(result_of(run, 60)[0] for run in runs)
+        assert output == f"{nodes[numbers.index(min(numbers))].name}\n"
