@@ -1,6 +1,7 @@
 """Cron lines that are the same on all nodes: many jobs at once, and jobs that take too long."""
 
 import os
+import re
 import shlex
 import signal
 import subprocess
@@ -158,3 +159,31 @@ def test_the_node_with_the_lowest_priority_runs_each_job(cluster, tmp_path):
             runs = [started(stack, node, role, f"--config={tmp_path / node.name}", *line) for node in nodes]
             output = "".join(result_of(run, 60)[0] for run in runs)
         assert output == f"{nodes[numbers.index(min(numbers))].name}\n"
+
+
+@pytest.mark.slow
+def test_the_recipe_for_once_every_n_seconds_survives_a_new_n(cluster, tmp_path):
+    nodes = founded(cluster(3, voters="agent")).nodes
+    guide = (Path(__file__).parents[2] / "docs/guides/jobs.md").read_text()
+    (recipe,) = re.findall(r"```sh\nN=300\n(.*?)```", guide, re.DOTALL)
+    for name, script in {"date": 'echo "$NOW"', "run-refresh": "echo ran"}.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    path = f"{tmp_path}:{Path(sys.executable).parent}:{os.environ['PATH']}"
+    calls = [  # N, the seconds since a full hour, and the output
+        (300, 10, "ran\n"),
+        (300, 299, ""),
+        (300, 300, "ran\n"),
+        (3600, 400, ""),
+        (3600, 3600, "ran\n"),
+        (60, 3659, ""),
+        (60, 3660, "ran\n"),
+    ]
+    for number, (interval_s, after_s, output) in enumerate(calls):
+        env = nodes[number % 3].env | {
+            "PATH": path,
+            "N": str(interval_s),
+            "NOW": str(1_800_000_000 + after_s),
+        }
+        done = subprocess.run(["sh", "-c", recipe], env=env, capture_output=True, text=True, timeout=60)
+        assert (done.returncode, done.stdout, done.stderr) == (OK, output, "")
