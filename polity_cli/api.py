@@ -82,7 +82,7 @@ class Polity:
     Example:
         ```python
         with Polity() as polity:
-            tenure = polity.run_election("primary").result()
+            tenure = polity.tenure("primary")
             print(tenure.holder, tenure.term)
         ```
 
@@ -327,7 +327,13 @@ class Polity:
 
         Example:
             ```python
-            with polity.standby("scheduler", start=scheduler.resume, stop=scheduler.pause):
+            def schedule(held):
+                scheduler = make_scheduler()  # a new APScheduler, which has no missed jobs to repeat
+                scheduler.start()
+                held.wait()
+                scheduler.shutdown()  # waits for running jobs
+
+            with polity.standby("scheduler", schedule, kill=True, kill_grace_s=60):
                 serve_requests()
             ```
 

@@ -18,7 +18,7 @@ async def consume(held):
 
 async def main():
     standby = Polity().standby("consumer", consume, lease_s=10)
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, standby.close)
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, standby.close, 0)
     await standby
 
 
