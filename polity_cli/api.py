@@ -258,9 +258,10 @@ class Polity:
         kill: bool = False,
         service: bool = False,
     ) -> Hold:
-        """Return a distributed lock on `role`, for use in a `with` or `async with` statement.
+        """Return a distributed lock on `role`, for use in `with` or `async with`, or as a decorator.
 
-        The lock excludes all other holds and `polity run` commands for the role, on every node.
+        The lock excludes all other holds and `polity run` commands for the role, on every node. Before you
+        decorate a function, read `Hold.__call__`.
 
         Example:
             ```python
@@ -733,6 +734,7 @@ class Polity:
                         outcome = operation(session, other, deadline=deadline)
                     error = error_of((purpose, role), outcome, session.electorate(), session.last_members)
                     if isinstance(error, LostElection):
+                        session.needs_reasons = True
                         add_holder_note(error, session, role, outcome.tenure)
                     if error is not None:
                         raise error

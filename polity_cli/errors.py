@@ -109,9 +109,14 @@ class BadType(BadInput, TypeError):
 
 
 class RoleTaken(PolityError):
-    """The base class of errors that mean that another node or process is responsible for the role."""
+    """The base class of errors that mean that another node or process is responsible for the role.
+
+    In a `LostElection` or `Busy`, `reason` is the comment that the holder gave as `reason` or `--reason`. It
+    is empty if there is none. Without a local `polity agent`, it is known only if this node's ledger has it.
+    """
 
     exit_code = 3
+    reason = ""
 
 
 class SlotTaken(RoleTaken):

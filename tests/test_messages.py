@@ -31,6 +31,7 @@ EXCEPTIONS = {
     "reads a reason in a role's log, which is a stored format": [
         "cli/roles/log.py:_reason_text",
         "client/holder_notes.py:_note_from",
+        "client/holder_notes.py:given_reason",
         "client/user_reasons.py:user_reason",
         "consensus/history.py:unhealthy_streak",
         "failover/manager.py:_release_to_runs",

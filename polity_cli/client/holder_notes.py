@@ -1,20 +1,21 @@
 """Describes since when and why a node holds a role.
 
-The reason is in this node's ledger, so it costs no message. The time there is only when this voter heard of
-the term, which is too late if it was down, frozen or partitioned. A start time therefore comes from a quorum,
-as in `polity log`, or is left out.
+The reason is usually in this node's ledger, so it costs no message. The time there is only when this voter
+heard of the term, which is too late if it was down, frozen or partitioned. A start time therefore comes from
+a quorum, as in `polity log`, or is left out.
 """
 
+import re
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import TypeVar
 
 from polity_cli.client.local import stored_name, tenure_in
 from polity_cli.client.session import Session
-from polity_cli.client.user_reasons import JOB_NOTE
+from polity_cli.client.user_reasons import JOB_NOTE, RESERVED_PREFIXES, user_reason
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import VACANT, Tenure
-from polity_cli.errors import LedgerError, PolityError
+from polity_cli.errors import LedgerError, PolityError, RoleTaken
 from polity_cli.system.clock import Deadline
 from polity_cli.system.local_time import local_time
 from polity_cli.voter.ledger import Ledger
@@ -25,12 +26,13 @@ _MAX_ENTRIES = 10
 """How many log entries to search. A voter accepts few competing proposals for one term."""
 _QUORUM_LIMIT_S = 1.0
 """Agents answer within milliseconds, and the note is not worth a long delay."""
+_FAILOVER_PREFIX = re.compile(r"^(?:the lease of .+? was over|the holder was gone for \S+ s): ")
+"""What a failover stores before the new holder's comment."""
 
 
 def note_in_ledger(ledger: Ledger, role: str, tenure: Tenure) -> str:
     """Return a sentence on the holder's reason, or "" if none is logged. Raises LedgerError."""
-    entries = ledger.history(stored_name(ledger, role), tenure.term + 1, _MAX_ENTRIES)
-    return _note_from(entries, role, tenure, with_time=False)
+    return _note_from(_entry_in_ledger(ledger, role, tenure), role, with_time=False)
 
 
 def holder_note(session: Session, role: str, tenure: Tenure | None = None) -> str:
@@ -38,40 +40,73 @@ def holder_note(session: Session, role: str, tenure: Tenure | None = None) -> st
 
     It has the start time if the session `reads_start_times` and has an agent. Serf carries too few queries.
     """
-    with suppress(LedgerError):
-        held = tenure or session.ledger_reader.read(lambda ledger: tenure_in(ledger, role), VACANT)
-        if held.is_vacant or held.is_paused or (tenure is None and held.holder != session.node):
-            return ""
-        if session.reads_start_times and session.has_agent and (note := _ask_quorum(session, role, held)):
-            return note
-        return session.ledger_reader.read(lambda ledger: note_in_ledger(ledger, role, held), "")
-    return ""
+    entry, has_time = _find_entry(session, role, tenure)
+    return _note_from(entry, role, with_time=has_time)
 
 
 def add_holder_note(error: E, session: Session, role: str, tenure: Tenure | None = None) -> E:
-    """Add the `holder_note` to a refusal, and return that. A user's text must stay out of the hint."""
-    if note := holder_note(session, role, tenure):
+    """Add the `holder_note` and the `reason` to a refusal, and return that.
+
+    A user's text must stay out of the hint. With several seats, the reason is that of the error's `holder`.
+    """
+    entry, has_time = _find_entry(session, role, tenure)
+    if note := _note_from(entry, role, with_time=has_time):
         error.add_note(note)
+    if entry and isinstance(error, RoleTaken) and getattr(error, "holder", entry.holder) == entry.holder:
+        error.reason = error.reason or given_reason(entry.reason)
     return error
 
 
-def _ask_quorum(session: Session, role: str, tenure: Tenure) -> str:
+def given_reason(stored_reason: str) -> str:
+    """Return the user's comment in the reason of a log entry, without anything that polity has added."""
+    reason = _FAILOVER_PREFIX.sub("", JOB_NOTE.sub("", stored_reason))
+    if f"{reason} ".startswith(RESERVED_PREFIXES):
+        return ""
+    return reason[1:-1] if reason and user_reason(reason[1:-1]) == reason else reason
+
+
+def _find_entry(session: Session, role: str, tenure: Tenure | None) -> tuple[HistoryEntry | None, bool]:
+    """Return the log entry for `holder_note`, and whether to show its time."""
+    with suppress(LedgerError):
+        held = tenure or session.ledger_reader.read(lambda ledger: tenure_in(ledger, role), VACANT)
+        entry = None
+        if not (held.is_vacant or held.is_paused) and (tenure or held.holder == session.node):
+            if session.reads_start_times and (entry := _ask_quorum(session, role, held)):
+                return entry, True
+            entry = session.ledger_reader.read(lambda ledger: _entry_in_ledger(ledger, role, held), None)
+        if entry is None and session.needs_reasons:
+            entry = _ask_quorum(session, role, tenure)
+        return entry, False
+    return None, False
+
+
+def _ask_quorum(session: Session, role: str, tenure: Tenure | None) -> HistoryEntry | None:
+    if not session.has_agent or (tenure and tenure.is_paused):
+        return None
     deadline = Deadline(_QUORUM_LIMIT_S)
     with suppress(PolityError):
         name = session.name_of(role, deadline=deadline)
-        entries = session.tenures(name, current=tenure, limit=1, deadline=deadline)
-        return _note_from(entries, role, tenure, with_time=True)
-    return ""
+        held = tenure or session.query(name, deadline=deadline).tenure
+        if held and (tenure or held.holder == session.node):
+            return _entry_of(held, session.tenures(name, current=held, limit=1, deadline=deadline))
+    return None
 
 
-def _note_from(entries: Iterable[HistoryEntry], role: str, tenure: Tenure, *, with_time: bool) -> str:
-    entry = next(
-        (entry for entry in entries if (entry.term, entry.claim) == (tenure.term, tenure.claim)), None
-    )
-    if entry is None or tenure.is_vacant or tenure.is_paused:
+def _entry_in_ledger(ledger: Ledger, role: str, tenure: Tenure) -> HistoryEntry | None:
+    return _entry_of(tenure, ledger.history(stored_name(ledger, role), tenure.term + 1, _MAX_ENTRIES))
+
+
+def _entry_of(tenure: Tenure, entries: Iterable[HistoryEntry]) -> HistoryEntry | None:
+    if tenure.is_vacant or tenure.is_paused:
+        return None
+    return next((each for each in entries if (each.term, each.claim) == (tenure.term, tenure.claim)), None)
+
+
+def _note_from(entry: HistoryEntry | None, role: str, *, with_time: bool) -> str:
+    if entry is None:
         return ""
     reason = JOB_NOTE.sub("", entry.reason)
     if not with_time:
-        return f"{tenure.holder} acquired {role} with the reason: {reason}" if reason else ""
-    note = f"{tenure.holder} has held {role} since {local_time(entry.at)}"
+        return f"{entry.holder} acquired {role} with the reason: {reason}" if reason else ""
+    note = f"{entry.holder} has held {role} since {local_time(entry.at)}"
     return f"{note}; reason: {reason}" if reason else note

@@ -105,6 +105,8 @@ class Session:
 
     reads_start_times = False
     """Whether a note on a role's holder is worth another query, because a person will read it."""
+    needs_reasons = False
+    """Whether to ask the voters for a holder's reason that is not in this node's ledger."""
 
     def __init__(
         self,

@@ -12,7 +12,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Hashable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from copy import copy
 from functools import partial
 from math import inf
@@ -20,7 +20,9 @@ from types import TracebackType
 from typing import Self, TypeVar
 
 from polity_cli.client.client import Client
+from polity_cli.client.holder_notes import given_reason
 from polity_cli.client.library_errors import library_errors
+from polity_cli.client.session import Session
 from polity_cli.consensus.names import composed
 from polity_cli.errors import (
     BadInput,
@@ -30,6 +32,7 @@ from polity_cli.errors import (
     PolityError,
     RoleLost,
 )
+from polity_cli.library.decorator import F, decorate
 from polity_cli.library.validity import Validity, kill_timer
 from polity_cli.library.wait_list import WaitList
 from polity_cli.run.confirmer import Confirmer
@@ -69,6 +72,16 @@ _open_holds: "set[Hold]" = set()
 _wait_lists: "weakref.WeakValueDictionary[Hashable, WaitList[Hold]]" = weakref.WeakValueDictionary()
 
 
+class _ReasonFrontend(Frontend):
+    """The frontend of a hold that may give up, and then raises an error with the holder's reason."""
+
+    @contextmanager
+    def session(self, client: Client, timeout_s: float) -> Iterator[Session]:
+        with super().session(client, timeout_s) as session:
+            session.needs_reasons = True
+            yield session
+
+
 @checks_types
 class Hold:
     """A distributed lock for one `with` or `async with` block. Create it with `Polity.hold`, and use it once.
@@ -103,7 +116,9 @@ class Hold:
         self._closed = closed
         self._kill_on_loss = kill
         self._pid = 0
-        self._frontend = Frontend(Stop(closed), log)
+        self._client = client
+        waits_forever = job.wait and job.wait_for_s == inf
+        self._frontend = (Frontend if waits_forever else _ReasonFrontend)(Stop(closed), log)
         self._run = Run(job, RunWork(), client, self._frontend)
         self._validity = Validity(log)
         self._confirmer: Confirmer | None = None
@@ -212,6 +227,35 @@ class Hold:
         else:
             self._release(0, RELEASE_S)
 
+    def __call__(self, function: F) -> F:
+        """Decorate a plain or async function, so that each call runs in a new hold with the same arguments.
+
+        The function does not receive the hold, so it cannot check for a loss. An async function is cancelled.
+        A plain function keeps running and can overlap with the next holder, unless you pass `kill=True`.
+        Like a block, the function is not re-entrant, and a call raises `RoleLost` if the role was lost.
+
+        Example:
+            ```python
+            @polity.hold("report", kill=True)
+            def write_report(day: date) -> None: ...
+            ```
+
+        Raises:
+            BadInput: The function is a generator function, or the hold has a `slot`.
+        """
+        if self._job.slot:
+            raise BadInput(
+                f"a hold of {self._job.role} with a slot cannot be a decorator, because only the first call "
+                "would run",
+                hint="use `with polity.hold(role, slot=...)` inside the function",
+            )
+        return decorate(function, self._job.role, self._unused_copy)
+
+    def _unused_copy(self) -> Self:
+        return type(self)(
+            self._job, self._client, self._closed, kill=self._kill_on_loss, log=self._frontend.log
+        )
+
     def __enter__(self) -> Self:
         self._check_can_enter(None)
         self._is_context_manager = True
@@ -274,7 +318,7 @@ class Hold:
         holds = _all_holds() if task is None else list(_open_holds)
         own = [hold for hold in holds if hold._key == self._key and hold._encloses_caller(task)]
         if len(own) >= self._job.seats:
-            raise Busy(
+            raise own[0]._busy_error(
                 f"this {'thread' if task is None else 'task'} already holds {self.role}",
                 hint="a hold is not re-entrant: leave the outer block first",
             )
@@ -399,7 +443,7 @@ class Hold:
         if self._held is None:
             self._wait_list.last_cause = self._run.why_waiting
         else:
-            self._wait_list.last_cause = Busy(
+            self._wait_list.last_cause = self._busy_error(
                 f"other tasks or threads of this process are using {self._job.role}", hint="wait longer"
             )
         self._decided.set()
@@ -412,6 +456,12 @@ class Hold:
         if self._held is None or not self._decide_start(starts=True):
             raise self._aborted_error()
         return self
+
+    def _busy_error(self, message: str, *, hint: str) -> Busy:
+        """Return the error for another hold of this process, which this one is blocking."""
+        error = Busy(message, hint=hint)
+        error.reason = given_reason(self._job.reason)
+        return error
 
     def _aborted_error(self) -> ElectionAborted:
         return ElectionAborted(f"the wait for {self.role} was aborted", may_take_effect=False)

@@ -19,6 +19,7 @@ from types import TracebackType
 from typing import Any, Self, TypeVar
 
 from polity_cli.errors import BadInput, ElectionAborted, PolityError, RoleLost
+from polity_cli.library.decorator import is_async
 from polity_cli.library.hold import Hold
 from polity_cli.system.clock import backoff_s, monotonic
 from polity_cli.system.loop import call_in_loop
@@ -152,7 +153,7 @@ class Standby:
         self._failures = 0
         self._thread: threading.Thread | None = None
         self._task: asyncio.Task[None] | None = None
-        if any(map(_is_async, (work, start, stop))):
+        if any(map(is_async, (work, start, stop))):
             self._task = _running_loop().create_task(self._serve_async(), name=f"polity standby {self.role}")
             self._task.add_done_callback(self._end_with_task)
         else:
@@ -495,12 +496,6 @@ def _start_arguments(start: Callable[..., object], held: Held) -> tuple[Held, ..
     An optional parameter usually means something else, as in `scheduler.start(paused)`.
     """
     return () if _accepts(start, 0) else (held,)
-
-
-def _is_async(function: object) -> bool:
-    while isinstance(function, partial):
-        function = function.func
-    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
 
 
 def _running_loop() -> asyncio.AbstractEventLoop:

@@ -6,6 +6,7 @@ from typing import Any, Self, cast
 
 from polity_cli.client.drains import check_unreserved, drained, seems_drained
 from polity_cli.client.explain import error_of, paused, slot_taken
+from polity_cli.client.holder_notes import add_holder_note
 from polity_cli.client.library_errors import library_errors
 from polity_cli.client.seats import Seat, Seating, all_held, seat_name
 from polity_cli.consensus.names import composed
@@ -64,6 +65,7 @@ class FakeRun:
         self.held: HeldRole | None = None
         self._blocks, self._voters, self._job, self._stop = blocks, blocks.voters, job, stop
         self._session = FakeSession(blocks.voters, node, Stop())
+        self._session.needs_reasons = True
         self.is_nested: Callable[[], bool] = lambda: False
 
     @property
@@ -180,7 +182,8 @@ class FakeRun:
         if seats[0].tenure.holder in (None, self.node):
             raise already_running_error(session, self.role)
         lost = session.who(self.role)._replace(verdict=Verdict.LOST)
-        raise cast(PolityError, error_of((Purpose.ELECT, self.role), lost, session.electorate()))
+        refusal = cast(PolityError, error_of((Purpose.ELECT, self.role), lost, session.electorate()))
+        raise add_holder_note(refusal, session, self.role, lost.tenure)
 
     def _may_take(self, seat: Seat) -> bool:
         is_own = seat.number <= self._job.seats and seat.role == seat_name(self.role, seat.number)
@@ -219,10 +222,13 @@ class FakeHold(Hold):
     """A hold without a deadline. It is lost as soon as the role changes or the voters lose their quorum."""
 
     def connect(self, blocks: Blocks, node: str) -> Self:
-        self._voters = blocks.voters
+        self._blocks, self._voters = blocks, blocks.voters
         self._fake = FakeRun(blocks, self._job, node, self._frontend.stop)
         self._run = cast(Any, self._fake)
         return self
+
+    def _unused_copy(self) -> Self:
+        return super()._unused_copy().connect(self._blocks, self._fake.node)
 
     @library_errors()
     def _acquire(self) -> Self:

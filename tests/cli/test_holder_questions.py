@@ -6,16 +6,20 @@ import shlex
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from types import SimpleNamespace
 
 import pytest
 
 from polity_cli import LostElection
-from polity_cli.client.holder_notes import note_in_ledger
-from polity_cli.consensus.history import entry_of
+from polity_cli.client.holder_notes import given_reason, note_in_ledger
+from polity_cli.client.ledger_reader import LedgerReader
+from polity_cli.client.user_reasons import user_reason
+from polity_cli.consensus.history import HOLDER_GONE, entry_of
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import wait_for
+from polity_cli.run.reasons import RUN_STARTS, lease_over
 from tests.cli.on_nodes import ask, run
 from tests.cluster.autoscaling import OPTIONS
 from tests.cluster.holds import connect
@@ -107,6 +111,32 @@ def test_the_reason_of_a_proposal_that_lost_is_not_shown():
     assert note_in_ledger(ledger, "role", chosen) == ""
     log.append(entry_of(chosen, 0, is_chosen=False, reason="nightly [command 12ab]"))
     assert note_in_ledger(ledger, "role", chosen).endswith(" reason: nightly")
+
+
+@pytest.mark.slow
+def test_a_program_that_cannot_read_the_ledger_gets_the_reason_from_the_voters(nodes, monkeypatch):
+    monkeypatch.setattr(LedgerReader, "read", lambda self, function, default: default)
+    with connect(nodes["n1"]) as n1, connect(nodes["n2"]) as n2, n1.hold("no-ledger", reason=REASON):
+        attempts = [polity.hold("no-ledger", wait=False).acquire for polity in (n1, n2)]
+        attempts.append(lambda: n2.run_election("no-ledger").result())
+        with ThreadPoolExecutor(1) as pool:
+            assert [pool.submit(attempt).exception().reason for attempt in attempts] == [REASON] * 3
+
+
+@pytest.mark.parametrize(
+    ("stored", "given"),
+    [
+        ("nightly [command 12ab]", "nightly"),
+        (f"{lease_over('n1')}: step 2: indexes", "step 2: indexes"),
+        (f"{HOLDER_GONE} for 5 s: nightly", "nightly"),
+        (lease_over("n1"), ""),
+        (RUN_STARTS, ""),
+        (user_reason(RUN_STARTS), RUN_STARTS),
+        ('"quoted"', '"quoted"'),
+    ],
+)
+def test_the_reason_of_an_error_has_only_what_the_user_gave(stored, given):
+    assert given_reason(stored) == given
 
 
 def test_who_self_answers_without_competing(nodes):

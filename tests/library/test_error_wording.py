@@ -53,6 +53,7 @@ ONLY_COMMANDS = {
         "the status describes the runs of the whole cluster",
     ),
     "system/systemd.py": "the options of systemctl and journalctl",
+    "system/uwsgi.py:check_background_work": "an option of uWSGI",
     "testing/agents.py:_start": "an option of `polity found`, which it runs",
     "voter/identity.py:hint": "the options of `polity join`",
     "wire/accounts.py:": "the options of usermod and groupmod",
@@ -198,5 +199,7 @@ def test_a_hint_keeps_both_texts_when_it_is_extended_and_pickled():
 @pytest.mark.parametrize("role", ["--wait", "lock for another command"])
 def test_a_role_that_looks_like_an_option_or_a_message_keeps_its_name(role):
     with pytest.raises(PolityError) as caught, library_errors():
-        raise already_running_error(SimpleNamespace(node="n1", ledger_reader=LedgerReader(None)), role)
+        raise already_running_error(
+            SimpleNamespace(node="n1", ledger_reader=LedgerReader(None), needs_reasons=False), role
+        )
     assert str(caught.value) == f"another block or run of {role} is already running on n1"

@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
@@ -46,6 +47,34 @@ def test_a_program_that_connects_by_itself_is_on_n1(nodes):
         with ThreadPoolExecutor() as pool, pytest.raises(lib.Busy, match="another block or run of b") as busy:
             pool.submit(connected.hold("b", wait=False).acquire).result()
         assert "wait=True" in busy.value.hint
+
+
+def test_a_decorated_function_runs_in_one_thread_of_one_node_at_a_time(nodes):
+    inside = []
+
+    def work(polity):
+        inside.append(polity)
+        term = polity.tenure("decorated").term
+        assert inside == [polity]
+        inside.pop()
+        return term
+
+    calls = [partial(it.hold("decorated")(work), it) for it in (nodes.connect(), nodes.connect("n2"))]
+    with ThreadPoolExecutor(6) as pool:
+        assert len(set(pool.map(lambda call: call(), calls * 4))) == 8
+
+
+@pytest.mark.parametrize("reason", ["new schema", "succession planning", ""])
+def test_a_refusal_has_the_holders_reason(nodes, reason):
+    n1, n2, role = nodes.connect(), nodes.connect("n2"), f"reason-{len(reason)}"
+    attempts = [
+        n2.hold(role, wait=False).acquire,
+        n2.hold(role, wait=1).acquire,
+        lambda: n2.run_election(role).result(),
+        n1.hold(role, wait=False).acquire,
+    ]
+    with n1.hold(role, reason=reason), ThreadPoolExecutor(1) as pool:
+        assert [pool.submit(attempt).exception().reason for attempt in attempts] == [reason] * 4
 
 
 def test_a_waiter_starts_only_after_the_lost_hold_has_exited(nodes):
