@@ -25,15 +25,15 @@ def describe(result: DetachResult, settings: Settings) -> Iterator[str]:
     option = namespace_option(settings.namespace)
     stop = f"`polity agent --stop{option} {shell_option('--rpc-addr', settings.rpc_addr)}`"
     log = f"; it logs to {agent.log}" if agent.log else ""
+    as_owner = "" if agent.uid in (None, os.geteuid()) else " as that user"
     if result.is_new:
         yield f"started the agent as {agent.process}{log}"
     elif agent.is_stopping or not agent.has_replied:
         state = "is still stopping" if agent.is_stopping else "does not respond"
         yield f"an agent is already running as {agent.process}, but {state}"
-        yield f"  {agent.kill_hint}. Then repeat this command"
+        yield f"  {agent.kill_hint}. Then repeat this command{as_owner}"
     else:
         yield f"an agent is already running as {agent.process}{log}"
-        as_owner = "" if agent.uid == os.geteuid() else " as that user"
         how = f": correct any cron lines, run {stop}, and repeat this command{as_owner}" if agent.log else ""
         yield f"  new options need a restart{how}"
 

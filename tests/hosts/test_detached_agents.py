@@ -152,6 +152,10 @@ def test_removing_polity_from_one_node_and_then_from_all_leaves_no_tags(site_of)
     wait_for(lambda: "polity" not in db2.do("serf members"), 30, "all nodes to have no tags")
     assert not any(agents(host) for host in site.hosts)
 
+    for host in site.hosts:
+        host.do(as_ops(f"rm -r .local/state/polity; {DETACH}"))
+    assert db1.do(as_ops("polity elect primary --wait --timeout 50")) == "db1 holds primary (term 1)\n"
+
 
 def test_cron_starts_the_agent_at_boot_in_the_directory_that_the_warning_has_saved(site_of):
     site = site_of(1)
