@@ -47,7 +47,9 @@ CONFIG_DIR = os.environ.get("SERF_CONFIG_DIR") or "/etc/serf"
 JOIN = os.environ.get("SERF_JOIN", "").split()
 EXPECT = os.environ.get("POLITY_EXPECT") or "3"
 LEAVE_TIMEOUT = os.environ.get("LEAVE_TIMEOUT") or "7"
-AGENT = ["polity", "agent", "--vote", "--expect", EXPECT]
+# A virtual environment need not be on PATH. As a sample script, this file has no `polity` next to it.
+POLITY = shutil.which("polity", path=os.path.dirname(os.path.realpath(sys.argv[0]))) or "polity"
+AGENT = [POLITY, "agent", "--vote", "--expect", EXPECT]
 
 STOP_SIGNALS = {signal.SIGTERM, signal.SIGINT, signal.SIGQUIT}
 SIGNALS = STOP_SIGNALS | {signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH, signal.SIGCHLD}
@@ -288,7 +290,7 @@ class ContainerProcesses:
             return joiner.agent_may_start.is_set() or self.must_stop()
 
         # This reports the cluster in the node's own ledger, even if no voter answers.
-        words = "polity", "voters", "--json", "--timeout", "2"
+        words = POLITY, "voters", "--json", "--timeout", "2"
         with spawn(*words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as voters:
             self.wait_until(lambda: is_over() or not is_running(voters), START_WAIT_S)
             voters.kill()
@@ -359,7 +361,7 @@ class ContainerProcesses:
 
     def _leave(self, timeout_s: float, *options: str, stderr: int | None = None) -> JsonObject:
         timeout_s = max(timeout_s, SHORTEST_LEAVE_S)
-        words = "polity", "leave", "--json", "--timeout", f"{timeout_s:.1f}", *options
+        words = POLITY, "leave", "--json", "--timeout", f"{timeout_s:.1f}", *options
         with spawn(*words, stdout=subprocess.PIPE, stderr=stderr) as leave:
             self.wait_until(lambda: not is_running(leave), timeout_s + LEAVE_OVERRUN_S)
             leave.kill()
@@ -369,7 +371,7 @@ class ContainerProcesses:
 
 def check_settings(command: list[str]) -> None:
     """Raise StartError for the mistakes that show before anything has started."""
-    for program in ("serf", "polity", *command[:1]):
+    for program in ("serf", POLITY, *command[:1]):
         if shutil.which(program) is None:
             raise StartError(f"{program} is not installed in this image, or is not executable", 127)
     if not any(path.is_file() for path in Path(CONFIG_DIR).glob("*.json")):
@@ -386,6 +388,8 @@ def check_settings(command: list[str]) -> None:
 def run_container(command: list[str]) -> int:
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
+    if command[:1] == ["polity"]:
+        command = [POLITY, *command[1:]]
     check_settings(command)
     token_file = os.environ.get("POLITY_RPC_AUTH_FILE")
     if token_file and not os.environ.get("SERF_RPC_AUTH"):  # Serf's commands read only the variable
@@ -409,7 +413,7 @@ def run_container(command: list[str]) -> int:
 
 
 def main() -> NoReturn:
-    if sys.argv[1:] == ["--help"]:
+    if sys.argv[1:2] in (["--help"], ["-h"]):
         print(USAGE, end="")
         sys.exit()
     try:

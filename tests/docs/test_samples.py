@@ -22,6 +22,7 @@ from polity_cli.config.settings import ReconcileSettings, load
 from polity_cli.config.watch import WatchSettings
 from polity_cli.run.slots.cron import slot_of
 from tests.docs.command_lines import ROOT, parse
+from tests.support.commands import environment
 
 SAMPLES = ROOT / "docs" / "samples"
 _FILES = sorted(
@@ -127,3 +128,21 @@ def test_the_entry_point_runs_from_its_old_path_with_only_the_standard_library()
     installed = [Path(sys.executable).with_name("polity-entrypoint")]
     for program in installed, [sys.executable, "-S", SAMPLES / "polity-entrypoint"]:
         assert "SERF_JOIN" in subprocess.check_output([*program, "--help"], text=True)
+
+
+def test_the_entry_point_finds_the_polity_of_its_own_installation(tmp_path):
+    """pipx links to the script from another directory, and the `polity` on PATH may be another one."""
+    (tmp_path / "polity-entrypoint").symlink_to(Path(sys.executable).with_name("polity-entrypoint"))
+    (tmp_path / "serf.json").write_text("{}")
+    (tmp_path / "serf").touch(0o755)
+    env = environment(PATH=str(tmp_path), SERF_CONFIG_DIR=str(tmp_path), POLITY_EXPECT="2")
+
+    def run(*words):
+        command = [tmp_path / "polity-entrypoint", *words]
+        return subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+
+    assert "--expect must be at least 3" in run("polity", "status").stderr
+    (tmp_path / "polity").write_text("#!/bin/sh\nexit 1\n")
+    (tmp_path / "polity").chmod(0o755)
+    assert "--expect must be at least 3" in run().stderr
+    assert run("-h").stdout.startswith("Usage: polity-entrypoint")

@@ -21,12 +21,28 @@ from polity_cli.system.signals import kill_children_on_fatal_signals
 from polity_cli.transport.presence import ask_presence
 from polity_cli.wire.electorate_codec import MAX_VOTERS
 
+_COMMAND_HINTS = {
+    "stop": "to stop a detached agent, run `polity agent --stop`",
+    "start": "to start the agent in the background, run `polity agent --vote --detach`",
+    "restart": "to restart a detached agent, run `polity agent --stop`, and then start it again",
+    "status": "`polity doctor` shows whether the agent is running",
+}
+"""The subcommands that people guess from other daemons."""
+
+
+def _explain_extra_arguments(word: str, *_: str) -> BadInput:
+    return BadInput(
+        f"`polity agent` takes only options, not {word!r}",
+        hint=_COMMAND_HINTS.get(word, "see `polity agent --help`"),
+    )
+
 
 @click.command(
     cls=Command,
     short_help="Run polity's daemon next to the Serf agent.",
     exits=(2, 7, 8),
     example="polity agent --vote --expect 3 --detach",
+    explain_extra_arguments=_explain_extra_arguments,
 )
 @click.option("--vote", is_flag=True, help="Let this node vote, without changing Serf's configuration.")
 @click.option(
