@@ -3,12 +3,19 @@
 from collections.abc import Collection
 
 from polity_cli.consensus.shell import shell_word
+from polity_cli.system.programs import which
 from polity_cli.transport.port import Node
 
 JOIN_HINT = (
     "run `polity join ADDRESS` on the missing voters. Only for a new cluster with a single voter, run "
     "`polity found --expect 1`"
 )
+
+
+def demo_hint() -> str:
+    """Return the sentence that offers `polity demo`, which needs neither root nor a checkout."""
+    install = "" if which("serf") else "install Serf and "
+    return f"To try polity with a temporary cluster on this machine, {install}run `polity demo`"
 
 
 def missing_voters_hint(members: Collection[Node]) -> str:
@@ -22,11 +29,13 @@ def missing_voters_hint(members: Collection[Node]) -> str:
     if expected := max((node.expects for node in members), default=0):
         if sum(node.is_live_voter for node in members) >= expected:
             return "the agents are bootstrapping it. If that takes long, `polity found` shows the cause"
-        return f"start `polity agent --vote --detach --expect {shell_word(str(expected))}` on more nodes"
+        start = f"polity agent --vote --detach --expect {shell_word(str(expected))}"
+        return f"start `{start}` on more nodes. {demo_hint()}"
     if len(members) > 1:
-        return "start `polity agent --vote --detach` on each node that should vote, and try again"
+        where = "on each node that should vote"
+        return f"start `polity agent --vote --detach` {where}, and try again. {demo_hint()}"
     if not any(node.votes for node in members):
-        return "start `polity agent --vote --detach` next to the Serf agent, and try again"
+        return f"start `polity agent --vote --detach` next to the Serf agent, and try again. {demo_hint()}"
     return (
         "Serf knows no other node. If this node belongs to a cluster, wait until it has rejoined. To use "
         "polity on this machine alone, run `polity found --expect 1`"

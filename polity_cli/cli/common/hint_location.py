@@ -15,7 +15,8 @@ from polity_cli.hints import LOCATION_VARIABLES, Hint
 _QUOTED = r"'[^']*'|\\."
 """A part of a word that `consensus/shell.py` has quoted."""
 _COMMAND_LINE = rf"(?<![^\s(])`(?![\s'])(?:{_QUOTED}|[^`'\\])*`(?!\w)"
-_COMMAND_START = rf"{_QUOTED}|(?:`|&& )(?=(polity|serf) [a-z])"
+_COMMAND_START = rf"{_QUOTED}|(?:`|&& )(?=(polity|serf) (?!demo`)[a-z])"
+"""The start of a command that acts on the user's cluster. `polity demo` brings its own."""
 
 
 def with_same_location(hint: str) -> str:

@@ -29,13 +29,22 @@ from polity_cli.client.local import node_name, open_ledger
 from polity_cli.client.session import Session
 from polity_cli.client.silent_voter import explain_missing_votes, explain_stopped_agent
 from polity_cli.config.settings import Settings
-from polity_cli.errors import ElectionAborted, FoundingRefused, NoQuorum, OutcomeUnknown, PolityError
+from polity_cli.errors import (
+    ElectionAborted,
+    FoundingRefused,
+    NoQuorum,
+    OutcomeUnknown,
+    PolityError,
+    SerfUnreachable,
+)
 from polity_cli.membership.first_election import RETRY_S
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.disks import HUNG_S, hung_disk
 from polity_cli.voter.ledger import Ledger
 
 T = TypeVar("T")
+_SETUP_COMMANDS = ("init", "join")
+"""These start Serf themselves, so their user is past trying polity out."""
 _COMMANDS_NEEDING_LEDGER = "dissolve", "voters rescue"
 
 
@@ -177,6 +186,10 @@ class Invocation:
             terminal.print_error(PolityError(f"interrupted; the command {may} take effect"))
         elif self.interruption.signal and isinstance(error, ElectionAborted):
             code = 128 + self.interruption.signal
+        if isinstance(error, SerfUnreachable) and self.command not in _SETUP_COMMANDS:
+            from polity_cli.cli.common.new_node import offer_demo  # noqa: PLC0415 - no election needs it
+
+            offer_demo(error, self.settings)
         status_line.stop()
         answer = answer._replace(data={"command": self.command, **answer.data})
         return report(answer, as_json=self.options.as_json, code=code, is_error_shown=is_error_shown)

@@ -7,6 +7,7 @@ import sys
 
 import click
 
+from polity_cli.cli.common.new_node import offer_demo
 from polity_cli.cli.common.options import Command, Location, expand_home_option, seconds_option, with_location
 from polity_cli.cli.common.results import sentence
 from polity_cli.cli.common.terminal import log_to_terminal, status_line
@@ -17,6 +18,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.config.watch import WatchSettings, check_url
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, Tenure, check_role
+from polity_cli.errors import SerfUnreachable
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import StopSignal
 from polity_cli.watch.outbox import RoleChange
@@ -121,8 +123,12 @@ def watch(
     stop_signal = StopSignal()
     # Fail now if the address is wrong. Once it runs, the watcher waits for a Serf agent that is down.
     status_line.start()
-    with connect_to_serf(settings) as serf:
-        node = node_name(serf)
+    try:
+        with connect_to_serf(settings) as serf:
+            node = node_name(serf)
+    except SerfUnreachable as error:
+        offer_demo(error, settings)
+        raise
     status_line.stop()
     if state is None and (command or webhook):
         state = _default_state_file(watch_settings, settings, node)

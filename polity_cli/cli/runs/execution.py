@@ -6,6 +6,7 @@ from functools import partial
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.interruption import Interrupted, Interruption
+from polity_cli.cli.common.new_node import offer_demo
 from polity_cli.cli.common.options import Options
 from polity_cli.cli.runs import report as run_report
 from polity_cli.cli.runs.frontend import TerminalFrontend
@@ -62,6 +63,7 @@ def execute(
     except _FAILURES as error:
         if runs.is_working:  # a report that says "not_started" would invite a second run
             raise
+        offer_demo(error, client.settings)
         code, reason = _report_failure(error, frontend.interruption, runs, job, conflict_exit_code)
         if attempts and attempts.own_latest is not None and not frontend.interruption.signal:
             code = result_of(attempts.own_latest).code
