@@ -4,9 +4,13 @@ import os
 from collections.abc import Iterator
 
 from polity_cli.client.agent_search import find_running_agent
+from polity_cli.client.session import Session
 from polity_cli.config.agent_units import enabled_unit
-from polity_cli.config.settings import Settings
+from polity_cli.config.settings import Settings, namespace_option
+from polity_cli.doctor.agent_version import check_agent_version
 from polity_cli.doctor.finding import OK, WARN, Finding
+from polity_cli.system import systemd
+from polity_cli.system.sudo import sudo_for
 from polity_cli.transport.presence import log_path
 
 
@@ -44,3 +48,25 @@ def where_agent_logs(settings: Settings) -> str:
     may_be_detached = agent is None or not agent.has_replied
     log = log_path(settings)
     return log if may_be_detached and os.path.exists(log) else "the agent's output"
+
+
+def how_to_reload(settings: Settings, session: Session) -> str:
+    """Return the step of a hint that makes this node's agent read its configuration again."""
+    if any(check_agent_version(session)):  # a reload would mix two versions in one process
+        return "restart `polity agent`, because it is running another version"
+    if unit := enabled_unit(settings):
+        return f"run `{unit.systemctl('reload')}`"
+    agent = find_running_agent(settings)
+    if agent is None or agent.pid is None:
+        return "restart `polity agent`"
+    return f"run `{sudo_for(agent.uid)}kill -HUP {agent.pid}`"
+
+
+def how_to_start(settings: Settings, *, has_vote_option: bool) -> str:
+    """Return the step of a hint that starts this node's agent."""
+    if unit := enabled_unit(settings):
+        return f"run `{unit.systemctl('start')}`"
+    if os.geteuid() == 0 and not has_vote_option and systemd.find_unit("polity.service"):
+        return "run `systemctl enable --now polity`"
+    option = f"{namespace_option(settings.namespace)}{' --vote' if has_vote_option else ''}"
+    return f"run `polity agent{option} --detach` as the owner of {settings.state_dir}"

@@ -3,7 +3,7 @@
 A check is skipped if it needs something that an earlier check found missing.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 
 from polity_cli.client.client import Client
@@ -70,14 +70,16 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
     client, hung = Client(settings), hung_disk(settings.state_dir)
     is_hung = client.avoid_hung_disk(HUNG_S)
     findings += [Finding("disk", FAIL, str(hung), hung.hint)] if is_hung else check_state_dir(settings)
+    handlers: Mapping[str, str] = {}
     try:
         with client, connect_to_serf(settings) as serf:
+            handlers = serf.stats().get("event_handlers", {})
             findings += _check_without_disk(client) if is_hung else _check_cluster(settings, serf)
             findings += check_keys(serf)
     except SerfError as error:
         findings += _check_absent_serf(settings, error)
     findings += check_agent_process(settings, is_disk_hung=is_hung)
-    return [*findings, *check_units(), *check_jobs(), check_hook()]
+    return [*findings, *check_units(), *check_jobs(), check_hook(settings, handlers)]
 
 
 def _check_without_disk(client: Client) -> Iterator[Finding]:

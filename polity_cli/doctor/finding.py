@@ -14,12 +14,18 @@ class Finding(NamedTuple):
     """The result of a check. `level` is ok, warn or FAIL, and `advice` explains how to fix a problem.
 
     The names of the checks must not change, because they are part of the JSON in docs/reference/json.md.
+    That has every finding, whereas the text omits those that do not apply to this node.
     """
 
     check: str
     level: str
     text: str
     advice: str = ""
+    applies: bool = True
+
+    def data(self) -> dict[str, str]:
+        """Return a dictionary in the format of `polity doctor --json`."""
+        return {"check": self.check, "level": self.level, "text": self.text, "advice": self.advice}
 
 
 def rollback(check: str, nodes: Iterable[str]) -> Finding:

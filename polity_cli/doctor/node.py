@@ -1,7 +1,7 @@
 """Checks this node's state directory, ledger and hook, and whether its voter answers."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 
 from polity_cli.client.local import find_agent
@@ -16,7 +16,7 @@ from polity_cli.membership.rescue import reports_on
 from polity_cli.reports.inspector import report_on_space
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
-from polity_cli.serf.handlers import has_hook
+from polity_cli.serf.handlers import has_hook, parse_handlers
 from polity_cli.serf.tags import tags_of
 from polity_cli.serf.types import Done, Response
 from polity_cli.system.clock import Deadline, monotonic, random_bytes
@@ -85,13 +85,16 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
         yield Finding("state directory", OK, f"{path} ({missing}{kind}, {free_mb} MB free)")
 
 
-def check_hook() -> Finding:
-    """Check that polity-hook is installed."""
+def check_hook(settings: Settings, running_handlers: Mapping[str, str]) -> Finding:
+    """Check that polity-hook is installed. `running_handlers` are Serf's, or empty if it is down."""
+    configured = parse_handlers(read_serf_config(settings.rpc_addr).entries("event_handlers"))
+    is_used = has_hook({**configured, **running_handlers}, settings.namespace)
     path = hook_path()
     if path is None:
         advice = "reinstall polity, or ignore this if the node runs `polity agent`"
-        return Finding("hook", WARN, "polity-hook is not installed", advice)
-    return Finding("hook", OK, f"{path} is installed; the `voter` check shows whether Serf runs it")
+        return Finding("hook", WARN, "polity-hook is not installed", advice, applies=is_used)
+    text = f"{path} is installed; the `voter` check shows whether Serf runs it"
+    return Finding("hook", OK, text, applies=is_used)
 
 
 def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding]:

@@ -6,13 +6,16 @@ from collections.abc import Iterator
 from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
+from polity_cli.doctor.agent_process import how_to_reload, how_to_start
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.notify import peers
 from polity_cli.notify.channel import read_url
 from polity_cli.watch.sinks import DeliveryFailed
 
-_RELOAD = "`systemctl reload polity`"
-_CONFIGURE_VOTERS_HINT = f"add the same [notify] table to polity.toml on every voter, and run {_RELOAD} there"
+_CONFIGURE_VOTERS_HINT = (
+    "add the same [notify] table to polity.toml on every voter, and reload `polity agent` there; "
+    "`polity doctor` on that node then shows the command"
+)
 
 
 def check_notify(settings: Settings, session: Session) -> Iterator[Finding]:
@@ -24,7 +27,12 @@ def check_notify(settings: Settings, session: Session) -> Iterator[Finding]:
             if os.access(path, os.R_OK) or not os.path.exists(path):  # perhaps only the agent may read it
                 read_url(path)
         except DeliveryFailed as error:
-            yield Finding("notify", WARN, str(error), f"save the URL in that file, and run {_RELOAD}")
+            yield Finding(
+                "notify",
+                WARN,
+                str(error),
+                f"save the URL in that file, and {how_to_reload(settings, session)}",
+            )
     yield Finding("notify", *_check_senders(settings, session))
 
 
@@ -37,16 +45,20 @@ def _check_senders(settings: Settings, session: Session) -> tuple[str, str, str]
     report = read_reports(session, [node], roles=(), fresh_s=None).get(node)
     if report and report.notify_error:
         text = f"`polity agent` on {node} cannot send notifications: {report.notify_error}"
-        return WARN, text, f"once `polity notify test` succeeds, run {_RELOAD}"
+        return WARN, text, f"once `polity notify test` succeeds, {how_to_reload(settings, session)}"
     if node in voters and node not in senders:
         if report is None:
             text = f"{node} sends no notifications, because `polity agent` does not answer there"
-            return (
-                WARN,
-                text,
-                "run `systemctl enable --now polity`; this is also safe on a node that uses polity-hook",
-            )
-        return WARN, f"`polity agent` on {node} has not read the [notify] table yet", f"run {_RELOAD}"
+            has_vote_option = any(member.name == node and member.auto for member in session.members())
+            start = how_to_start(settings, has_vote_option=has_vote_option)
+            if not has_vote_option:
+                start += "; this is also safe on a node that uses polity-hook"
+            return WARN, text, start
+        return (
+            WARN,
+            f"`polity agent` on {node} has not read the [notify] table yet",
+            how_to_reload(settings, session),
+        )
     if not senders:
         return (
             WARN,

@@ -54,7 +54,7 @@ def test_a_clone_never_acts_as_its_original_and_one_command_makes_it_a_new_node(
     assert db3.property("serf", "ActiveState") == "inactive"
     assert "is a copy of db2" in db3.run("polity init").stderr
     command = re.search(
-        r"FAIL  machine: .*\n +.*If it is a copy, run `(.*?)`", db3.run("polity doctor").stdout
+        r"FAIL  node identity: .*\n +.*If it is a copy, run `(.*?)`", db3.run("polity doctor").stdout
     )[1]
 
     db2.do("systemctl start serf")

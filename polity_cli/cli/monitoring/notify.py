@@ -1,5 +1,6 @@
 """Implements `polity notify test`, which sends a test notification."""
 
+import os
 import socket
 
 import click
@@ -8,6 +9,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, CommandGroup, Location, Options, json_option, with_location
 from polity_cli.client.client import Client
+from polity_cli.config.environment import SYSTEM_CONFIG, user_config_path
 from polity_cli.config.settings import Settings
 from polity_cli.doctor.finding import OK
 from polity_cli.doctor.notify import check_notify
@@ -55,9 +57,10 @@ def send_test(as_json: bool, location: Location) -> int:
     with open_invocation("notify test", Options(as_json=as_json, location=location)) as invocation:
         settings = invocation.settings
         if (table := settings.notify) is None:
+            new_file = SYSTEM_CONFIG if os.geteuid() == 0 else user_config_path(os.environ)
             raise BadConfiguration(
                 "the configuration has no [notify] table",
-                hint=f"add [notify] with a url to {settings.config or '/etc/polity/polity.toml'}",
+                hint=f"add [notify] with a url to {settings.config or new_file}",
             )
         node, warnings = _ask_agents(settings)
         channel = Channel(table, node, Stop())

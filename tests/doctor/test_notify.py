@@ -1,0 +1,37 @@
+"""The hints of `polity doctor` about [notify] work on a node without systemd."""
+
+import re
+import subprocess
+from types import SimpleNamespace
+
+import pytest
+
+from polity_cli.devcluster import wait_for
+from polity_cli.doctor import agent_version
+from polity_cli.doctor.agent_process import how_to_reload
+from polity_cli.wire.report import NodeReport
+from tests.cluster.commands import OK, ask
+from tests.doctor.on_nodes import TIMEOUT_S, found
+
+
+@pytest.mark.slow
+def test_following_the_hints_makes_the_agent_notify(cluster, tmp_path):
+    config = tmp_path / "polity.toml"
+    config.touch()
+    (node,) = cluster(1, voters="agent", env={"POLITY_CONFIG": str(config)}).nodes
+    assert ask(node, "found", "--expect", "1", "--wait").code == OK
+    config.write_text('[notify]\nexec = "true"\n')
+
+    def finding():
+        return found(ask(node, "doctor"), "notify")
+
+    reload = re.fullmatch(r"run `(kill -HUP \d+)`", finding()["advice"])[1]
+    subprocess.run(["sh", "-c", reload], check=True)
+    wait_for(lambda: finding()["level"] == "ok", TIMEOUT_S, "the reload")
+    node.kill_voter()
+    assert re.match(r"run `polity agent( --vote)? --detach` as the owner of /", finding()["advice"])
+
+
+def test_an_agent_of_another_version_is_restarted_rather_than_reloaded(monkeypatch):
+    monkeypatch.setattr(agent_version, "read_reports", lambda *_, **__: {"n1": NodeReport("0.1.0")})
+    assert how_to_reload(None, SimpleNamespace(node="n1")).startswith("restart ")
