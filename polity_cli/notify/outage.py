@@ -55,19 +55,19 @@ class OutageDetector:
             return [self.mark]
         fresh = sorted([self._node, *others])
         if 2 * len(fresh) > snapshot.voters:
-            return [self.mark, self._outage(fresh, now)]
+            return [self.mark, self._outage(fresh, now, has_jobs=bool(snapshot.work.jobs))]
         if now.s >= self._has_quorum_since_s + _PEER_WAIT_S:
             return [self.mark]
         return []
 
-    def _outage(self, fresh: list[str], now: Moment) -> Incident:
+    def _outage(self, fresh: list[str], now: Moment, *, has_jobs: bool) -> Incident:
+        check = "for missed jobs" if has_jobs else "who holds each role"
         return Incident(
             id=f"{IncidentKind.OUTAGE} {self._node} {self._boot}",
             subject=str(IncidentKind.OUTAGE),
             kind=str(IncidentKind.OUTAGE),
             text=f"the whole cluster was down, and has recovered now that {few(fresh)} booted",
-            hint="run `journalctl --list-boots` there to see for how long, and `polity status` to check for "
-            "missed jobs",
+            hint=f"their system logs show for how long. Run `polity status` to check {check}",
             began_at=now.at,
             ended_at=max(1, now.at),
         )

@@ -4,6 +4,8 @@ from concurrent.futures import Future
 from math import inf
 
 from polity_cli.config.settings import Settings
+from polity_cli.consensus.slot import NO_SLOT
+from polity_cli.consensus.uses import Kind
 from polity_cli.errors import NoQuorum, NotFounded
 from polity_cli.notify.journal import IncidentKind
 from polity_cli.notify.notifier import ROUND_S
@@ -60,7 +62,7 @@ class StatusReader:
             logger.error(
                 "notify: cannot read the status", exc_info=bug, extra=occurrence(self._unexpected_errors)
             )
-            return self._no_status("an unexpected error occurred; see `journalctl -u polity`")
+            return self._no_status("an unexpected error occurred; see the log of `polity agent`")
         return reading.result()
 
     def _read(self) -> StatusSnapshot | None:
@@ -76,7 +78,7 @@ class StatusReader:
         if isinstance(view.error, NotFounded):
             return StatusSnapshot()
         if isinstance(view.error, NoQuorum):
-            return self._no_quorum(view.error)
+            return self._no_quorum(view.error, has_work=_has_work(view))
         work = view.work
         if work is None:
             return self._no_status(str(view.error))
@@ -93,21 +95,27 @@ class StatusReader:
             voters=_count_voters(view),
         )
 
-    def _no_quorum(self, error: NoQuorum) -> StatusSnapshot:
+    def _no_quorum(self, error: NoQuorum, *, has_work: bool) -> StatusSnapshot:
         text = f"{self._node} cannot reach a quorum: {error.lack or error}"
-        hint = (
-            "services and jobs stop without a quorum. Run `polity voters` to see which voters to bring back"
-        )
+        effect = "services and jobs stop" if has_work else "elections fail"
+        hint = f"{effect} without a quorum. Run `polity voters` to see which voters to bring back"
         return StatusSnapshot(
             obstacle=Problem(Level.ERROR, IncidentKind.NO_QUORUM, None, text, hint, self._node)
         )
 
     def _no_status(self, why: str) -> StatusSnapshot:
-        text = f"{self._node} cannot check whether services and jobs are running: {why}"
+        text = f"{self._node} cannot check the state of the cluster: {why}"
         hint = f"run `polity doctor` on {self._node}"
         return StatusSnapshot(
             obstacle=Problem(Level.ERROR, IncidentKind.NO_STATUS, None, text, hint, self._node)
         )
+
+
+def _has_work(view: StatusView) -> bool:
+    """Return whether this node knows of a service or a job. That needs no quorum."""
+    kinds = {facts.use.kind for facts in view.facts if facts.use}
+    has_slots = any(facts.seats[0].tenure.slot != NO_SLOT for facts in view.facts)
+    return has_slots or bool(kinds - {Kind.LOCK}) or any(report.work for report in view.reports.values())
 
 
 def _retries(view: StatusView) -> dict[str, Retries]:

@@ -70,9 +70,10 @@ def evaluate(
     problems: list[Problem] = []
     for facts in roles:
         problems += with_differences(facts, table.add(facts))
-    problems += evaluate_nodes(reports, now_s)
+    has_work = bool(table.services or table.jobs)
+    problems += evaluate_nodes(reports, now_s, has_work=has_work)
     if voters is not None:
-        problems += evaluate_voters(voters)
+        problems += evaluate_voters(voters, has_work=has_work)
     problems += find_setup_problems(reports)
     problems += long_drains(drains, now_s)
     problems += long_leaves(view, now_s)

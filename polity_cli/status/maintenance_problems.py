@@ -55,7 +55,7 @@ def long_leaves(view: View, now_s: float) -> Iterator[Problem]:
     are_all_leaving = all(node in view.leaving for node in view.alive)
     for node, since in sorted(view.leaving.items()):
         if are_all_leaving:
-            text = f"{node} is leaving the cluster like every other node, so no election or job can succeed"
+            text = f"{node} is leaving the cluster like every other node, so no node can win a role"
         elif abs(now_s - since) >= LONG_LEAVE_S:
             text = (
                 f"{node} is still running after `polity leave`, but wins no elections and takes no new work"

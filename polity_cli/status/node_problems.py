@@ -43,42 +43,43 @@ def down_nodes(view: View, voters: VoterHealth | None) -> list[str]:
     return sorted(down - view.reports.keys())
 
 
-def evaluate_voters(voters: VoterHealth) -> Iterator[Problem]:
+def evaluate_voters(voters: VoterHealth, *, has_work: bool) -> Iterator[Problem]:
     """Yield a problem if too few voters can write, or if one more failure would lose the quorum.
 
-    Each stale node gets a warning too.
+    Each stale node gets a warning too. `has_work` is whether the cluster has any service or job.
     """
+    effect = "all services and jobs stop" if has_work else "all elections fail"
     hint = voters.advice or "run `polity voters`"
     if voters.quorum_margin < 0 and voters.cannot_write:
-        text = (
-            "too few voters can write to disk to form a quorum, so all services and jobs stop; check "
-            f"{few(voters.cannot_write)}"
-        )
+        nodes = few(voters.cannot_write)
+        text = f"too few voters can write to disk to form a quorum, so {effect}; check {nodes}"
         yield Problem(Level.ERROR, ProblemKind.NO_WRITES, None, text, hint)
     elif voters.quorum_margin <= 0:
         voter = "one more voter" if voters.population > 1 else "the only voter"
-        text = f"if {voter} fails, the quorum is lost and all services and jobs stop"
+        text = f"if {voter} fails, the quorum is lost and {effect}"
         yield Problem(Level.WARNING, ProblemKind.NO_SPARE, None, text, hint)
     for node in voters.stale:
         yield Problem(Level.WARNING, ProblemKind.STALE_NODE, None, *describe_stale(node), node)
 
 
-def evaluate_nodes(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Problem]:
-    """Yield the problems that `_RULES` finds in each report, followed by any clock problems."""
+def evaluate_nodes(reports: Mapping[str, NodeReport], now_s: float, *, has_work: bool) -> Iterator[Problem]:
+    """Yield the problems in each report, followed by any clock problems."""
     for node, report in reports.items():
-        for rule in _RULES:
-            yield from rule(node, report)
-    yield from _wrong_clocks(reports, now_s)
+        yield from _cannot_write(node, report, has_work)
+        yield from _low_disk(node, report)
+        yield from _bad_config(node, report, has_work)
+        yield from _cannot_notify(node, report)
+    yield from _wrong_clocks(reports, now_s, has_work)
 
 
-def _cannot_write(node: str, report: NodeReport) -> Iterator[Problem]:
+def _cannot_write(node: str, report: NodeReport, has_work: bool) -> Iterator[Problem]:
     if not report.disk_fault:
         return
     text = f"{node} cannot write: {report.disk_fault}"
     hint = (
         f"free up space on the disk with polity's state directory (`polity doctor` on {node} shows the "
         f"path) or repair it, but do not delete the ledger (polity's database). Until then, {node} cannot "
-        "vote or start services and jobs"
+        f"vote{' or start services and jobs' if has_work else ''}"
     )
     yield Problem(Level.WARNING, ProblemKind.CANNOT_WRITE, None, text, hint, node)
 
@@ -94,10 +95,11 @@ def _low_disk(node: str, report: NodeReport) -> Iterator[Problem]:
     yield Problem(Level.WARNING, ProblemKind.LOW_DISK, None, text, hint, node)
 
 
-def _bad_config(node: str, report: NodeReport) -> Iterator[Problem]:
+def _bad_config(node: str, report: NodeReport, has_work: bool) -> Iterator[Problem]:
     if not report.config_error:
         return
-    text = f"the configuration of {node} has an error, so no service or job can start there"
+    effect = "no service or job can start" if has_work else "elections and other commands fail"
+    text = f"the configuration of {node} has an error, so {effect} there"
     hint = f"`polity doctor` on {node} shows the error"
     yield Problem(Level.WARNING, ProblemKind.BAD_CONFIG, None, text, hint, node)
 
@@ -106,11 +108,11 @@ def _cannot_notify(node: str, report: NodeReport) -> Iterator[Problem]:
     if not report.notify_error:
         return
     text = f"{node} cannot send notifications: {report.notify_error}"
-    hint = f"once `polity notify test` succeeds on {node}, run `systemctl reload polity` there"
+    hint = (
+        f"once `polity notify test` succeeds on {node}, reload `polity agent` there; `polity doctor` on "
+        f"{node} shows the command"
+    )
     yield Problem(Level.WARNING, ProblemKind.CANNOT_NOTIFY, None, text, hint, node)
-
-
-_RULES = (_cannot_write, _low_disk, _bad_config, _cannot_notify)
 
 
 def is_clock_right(report: NodeReport, now_s: float) -> bool:
@@ -126,17 +128,20 @@ def is_time_known(reports: Mapping[str, NodeReport], now_s: float) -> bool:
     return len(reports) < 2 or agreeing > 1
 
 
-def _wrong_clocks(reports: Mapping[str, NodeReport], now_s: float) -> Iterator[Problem]:
+def _wrong_clocks(reports: Mapping[str, NodeReport], now_s: float, has_work: bool) -> Iterator[Problem]:
     if not is_time_known(reports, now_s):
-        text = f"the clocks of {few([*reports])} differ, so polity cannot check whether jobs are on time"
-        yield Problem(Level.WARNING, ProblemKind.CLOCK, None, text, "compare `timedatectl` on these nodes")
+        effect = "polity cannot check whether jobs are on time" if has_work else "logged times may be wrong"
+        text = f"the clocks of {few([*reports])} differ, so {effect}"
+        hint = "compare `date -u` on these nodes, and enable time synchronisation (NTP)"
+        yield Problem(Level.WARNING, ProblemKind.CLOCK, None, text, hint)
         return
     for node, report in reports.items():
         if not is_clock_right(report, now_s):
             off_s = report.clock_at - now_s
             side = "ahead of" if off_s > 0 else "behind"
             text = f"the clock of {node} is {duration(abs(off_s))} {side} the voters' clocks"
-            hint = f"jobs will start at the wrong time on that node. Check `timedatectl` on {node}"
+            effect = "jobs will start at the wrong time" if has_work else "logged times will be wrong"
+            hint = f"{effect} on that node. Enable time synchronisation (NTP) on {node}"
             yield Problem(Level.WARNING, ProblemKind.CLOCK, None, text, hint, node)
 
 

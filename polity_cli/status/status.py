@@ -214,11 +214,13 @@ class Status:
             for name, node in members.items()
             if node.address and (name in holders or name in voters)
         }
-        seats = [seat for facts in self._facts for seat in facts.seats]
-        seats.sort(key=lambda seat: seat.name.encode())
-        self._roles = [self._role_data(seat, members.get(seat.tenure.holder or "")) for seat in seats]
+        seats = [(facts, seat) for facts in self._facts for seat in facts.seats]
+        seats.sort(key=lambda pair: pair[1].name.encode())
+        self._roles = [
+            self._role_data(facts, seat, members.get(seat.tenure.holder or "")) for facts, seat in seats
+        ]
 
-    def _role_data(self, seat: SeatFacts, holder: Node | None) -> dict[str, object]:
+    def _role_data(self, facts: RoleFacts, seat: SeatFacts, holder: Node | None) -> dict[str, object]:
         """Return a seat as a JSON object. `holder` is None unless Serf knows the holder's node."""
         change = self._survey.changes.latest(seat.name)
         is_present = holder is not None and holder.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)
@@ -234,6 +236,7 @@ class Status:
             "waiting": self._survey.waiting.get(seat.name),
             "idle": None if seat.idle is None else str(seat.idle),
             "recall": recall_command(seat.name, seat.tenure) if is_stuck else None,
+            "is_elected": seat.is_held and facts.use is None and not seat.tenure.is_of_a_run,
         }
 
 

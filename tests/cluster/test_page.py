@@ -70,6 +70,7 @@ def test_status_reports_what_is_known_and_since_when(nodes, url):
     assert found["outcome"] == "told"
     roles = {row["role"]: row for row in found["roles"]}
     assert (roles["db"]["holder"], roles["db"]["reason"]) == ("n2", "first")
+    assert (roles["db"]["is_elected"], roles["job"]["is_elected"]) == (True, False)
     assert [(run["role"], run["slot"], run["exit_code"]) for run in found["slots"]] == [("job", "7", 1)]
     for name in ("n2", "n3"):
         nodes[name].pause()
@@ -156,7 +157,7 @@ def test_the_page_shows_the_current_state_and_the_next_step(cluster, tmp_path):
         wait_for(lambda: get(db1, "/health")[0] == 200, 20, "the agent to start")
         browser.open(url_of(db1))
         look_when(f"{text_of('#headline')} == 'db1 is not part of a cluster yet.'", "unfounded")
-        assert "polity init" in browser.run(text_of("#advice"))
+        assert "polity found" in browser.run(text_of("#advice"))
 
         with at_work(nodes), ExitStack() as runs:
             look_when(f"{cells('web')}.waiting?.length == 8 && {cells('backup')}.runs", "healthy")

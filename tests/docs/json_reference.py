@@ -316,6 +316,9 @@ PARTS: dict[str, tuple[Key, ...]] = {
             "why [nothing is running](status.md#problems) on the holder",
         ),
         _more("recall", "text?", "the command that frees the role if its holder is gone or idle"),
+        _more(
+            "is_elected", "yes/no", "whether the role has a holder without a lease, as after `polity elect`"
+        ),
     ),
     "change": (
         *_ROLE[:3],

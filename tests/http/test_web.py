@@ -145,7 +145,7 @@ def test_a_voter_that_cannot_write_does_not_count_and_a_missing_report_shows(sho
     browser = show(electorate=electorate, nodes=nodes, work=Work().data())
     assert texts(browser, "#detail") == [
         "n3 is not responding. n1 cannot write to disk, and so cannot vote. "
-        "Without a quorum, all services and jobs stop."
+        "Without a quorum, all elections fail."
     ]
     assert texts(browser, "#voters .accent")[0] == "n1 10.0.0.1 cannot write"
     assert texts(browser, "#nodes li") == [
@@ -156,7 +156,7 @@ def test_a_voter_that_cannot_write_does_not_count_and_a_missing_report_shows(sho
 
 @pytest.mark.slow
 def test_the_page_warns_once_that_the_next_failure_stops_everything(show):
-    work = Work(list(evaluate_voters(VoterHealth(3, 0, "start n3")))).data()
+    work = Work(list(evaluate_voters(VoterHealth(3, 0, "start n3"), has_work=True))).data()
     browser = show(work=work, electorate=STATUS["electorate"] | {"may_fail": 0})
     assert texts(browser, "#detail") == ["n3 is not responding."]
     assert texts(browser, "#state")[0].count("all services and jobs stop") == 1
@@ -166,7 +166,7 @@ def test_the_page_warns_once_that_the_next_failure_stops_everything(show):
 @pytest.mark.slow
 def test_columns_have_visible_headings(show):
     headings = ["Role", "Holder", "Standbys", "Term", "Since", "Reason"]
-    browser = show(roles=[ROW | {"holder": "constructor"}])
+    browser = show(roles=[ROW | {"holder": "constructor", "waiting": ["n1"], "reason": "why"}])
     on_top = """[...document.querySelectorAll('.roles thead th')].map((it) => it.getBoundingClientRect())
         .map((box) => document.elementFromPoint(box.x + 5, box.y + 5).innerText)"""
     assert browser.run(on_top) == headings
@@ -222,3 +222,28 @@ def test_without_a_quorum_the_page_blames_no_holder(show, answers, words):
     browser = show(outcome="no_quorum", electorate=electorate, roles=roles)
     assert texts(browser, "#detail")[0].startswith(words)
     assert (texts(browser, ".holder"), texts(browser, ".help")) == (["n2 10.0.0.2"], [])
+
+
+ELECTED = ROW | {"role": "primary", "is_elected": True}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("others", "title"),
+    [([], "Elected roles"), ([ROW | {"holder": None}], "Elected roles"), ([ROW], "Elected roles and locks")],
+)
+def test_elected_roles_have_their_own_heading(show, others, title):
+    assert texts(show(roles=[ELECTED, *others]), "#roles-title") == [title]
+
+
+@pytest.mark.slow
+def test_empty_columns_are_omitted_and_leave_no_gap(show):
+    web = Service("web", "running", ["n2"], 1, AT, ["n1"], {}, [])
+    browser = show(roles=[ELECTED, ROW], work=Work(services=[web]).data())
+    assert texts(browser, ".roles thead th:not([hidden])") == ["Role", "Holder", "Term", "Since"]
+    assert texts(browser, ".services thead th:not([hidden])") == ["Service", "State", "Holder", "Standbys"]
+    edges = """[...document.querySelectorAll('.roles tr, .roles .since')]
+        .map((it) => it.getBoundingClientRect().right)"""
+    assert len({round(edge) for edge in browser.run(edges)}) == 1
+    browser.run("state.roles[0].reason = 'a new reason'; render()")
+    assert texts(browser, ".roles thead th:not([hidden])")[-1] == "Reason"

@@ -52,6 +52,7 @@ STATUS = {
             "waiting": [],
             "idle": None,
             "recall": None,
+            "is_elected": False,
         }
         for n in range(500)
     ],

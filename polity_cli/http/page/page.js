@@ -6,6 +6,7 @@ const TIMEOUT_MS = 20000;
 const FIRST_ROLES = 24; // how many rows each table has before "Show all" is clicked
 const FIRST_WAITERS = 5;
 const FIRST_PROBLEMS = 8;
+const WIDTHS = { services: [5, 5, 5, 5, 7.5], jobs: [5, 5, 5, 5, 7.5], roles: [5, 5, 4, 2, 3.5, 7.5] }; // of the columns
 const PAUSED = "(paused)";
 const STATES = { crashing: "keeps failing", cut_off: "interrupted", overrun: "running too long" };
 
@@ -117,12 +118,7 @@ function verdict() {
   const { outcome, error, hint, confirmed, electorate } = state;
   if (outcome === "no_quorum") return withoutQuorum();
   if (state.is_unfounded) {
-    return [
-      `${node} is not part of a cluster yet.`,
-      sentence(error),
-      "After `polity init`, the cluster is bootstrapped automatically once enough voters have joined.",
-      sentence(hint),
-    ];
+    return [`${node} is not part of a cluster yet.`, sentence(error), sentence(hint)];
   }
   if (outcome === "error") {
     const old = confirmed ? `The page shows the state at ${when(new Date(confirmed))}.` : "";
@@ -149,7 +145,8 @@ function outlook({ may_fail: spare, has_quorum: hasQuorum }, more) {
   if (spare > 0) return `The cluster can tolerate ${spare}${more} voter ${spare === 1 ? "failure" : "failures"}.`;
   const listedProblems = state.work?.problems.slice(0, FIRST_PROBLEMS) ?? [];
   if (listedProblems.some(({ kind }) => kind === "no_spare" || kind === "no_writes")) return "";
-  return hasQuorum ? `If 1${more} voter fails, all services and jobs stop.` : "Without a quorum, all services and jobs stop.";
+  const effect = state.work?.services.length || state.work?.jobs.length ? "all services and jobs stop" : "all elections fail";
+  return hasQuorum ? `If 1${more} voter fails, ${effect}.` : `Without a quorum, ${effect}.`;
 }
 
 // A backtick in a role's name must not end the code in a hint.
@@ -389,6 +386,27 @@ function tables(runs) {
   return [["services", services, serviceRow], ["jobs", jobs, jobRow], ["roles", others, roleRow]];
 }
 
+// Names the last table after its rows. A vacant role could be of any kind, and so could any role without a quorum.
+function rolesTitle(rows, isOnlyTable) {
+  const held = rows.filter(isHeld);
+  const elected = held.filter((row) => row.is_elected).length;
+  if (elected && elected === held.length) return "Elected roles";
+  if (elected && state.work) return "Elected roles and locks";
+  return isOnlyTable ? "Roles" : "Other roles";
+}
+
+// Hides the columns that are empty in every row, and shares their width among the others.
+function hideEmptyColumns(id) {
+  const table = $(id).parentElement;
+  const widths = WIDTHS[id].filter((_, index) => {
+    const [heading, ...cells] = [...table.rows].map((row) => row.cells[index]);
+    const isEmpty = cells.every((one) => !one.textContent && !one.childElementCount);
+    for (const one of [heading, ...cells]) one.hidden = isEmpty;
+    return !isEmpty;
+  });
+  table.style.setProperty("--columns", widths.map((width) => `minmax(0, ${width}fr)`).join(" "));
+}
+
 function showRoles() {
   const wanted = $("filter").value.trim().toLowerCase();
   const nodesOf = (row) => (row.seats ?? [row]).flatMap((seat) => [seat.holder ?? "vacant", ...(seat.waiting ?? [])]);
@@ -399,7 +417,8 @@ function showRoles() {
   for (const [id, all, makeRow] of tables(runs)) {
     const rows = all.filter(matches).sort((a, b) => urgency(b) - urgency(a) || byName(a.role, b.role));
     $(id).closest("section").hidden = !show(id, showsAll ? rows : rows.slice(0, FIRST_ROLES), makeRow);
-    if (id === "roles") $("roles-title").textContent = total ? "Other roles" : "Roles";
+    hideEmptyColumns(id);
+    if (id === "roles") $("roles-title").textContent = rolesTitle(all, !total);
     total += all.length;
     found += rows.length;
     isLong ||= rows.length > FIRST_ROLES && !showsAll;
@@ -408,7 +427,7 @@ function showRoles() {
   $("count").textContent = wanted ? `${found} of ${total}` : total > FIRST_ROLES / 2 ? `${total} roles` : "";
   $("all").hidden = !isLong;
   $("all").textContent = `Show all ${found}`;
-  if (!total) $("count").replaceChildren(...withCommands("No roles yet. `polity service add` and `polity job add` create them."));
+  if (!total) $("count").replaceChildren(...withCommands("No roles yet. `polity elect ROLE` creates one, as does adding a job or a service."));
   const jobs = state.work?.jobs ?? [];
   for (const job of jobs) runs.delete(job.role);
   $("slots").parentElement.hidden = !show("slots", [...runs], slotItem);
