@@ -10,8 +10,8 @@ from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.client.sightings import is_quorum_heard
 from polity_cli.client.stale_nodes import describe_stale, in_other_clusters
 from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.messages import NO_POLITY, Page
-from polity_cli.consensus.rollback import REPLACE_LEDGER
 from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.doctor.zones import check_zones
@@ -49,82 +49,32 @@ def check_electorate(
 
     `others` names the other nodes that have a ledger on this machine.
     """
-    node = session.node
     try:
         electorate = ask_for_electorate(session, Deadline(_TIMEOUT_S))
     except PolityError as error:
-        alive = [m.name for m in session.members() if m.is_live_voter]
-        advice = error.hint
-        if alive and isinstance(error, NoQuorum) and error.is_unanswered:
-            advice = (
-                f"Serf shows these voters alive: {', '.join(sorted(alive))}. They may be overloaded. Run "
-                "`polity doctor` on each of them, and look at the `voter` line"
-            )
-        yield Finding("electorate", FAIL, str(error), advice)
+        yield _explain_unreadable_list(session, error)
         return
     members = session.members()
-    status = {member.name: member.status for member in members}
-    is_alone = not any(
-        name != node and member_status == MemberStatus.ALIVE for name, member_status in status.items()
-    )
-    if electorate is None and (existing := find_existing_cluster(session, Deadline(_TIMEOUT_S))):
-        refusal = second_cluster_error(existing)
-        yield Finding("electorate", FAIL, str(refusal), refusal.hint)
-        return
-    if electorate is None and (blocked := blocked_bootstrap(session)):
-        failure = error_of_founding(blocked, status, session.namespace)
-        yield Finding("electorate", FAIL, str(failure), failure.hint)
-        return
     if electorate is None:
-        advice = "to bootstrap it, run `polity found`"
-        if any(member.expects for member in members):
-            advice = missing_voters_hint(members)
-        elif is_alone:
-            advice = (
-                "to use polity on this machine alone, run `polity found --expect 1`. If this node belongs "
-                f"to a cluster, join it instead: {_SERF_JOIN_ADVICE}"
-            )
-        yield Finding("electorate", WARN, "the cluster is not bootstrapped yet", advice)
+        yield _explain_missing_list(session, members)
         return
-    if electorate.is_joint:
-        text = (
-            f"the voter list (version {electorate.epoch}) is changing, so decisions need a quorum of both "
-            "the old and the new voters"
-        )
-        yield Finding(
-            "electorate", WARN, text, "to complete the change, run `polity voters sync` on any node"
-        )
-    spares = spares_in(members, electorate)
-    tagged = {m.name for m in members if m.is_live_voter} - spares
-    answers = roll_call(session, Deadline(_TIMEOUT_S))
-    conflict = cluster_conflict(session, electorate, answers)
-    if conflict is None:
-        cluster_ids = {name: page.polity for name, page in answers.items()}
-        for name in sorted(in_other_clusters(electorate.polity, cluster_ids)):
-            yield Finding("polities", WARN, *describe_stale(name))
-            del answers[name]
-            tagged.discard(name)
-    has_quorum = _quorum_margin(electorate, answers) >= 0
+    yield from _check_change_in_progress(electorate)
+
+    node, status = session.node, _status_by_node(members)
+    all_answers = roll_call(session, Deadline(_TIMEOUT_S))
+    conflict = cluster_conflict(session, electorate, all_answers)
+    stale = _stale_nodes(electorate, all_answers) if conflict is None else []
+    answers = {name: page for name, page in all_answers.items() if name not in stale}
     rolled_back = session.rolled_back
-    reports = read_reports(session, {*answers, node}, roles=())
-    faults = {name: report.disk_fault for name, report in reports.items() if report.disk_fault}
-    for name, fault in faults.items():
-        advice = (
-            f"free space on the disk with polity's state directory, or repair it; `polity doctor` on {name} "
-            "shows the path. Never delete the ledger, which stores the node's votes"
-        )
-        yield Finding("writes", FAIL if name == node else WARN, f"{name} cannot write: {fault}", advice)
+    faults = _disk_faults(session, answers)
     writers = {name: page for name, page in answers.items() if name not in faults}
+
+    yield from (Finding("polities", WARN, *describe_stale(name)) for name in stale)
+    yield from _check_disks(node, faults)
     yield _check_quorum(electorate, writers, status | dict.fromkeys(faults, "cannot write"))
     yield from check_zones(electorate.goal, members, writers)
-    forgotten = sorted({e.node for e in electorate.voters} - status.keys() - answers.keys())
-    if is_alone and len(electorate.voters) > 1:
-        yield Finding("alone", FAIL, f"the Serf agent of {node} sees no other node alive", _SERF_JOIN_ADVICE)
-    elif forgotten:
-        text = f"still on the voter list, but no longer known to Serf: {', '.join(forgotten)}"
-        advice = f"if the node is permanently gone, run `polity voters remove {shell_word(forgotten[0])}`"
-        yield Finding("forgotten voters", WARN, text, advice)
-    if has_quorum:
+    yield from _check_serf_knows_voters(electorate, node, answers, status)
+    if _quorum_margin(electorate, answers) >= 0:
         yield from _check_changed_nodes(electorate, node, answers, status)
     if rolled_back:
         yield rollback("set back", rolled_back)
@@ -133,20 +83,127 @@ def check_electorate(
         yield Finding("polities", FAIL, str(conflict), conflict.hint)
     elif node in answers and (votes or any(e.node == node for e in electorate.voters)):
         yield _check_voter_list_version(electorate, node, answers)
-    former = [entry.node for entry in electorate.voters if entry.node in others]
-    former = sorted(name for name in former if name not in answers and status.get(name) != MemberStatus.ALIVE)
     yield from _check_voter_count(electorate, members, max_voters)
+    yield from _check_own_vote(session, electorate, members, answers, votes, others)
+    yield from _check_silent_voters(electorate, members, {*all_answers, *rolled_back})
+
+
+def _status_by_node(members: Sequence[Node]) -> dict[str, str]:
+    return {member.name: member.status for member in members}
+
+
+def _is_alone(node: str, status: Mapping[str, str]) -> bool:
+    """Return whether Serf shows no other node alive."""
+    return not any(name != node and status[name] == MemberStatus.ALIVE for name in status)
+
+
+def _stale_nodes(electorate: Electorate, answers: Present) -> list[str]:
+    """Return the nodes that answer for another cluster. They are stale unless the clusters conflict."""
+    return sorted(in_other_clusters(electorate.polity, {name: page.polity for name, page in answers.items()}))
+
+
+def _disk_faults(session: Session, answers: Present) -> dict[str, str]:
+    """Return why a node cannot write, for this node and those that answered."""
+    reports = read_reports(session, {*answers, session.node}, roles=())
+    return {name: report.disk_fault for name, report in reports.items() if report.disk_fault}
+
+
+def _explain_unreadable_list(session: Session, error: PolityError) -> Finding:
+    """Return the finding that the voter list could not be read."""
+    alive = [m.name for m in session.members() if m.is_live_voter]
+    advice = error.hint
+    if alive and isinstance(error, NoQuorum) and error.is_unanswered:
+        advice = (
+            f"Serf shows these voters alive: {', '.join(sorted(alive))}. They may be overloaded. Run "
+            "`polity doctor` on each of them, and look at the `voter` line"
+        )
+    return Finding("electorate", FAIL, str(error), advice)
+
+
+def _explain_missing_list(session: Session, members: Sequence[Node]) -> Finding:
+    """Return the finding that there is no voter list yet. It is a failure if a bootstrap cannot succeed."""
+    status = _status_by_node(members)
+    if existing := find_existing_cluster(session, Deadline(_TIMEOUT_S)):
+        refusal = second_cluster_error(existing)
+        return Finding("electorate", FAIL, str(refusal), refusal.hint)
+    if blocked := blocked_bootstrap(session):
+        failure = error_of_founding(blocked, status, session.namespace)
+        return Finding("electorate", FAIL, str(failure), failure.hint)
+    advice = "to bootstrap it, run `polity found`"
+    if any(member.expects for member in members):
+        advice = missing_voters_hint(members)
+    elif _is_alone(session.node, status):
+        advice = (
+            "to use polity on this machine alone, run `polity found --expect 1`. If this node belongs "
+            f"to a cluster, join it instead: {_SERF_JOIN_ADVICE}"
+        )
+    return Finding("electorate", WARN, "the cluster is not bootstrapped yet", advice)
+
+
+def _check_change_in_progress(electorate: Electorate) -> Iterator[Finding]:
+    """Warn about a change of the voter list that has not finished."""
+    if electorate.is_joint:
+        text = (
+            f"the voter list (version {electorate.epoch}) is changing, so decisions need a quorum of both "
+            "the old and the new voters"
+        )
+        yield Finding(
+            "electorate", WARN, text, "to complete the change, run `polity voters sync` on any node"
+        )
+
+
+def _check_disks(node: str, faults: Mapping[str, str]) -> Iterator[Finding]:
+    """Report the nodes that cannot write. Only this node's own disk is a failure."""
+    for name, fault in faults.items():
+        advice = (
+            f"free space on the disk with polity's state directory, or repair it; `polity doctor` on {name} "
+            "shows the path. Never delete the ledger, which stores the node's votes"
+        )
+        yield Finding("writes", FAIL if name == node else WARN, f"{name} cannot write: {fault}", advice)
+
+
+def _check_serf_knows_voters(
+    electorate: Electorate, node: str, answers: Present, status: Mapping[str, str]
+) -> Iterator[Finding]:
+    """Check that this node's Serf agent sees another node, and has forgotten no voter."""
+    forgotten = sorted({e.node for e in electorate.voters} - status.keys() - answers.keys())
+    if _is_alone(node, status) and len(electorate.voters) > 1:
+        yield Finding("alone", FAIL, f"the Serf agent of {node} sees no other node alive", _SERF_JOIN_ADVICE)
+    elif forgotten:
+        text = f"still on the voter list, but no longer known to Serf: {', '.join(forgotten)}"
+        advice = f"if the node is permanently gone, run `polity voters remove {shell_word(forgotten[0])}`"
+        yield Finding("forgotten voters", WARN, text, advice)
+
+
+def _check_own_vote(
+    session: Session,
+    electorate: Electorate,
+    members: Sequence[Node],
+    answers: Present,
+    votes: bool,
+    others: Collection[str],
+) -> Iterator[Finding]:
+    """Report whether this node is leaving, a spare or a listed voter."""
+    node, status = session.node, _status_by_node(members)
     if any(member.name == node and member.is_leaving for member in members):
         text = f"`polity leave` was run on {node}, so it wins no elections"
         yield Finding("enrolment", WARN, text, "to undo that, run `polity leave --cancel`")
-    elif node in spares:
+    elif node in spares_in(members, electorate):
         yield Finding("enrolment", OK, f"{node} is a spare, and gets a vote when one is needed")
     elif votes and node in answers and answers[node].polity in (NO_POLITY, electorate.polity):
         ids = {name: page.voter for name, page in answers.items()}
-        is_alive = has_quorum or is_quorum_heard(session, electorate, ids)
-        yield from _check_is_listed(electorate, node, ids[node], is_alive, former)
-    silent = sorted(tagged - {*answers, *rolled_back})
-    if silent:
+        has_quorum = _quorum_margin(electorate, answers) >= 0 or is_quorum_heard(session, electorate, ids)
+        absent = [e.node for e in electorate.voters if e.node in others and e.node not in answers]
+        former = sorted(name for name in absent if status.get(name) != MemberStatus.ALIVE)
+        yield from _check_is_listed(electorate, node, ids[node], has_quorum, former)
+
+
+def _check_silent_voters(
+    electorate: Electorate, members: Sequence[Node], responding: set[str]
+) -> Iterator[Finding]:
+    """Warn about live nodes that have the voter tag and do not respond, unless they are spares."""
+    tagged = {m.name for m in members if m.is_live_voter} - spares_in(members, electorate)
+    if silent := sorted(tagged - responding):
         text = f"{', '.join(silent)}: set up as a voter and alive in Serf, but polity does not answer there"
         yield Finding("silent voters", WARN, text, "run `polity doctor` there")
 
