@@ -1,6 +1,7 @@
 """Chooses which seats to acquire or release when a role has several (`seats.py`)."""
 
 from collections.abc import Callable
+from functools import partial
 
 from polity_cli.client.explain import gone_word
 from polity_cli.client.seats import Seat, Seating, read_seats, seat_names, seats_to_request
@@ -25,12 +26,19 @@ class SeatChoice:
         self._operation = operation
 
     def elect(self, role: str, *, deadline: Deadline, retry: bool, take_over: bool = False) -> Outcome:
-        """Win one seat, unless this node holds one. `take_over` also tries seats whose holders are gone."""
+        """Win one seat, unless this node holds one.
+
+        `take_over` also tries seats whose holders are gone, and passes the `holders` of all seats to the
+        operation, which must then be `TakeOverElection.run`.
+        """
         names = seat_names(self._session, role, self._count, deadline)
         self.seating = seats_to_request(self._session, role, names, deadline)
+        operation = partial(self._operation, deadline=deadline, retry=retry)
+        if take_over:
+            operation = partial(operation, holders=[seat.tenure.holder for seat in self.seating.held])
         refusal = None
         for seat in self._seats_to_elect(take_over):
-            outcome = self._run(seat, (Verdict.WON, Verdict.HELD), deadline, retry)
+            outcome = self._run(operation, seat, (Verdict.WON, Verdict.HELD))
             if outcome.verdict is not Verdict.LOST:  # continuing after an unknown outcome could win two seats
                 return outcome
             refusal = outcome.refusal or refusal
@@ -40,9 +48,10 @@ class SeatChoice:
         """Release all seats that this node holds."""
         names = seat_names(self._session, role, self._count, deadline)
         self.seating = read_seats(self._session, role, names, deadline)
+        operation = partial(self._operation, deadline=deadline, retry=retry)
         resigned = None
         for seat in self._seats_to_resign():
-            outcome = self._run(seat, (Verdict.RECALLED,), deadline, retry)
+            outcome = self._run(operation, seat, (Verdict.RECALLED,))
             if outcome.verdict is Verdict.RECALLED:
                 resigned = seat.role, outcome
             elif outcome.verdict not in (Verdict.GUARD, Verdict.VACANT):
@@ -72,11 +81,9 @@ class SeatChoice:
     def _own_seats(self) -> list[Seat]:
         return [seat for seat in self.seating.seats if seat.tenure.holder == self._session.node]
 
-    def _run(
-        self, seat: Seat, success_verdicts: tuple[Verdict, ...], deadline: Deadline, retry: bool
-    ) -> Outcome:
+    def _run(self, operation: Operation, seat: Seat, success_verdicts: tuple[Verdict, ...]) -> Outcome:
         self.name = seat.role
-        outcome = self._operation(seat.role, deadline=deadline, retry=retry)
+        outcome = operation(seat.role)
         if outcome.tenure is not None:
             seat = seat._replace(tenure=outcome.tenure)
             self.seating.seats[seat.number - 1] = seat

@@ -3,12 +3,17 @@
 The replacement is a transfer guarded by the holder and the term that were observed, so of several
 simultaneous candidates only one succeeds. The other checks keep a candidate from acting on a short outage,
 or on a role that something else protects. They cannot tell a dead holder from a partitioned one.
+
+One check is a Serf query to the holder, and Serf carries only about 20 queries a second in the whole cluster.
+Candidates therefore take turns, and send that query only if nothing else has settled the matter.
 """
 
-from collections.abc import Callable
+import hashlib
+import math
+from collections.abc import Callable, Collection
 from typing import NamedTuple
 
-from polity_cli.client import uses
+from polity_cli.client import own_voter, uses
 from polity_cli.client.drains import drained, is_drained
 from polity_cli.client.eligibility import only_if_of, run_only_if
 from polity_cli.client.explain import gone_word
@@ -20,11 +25,11 @@ from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum, OutcomeUnknown
-from polity_cli.failover.policy import MAX_BLIND_S, SETTLE_S, stagger_s
+from polity_cli.failover.absences import PRESENT, AbsenceTimer
+from polity_cli.failover.policy import SETTLE_S
 from polity_cli.hints import WAIT_LONGER
-from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, boottime_s
-from polity_cli.transport.port import ANSWER_S, GOSSIP_TICK_S
+from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.questions import Body
 from polity_cli.wire.report import REPORT, NodeReport
 
@@ -39,6 +44,37 @@ SAME_RUN_S = 10.0
 
 One run of a cron job starts on all nodes within this time. A win in the previous run does not count.
 """
+EARLY_TURNS_S = 0.0, 0.75, 1.0
+"""When the first three turns start. They overlap, so that a small cluster does not wait for an idle node."""
+LATE_TURN_S = 2.5
+"""When the fourth turn starts. By then the first candidate has asked the holder and replaced it."""
+_DOUBLING_S = 0.5
+"""After that, the number of nodes whose turn has come doubles in this time."""
+LAST_TURN_S = 5.0
+"""No turn starts later than this, so that the checks fit into the default timeout."""
+OBSERVE_EVERY_S = 0.5
+"""The polling interval of a waiting candidate. Serf needs ten times as long to call a node failed."""
+
+
+class _Target(NamedTuple):
+    """The tenure that a candidate tries to end. `name` is its role or seat in the voters' spelling.
+
+    `ledger_term` is the term in the local ledger at the start. It is higher than the tenure's if that ledger
+    belongs to an earlier cluster.
+    """
+
+    name: str
+    holder: str
+    tenure: Tenure
+    ledger_term: int
+
+
+class _HolderReturned(Exception):
+    """Serf shows the holder again."""
+
+
+class _TermEnded(Exception):
+    """The role has a new term, usually because another candidate has had its turn first."""
 
 
 class TakeOverElection:
@@ -60,67 +96,156 @@ class TakeOverElection:
         self._elect = elect
         self._reason = f"{HOLDER_GONE} for {SETTLE_S:g} s" + (f": {reason}" if reason else "")
         self._quorum_func = quorum_func
-        self._absences = _AbsenceTimer(session)
+        self._absences = AbsenceTimer(session)
         self._started_s = boottime_s()
 
-    def run(self, role: str, *, deadline: Deadline, retry: bool = False) -> Outcome:
+    def run(
+        self, role: str, *, deadline: Deadline, retry: bool = False, holders: Collection[str] = ()
+    ) -> Outcome:
         """Return the outcome of the election.
 
         A failover is WON with a `previous_holder`. If a holder keeps the role although Serf shows it gone,
         the outcome is LOST with a `refusal`. Raises the errors of an election, and NoQuorum if the holder's
         absence cannot be confirmed in time.
+
+        `holders` are those of the role's other seats. They are observed too, so that a later call for one of
+        those seats does not have to wait for SETTLE_S again.
         """
         session = self._session
-        outcome = self._elect(role, deadline=deadline, retry=retry)
-        old = outcome.tenure
-        if outcome.verdict is not Verdict.LOST or old is None or not gone_word(old, session.members()):
-            return outcome
+        lost = self._elect(role, deadline=deadline, retry=retry)
+        old = lost.tenure
+        if lost.verdict is not Verdict.LOST or old is None or not gone_word(old, session.members()):
+            return lost
         assert old.holder is not None
         name = session.name_of(role, holder=old.holder, deadline=deadline)
-
-        # The holder must stay gone and silent until it is this node's turn. Turns only avoid contention.
-        if not self._absences.stays_away(old.holder, SETTLE_S, deadline):
-            return outcome
-        if sign := _sign_of_life(session, name, old.holder, deadline):
-            return _refused(outcome, f"{sign}; run `polity doctor` there")
-        turn_s = stagger_s(session.node, self._absences.present, name, priority=0)
-        session.stop.wait(min(turn_s, deadline.left_s() / 2))
-        if not self._absences.stays_away(old.holder, 0.0, deadline):
-            return outcome
-
-        # Usually another candidate has had its turn first, and a read is cheaper than a failed transfer.
-        if session.tenure_of(name, deadline=deadline, retry=retry).term == old.term:
-            objection = self._objection(name, old, deadline, retry)
-            if not objection and (policy := only_if_of(session, role)):
-                run_only_if(session, policy, deadline)
-                # The command may have taken seconds, so the earlier answers are out of date.
-                if not self._absences.stays_away(old.holder, 0.0, deadline):
-                    return outcome
-                objection = self._objection(name, old, deadline, retry)
-            if objection:
-                return _refused(outcome, objection)
+        target = _Target(name, old.holder, old, own_voter.confirmed(session, name).term)
+        self._absences.add([old.holder, *holders])
+        try:
+            self._await_turn(target, deadline)
+            if cause := self._why_holder_stays(role, target, deadline, retry):
+                return lost._replace(refusal=f"the role was not taken over, because {cause}")
             outcome = self._replace(name, old, deadline, retry)
             if outcome.verdict not in (Verdict.GUARD, Verdict.VACANT):
                 return outcome
-        # The term has ended meanwhile. A plain election finds the new holder, or fills the vacancy.
+        except _HolderReturned:
+            session.members()  # the error for a lost election shows the holder's status from this list
+            return lost
+        except _TermEnded:
+            pass
+        # A plain election finds the new holder, or fills the vacancy.
         return self._elect(role, deadline=deadline, retry=retry)
 
-    def _objection(self, role: str, old: Tenure, deadline: Deadline, retry: bool) -> str | None:
-        """Return why the absent holder must keep the role, if it must. Raises Drained for this node."""
-        assert old.holder is not None
+    def _await_turn(self, target: _Target, deadline: Deadline) -> None:
+        """Wait until the holder has been gone for SETTLE_S, and then for this node's turn."""
         session = self._session
-        if protection := _why_protected(session, role, old, deadline):
-            return f"{protection}; see `polity status`"
-        if is_drained(session, session.node, deadline, role=role, retry=retry):
-            raise drained(session.node)
-        # This check must be the last one, because a later win goes unnoticed.
-        seconds = SAME_RUN_S + boottime_s() - self._started_s
-        if has_won_within(session, old.holder, seconds, deadline.within(deadline.left_s() / 2)):
-            return (
-                f"{old.holder} has just won an election. If it has returned with a new address, Serf shows "
-                "it as alive again within about a minute"
+        present = {node.name for node in session.last_members if node.status in PRESENT}
+        delay_s = turn_s(session.node, present, target.name)
+        begun_s = boottime_s()
+        while True:
+            # The turns for a later seat start now, although its holder may have been gone for longer.
+            first_turn_s = max(begun_s, self._gone_since_s(target, deadline) + SETTLE_S)
+            wait_s = first_turn_s - boottime_s()
+            spare_s = max(0.0, deadline.left_s() - wait_s - 2 * ANSWER_S)
+            wait_s += min(delay_s, spare_s / 2)
+            if round(wait_s, 3) <= 0:
+                return
+            self._check_news(target, deadline)
+            self._pause(target, min(wait_s, OBSERVE_EVERY_S), deadline)
+
+    def _why_holder_stays(self, role: str, target: _Target, deadline: Deadline, retry: bool) -> str | None:
+        """Run the checks of this node's turn, and return why the holder keeps the role, if it does."""
+        session = self._session
+        policy = only_if_of(session, role)
+        self._check_term(target, deadline, retry)
+
+        # 1. The voters' objections save the steps below. Without an agent, they cost more queries than that.
+        if (session.has_agent or policy) and (objection := self._objection(target, deadline, retry)):
+            return objection
+
+        # 2. A direct connection reaches an agent whose Serf has stopped.
+        report = _report_of(session, target.holder, deadline)
+        if report is not None and report.serf_down_s < SERF_DOWN_S:
+            return _still_answers(target.holder, report.serf_down_s)
+
+        # 3. A node that is not eligible stops here.
+        if policy:
+            run_only_if(session, policy, deadline)
+
+        # 4. A query reaches a hook, or a running node that `serf force-leave -prune` has removed.
+        if report is None:
+            self._check_unchanged(target, deadline, retry)
+            if session.ended(target.name, target.holder, deadline=deadline.within(ANSWER_S)) is not None:
+                return _still_answers(target.holder)
+
+        # 5. Those steps may have taken seconds, so the earlier answers are out of date.
+        self._check_unchanged(target, deadline, retry)
+        if objection := self._objection(target, deadline, retry):
+            return objection
+
+        # 6. This check must be the last one, because a later win goes unnoticed.
+        return self._recent_win(target.holder, deadline)
+
+    def _check_term(self, target: _Target, deadline: Deadline, retry: bool) -> None:
+        """Raise _TermEnded unless a quorum still shows the old term."""
+        if self._session.tenure_of(target.name, deadline=deadline, retry=retry).term != target.tenure.term:
+            raise _TermEnded
+
+    def _check_news(self, target: _Target, deadline: Deadline) -> None:
+        """Raise _TermEnded if this node can tell so cheaply. Decisions are announced to the local ledger."""
+        session = self._session
+        if own_voter.confirmed(session, target.name).term > max(target.ledger_term, target.tenure.term):
+            raise _TermEnded
+        if session.ledger is None and session.has_agent:  # another user runs the agent
+            tenure = session.query(target.name, deadline=deadline.within(ANSWER_S)).tenure
+            if tenure is not None and tenure.term != target.tenure.term:
+                raise _TermEnded
+
+    def _check_unchanged(self, target: _Target, deadline: Deadline, retry: bool) -> None:
+        """Raise _HolderReturned or _TermEnded. Without an agent, the term is not worth another Serf query."""
+        self._gone_since_s(target, deadline)
+        if self._session.has_agent:
+            self._check_term(target, deadline, retry)
+        else:
+            self._check_news(target, deadline)
+
+    def _gone_since_s(self, target: _Target, deadline: Deadline) -> float:
+        """Observe the holder until its absence counts, and return when that began. Raises _HolderReturned."""
+        while True:
+            self._absences.observe(deadline)
+            if self._absences.is_present(target.holder):
+                raise _HolderReturned
+            if (since_s := self._absences.gone_since_s(target.holder)) is not None:
+                return since_s
+            self._pause(target, OBSERVE_EVERY_S, deadline)
+
+    def _pause(self, target: _Target, seconds: float, deadline: Deadline) -> None:
+        """Sleep between two observations. Raises NoQuorum at the deadline, or if the election is stopped."""
+        if self._session.stop.wait(min(seconds, deadline.left_s())) or not deadline.left_s():
+            raise NoQuorum(
+                f"could not confirm in time that {target.holder} is gone, so it keeps its role",
+                hint=f"Serf must show it gone, and a quorum of the voters alive, for {SETTLE_S:g} s; "
+                + WAIT_LONGER,
             )
+
+    def _objection(self, target: _Target, deadline: Deadline, retry: bool) -> str | None:
+        """Return why the voters' state protects the holder, if it does. Raises Drained for this node."""
+        session = self._session
+        if protection := _why_protected(session, target.name, target.tenure, deadline):
+            return f"{protection}; see `polity status`"
+        if is_drained(session, session.node, deadline, role=target.name, retry=retry):
+            raise drained(session.node)
         return None
+
+    def _recent_win(self, holder: str, deadline: Deadline) -> str | None:
+        """Return a refusal if the holder has won an election in this run of a cron job."""
+        self._session.members()  # only the voters that this list shows as alive are asked
+        seconds = SAME_RUN_S + boottime_s() - self._started_s
+        if not has_won_within(self._session, holder, seconds, deadline.within(deadline.left_s() / 2)):
+            return None
+        return (
+            f"{holder} has just won an election. If it has returned with a new address, Serf shows it as "
+            "alive again within about a minute"
+        )
 
     def _replace(self, role: str, old: Tenure, deadline: Deadline, retry: bool) -> Outcome:
         session = self._session
@@ -141,80 +266,36 @@ class TakeOverElection:
         return outcome._replace(verdict=Verdict.WON, previous_holder=old.holder)
 
 
-def _refused(lost: Outcome, cause: str) -> Outcome:
-    return lost._replace(refusal=f"the role was not taken over, because {cause}")
+def turn_s(node: str, present: Collection[str], role: str) -> float:
+    """Return how long after the first turn that of `node` starts.
 
-
-class _UnbrokenWatch(NamedTuple):
-    """The times of the first and the latest observation in a reliable series."""
-
-    first_s: float
-    latest_s: float
-
-
-class _AbsenceTimer:
-    """Measures how long nodes have been gone from Serf.
-
-    An absence counts only during an unbroken watch: Serf must show a quorum of the voters at each
-    observation, and no two observations may be more than MAX_BLIND_S apart.
+    A node does not know which others compete, so every node has a turn. The order is a shuffle that depends
+    on the role. In the order of their names, a group such as web1 to web50 could get only the late turns,
+    which are close together.
     """
-
-    def __init__(self, session: Session) -> None:
-        self.present: set[str] = set()
-        self._session = session
-        self._last_seen_s: dict[str, float] = {}
-        self._watch: _UnbrokenWatch | None = None
-
-    def stays_away(self, node: str, seconds: float, deadline: Deadline) -> bool:
-        """Wait until `node` has been gone for `seconds`. Returns False if it returns. Raises NoQuorum."""
-        stop = self._session.stop
-        while deadline.left_s() and not stop.is_set():
-            self._observe(deadline)
-            if node in self.present:
-                return False
-            if watch := self._watch:
-                gone_since_s = max(watch.first_s, self._last_seen_s.get(node, watch.first_s))
-                if watch.latest_s >= gone_since_s + seconds:
-                    return True
-            stop.wait(min(GOSSIP_TICK_S, deadline.left_s()))
-        raise NoQuorum(
-            f"could not confirm in time that {node} is gone, so it keeps its role",
-            hint=f"Serf must show it gone, and a quorum of the voters alive, for {SETTLE_S:g} s; "
-            + WAIT_LONGER,
-        )
-
-    def _observe(self, deadline: Deadline) -> None:
-        statuses = MemberStatus.ALIVE, MemberStatus.LEAVING
-        self.present = {node.name for node in self._session.members() if node.status in statuses}
-        electorate = self._session.electorate(deadline=deadline)
-        now_s = boottime_s()
-        self._last_seen_s.update(dict.fromkeys(self.present, now_s))
-        # A Serf agent that has lost most voters is probably isolated itself.
-        if not electorate.has_quorum_on(self.present):
-            self._watch = None
-        elif self._watch is None or now_s - self._watch.latest_s > MAX_BLIND_S:
-            self._watch = _UnbrokenWatch(now_s, now_s)
-        else:
-            self._watch = self._watch._replace(latest_s=now_s)
+    order = sorted({*present, node}, key=lambda name: _shuffle_key(role, name))
+    ahead = order.index(node)
+    if ahead < len(EARLY_TURNS_S):
+        return EARLY_TURNS_S[ahead]
+    return min(LATE_TURN_S + _DOUBLING_S * math.log2(ahead / len(EARLY_TURNS_S)), LAST_TURN_S)
 
 
-def _sign_of_life(session: Session, role: str, node: str, deadline: Deadline) -> str | None:
-    """Return why a node that is gone from Serf may still use its role, if there is a reason.
+def _shuffle_key(role: str, node: str) -> bytes:
+    return hashlib.sha256(f"{role} {node}".encode(errors="surrogateescape")).digest()
 
-    A direct connection reaches an agent whose Serf has stopped. A query reaches a hook, or a running node
-    that `serf force-leave -prune` has removed from the member list.
-    """
+
+def _report_of(session: Session, node: str, deadline: Deadline) -> NodeReport | None:
+    """Return the report of a node's agent, or None if that does not answer over a direct connection."""
     question: Body = {"fresh_s": None, "roles": []}
     answers = dict(session.ask_agents([node], REPORT, question, deadline.within(ANSWER_S)))
-    if not answers and session.ended(role, node, deadline=deadline.within(ANSWER_S)) is None:
-        return None
-    down_s = NodeReport.of(answers.get(node, {})).serf_down_s
-    if down_s >= SERF_DOWN_S:
-        return None
+    return NodeReport.of(answers[node]) if node in answers else None
+
+
+def _still_answers(node: str, down_s: float = 0.0) -> str:
     sign = f"polity still answers on {node}"
     if down_s:
         sign += f", whose Serf has been down for only {int(down_s)} of the required {SERF_DOWN_S:g} seconds"
-    return sign
+    return f"{sign}; run `polity doctor` there"
 
 
 def _why_protected(session: Session, seat: str, old: Tenure, deadline: Deadline) -> str | None:

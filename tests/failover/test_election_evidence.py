@@ -74,7 +74,7 @@ def test_neither_a_late_turn_nor_a_hung_agent_uses_up_the_time_for_the_transfer(
         group.sleep(deadline.left_s())
         return False
 
-    monkeypatch.setattr(election, "stagger_s", lambda *_, **__: 600)
+    monkeypatch.setattr(election, "turn_s", lambda *_, **__: 600)
     monkeypatch.setattr(election, "has_won_within", hang)
     group.kill("n1")
     assert take_over(group).verdict is Verdict.WON

@@ -17,6 +17,7 @@ from collections import defaultdict
 import pytest
 
 from polity_cli.client.client import Client
+from polity_cli.client.session import Session
 from polity_cli.client.silent_voter import explain_missing_votes
 from polity_cli.errors import NoQuorum
 from polity_cli.membership.advice import advice_on_voters
@@ -100,6 +101,9 @@ class _Pods(TakeOverRace):
             if observer != node:
                 self.views[observer][node] = self.views[observer][node]._replace(status=status)
                 self.poll(observer)
+
+    def status_of(self, observer, nodes):
+        return {node: seen.status for node, seen in self.views[observer].items() if node in nodes}
 
     def move(self, node):
         self.addresses[node] += "1"
@@ -206,6 +210,7 @@ def simulate(seed):
         pods = _Pods(cluster, rng)
         patch.setattr(Client.dialer, "network", lambda _, serf, agent: _Port(pods, serf.node))
         patch.setattr(Client.dialer, "ask_agents", pods.ask_agents)
+        patch.setattr(Session, "status_of", lambda session, nodes: pods.status_of(session.node, nodes))
         cluster.faults = (pods.lose_misaddressed,)
         if seed % 5:
             cluster.faults = (pods.lose_misaddressed, *unreliable(rng.choice([0, 0.05]), 0.1, 0.1))
