@@ -7,6 +7,7 @@ import os
 import shutil
 import sys
 from collections import Counter
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -45,17 +46,19 @@ class MutationRun:
         gc.freeze()
         total = Counter()
         for path in self._options.files:
-            counts = sum((self._check(suite, function) for function in functions[path]), Counter())
+            counts = Counter()
+            for function, kind in product(functions[path], self._options.kinds):
+                counts += self._check(suite, function, kind)
             print(f"{path}: {_summary(counts)}", flush=True)
             total += counts
         print(f"total: {_summary(total)}")
         return True
 
-    def _check(self, suite: Suite, function: Function) -> Counter:
-        key = f"{self._options.kind}/{function.key}"
+    def _check(self, suite: Suite, function: Function, kind: str) -> Counter:
+        key = f"{kind}/{function.key}"
         mutants = store.load(key)
         if mutants is None:
-            mutants = [Mutant(code) for code in mutants_of(function.code, self._options.kind)]
+            mutants = [Mutant(code) for code in mutants_of(function.code, kind)]
         counts = Counter()
         for mutant in mutants:
             suite.check(function, mutant, self._options.budget)
@@ -98,6 +101,12 @@ def _source_file(text: str) -> str:
     raise argparse.ArgumentTypeError(f"{text!r} is not a source file; use a path such as {targets.FILES[0]}")
 
 
+def _tests_for(files: list[str]) -> list[str]:
+    packages = targets.TESTED_PACKAGES | {Path(path).parts[1] for path in files if path not in targets.FILES}
+    candidates = [Path("tests", prefix + name) for name in sorted(packages) for prefix in ("", "test_")]
+    return [str(path) for path in [*candidates, *sorted(QUICK_SIMULATIONS)] if path.exists()]
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/mutate", description=__doc__)
     add = parser.add_argument
@@ -111,11 +120,24 @@ def main() -> int:
     )
     add(
         "--arguments",
-        dest="kind",
+        dest="kinds",
         action="store_const",
-        const="arguments",
-        default="logic",
+        const=["arguments"],
+        default=["logic", "operands"],
         help="omit optional arguments instead of changing the logic",
+    )
+    add(
+        "--operands",
+        dest="kinds",
+        action="store_const",
+        const=["operands"],
+        help="change the logic only by dropping an operand of `and` or `or`",
+    )
+    add(
+        "--tests",
+        action="append",
+        metavar="PATH",
+        help="use only the quick tests in this file or directory; can be repeated",
     )
     add(
         "--budget",
@@ -129,11 +151,7 @@ def main() -> int:
     if options.fresh:
         shutil.rmtree(store.FOLDER, ignore_errors=True)
 
-    packages = targets.TESTED_PACKAGES | {
-        Path(path).parts[1] for path in options.files if path not in targets.FILES
-    }
-    candidates = [Path("tests", prefix + name) for name in sorted(packages) for prefix in ("", "test_")]
-    tests = [str(path) for path in [*candidates, *sorted(QUICK_SIMULATIONS)] if path.exists()]
+    tests = options.tests or _tests_for(options.files)
     quiet = ["-qq", "--capture=sys", "--tb=native", "--assert=plain", "-p", "no:cacheprovider"]
     return pytest.main([*quiet, "-m", "not slow and not serf", *tests], plugins=[MutationRun(options)])
 

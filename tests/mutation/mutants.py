@@ -9,6 +9,8 @@ from pathlib import Path
 import libcst as cst
 from mutmut.mutation import mutators
 
+from tests.mutation.operands import without_one_operand
+
 _WITH_OPERATOR = (
     cst.BinaryOperation,
     cst.BooleanOperation,
@@ -29,7 +31,9 @@ _LOGIC = [
 
 
 def mutants_of(code: str, kind: str) -> list[str]:
-    """Returns the code of each mutant. The kind is "logic" or "arguments"."""
+    """Returns the code of each mutant. The kind is "logic", "operands" or "arguments"."""
+    if kind == "operands":
+        return list(without_one_operand(code))
     operators = _LOGIC if kind == "logic" else [(cst.Call, _omit_optional_argument)]
     module = cst.parse_module(code)
     return [
