@@ -17,7 +17,7 @@ from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.errors import LedgerError
 from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
-from polity_cli.transport.news import Subscription
+from polity_cli.transport.news import ANY_ROLE, AnnouncementSubscription, Subscription
 from polity_cli.voter.ledger import Ledger
 
 _READ_OFTEN_S = 0.05
@@ -48,6 +48,10 @@ class Follower:
 
     If `with_queue` is set, queue changes are reported too. Among the local followers that have a `place` in a
     queue, the agent wakes only the first.
+
+    A follower of all roles has to poll the whole ledger. With `from_announcements`, it listens to the agent's
+    announcements instead. These also reach a non-voter, but without an agent the follower reports nothing.
+    It reports the role "" if it may have missed some.
     """
 
     def __init__(
@@ -58,21 +62,25 @@ class Follower:
         *,
         with_queue: bool,
         place: Place | None,
+        from_announcements: bool,
     ) -> None:
         self._sources = sources
         self._stop = stop
         self._with_queue = with_queue
         self._follows_all = roles is None
         self._roles: set[str] = set()
-        self._subscription = Subscription(place)
+        self._from_announcements = from_announcements
+        self._subscription = AnnouncementSubscription() if from_announcements else Subscription(place)
         self._seen: dict[str, object] = {}
-        self._has_ledger = True
-        for role in roles or ():
+        self._has_ledger = not from_announcements
+        for role in [ANY_ROLE] if from_announcements else roles or ():
             self.add(role)
 
     @property
     def is_served(self) -> bool:
         """Whether the agent reports all changes. Agents of earlier versions do not."""
+        if self._from_announcements:
+            return self.has_agent
         return not self._follows_all and self._subscription.served >= self._roles
 
     @property
@@ -122,6 +130,8 @@ class Follower:
         self._sources.news.cancel(self._subscription)
 
     def _changes(self, news: dict[str, int]) -> dict[str, int]:
+        if self._from_announcements:
+            return news
         # If `is_known` is set, the agent uses a different ledger from this process.
         if news and (self._with_queue or self._sources.agent.is_known):
             return news

@@ -202,7 +202,7 @@ class FakeClient:
         yield self._new_session(stop or Stop())
 
     def follow(self, node: str, roles: Collection[str] | None, stop: Stop) -> "_FakeFollower":
-        return _FakeFollower(self._voters, roles, stop)
+        return _FakeFollower(self._voters, roles)
 
     def serf(self) -> "_NoSerf":
         return _NoSerf()
@@ -219,12 +219,12 @@ class _NoSerf:
 
 
 class _FakeFollower:
-    def __init__(self, voters: FakeVoters, roles: Collection[str] | None, stop: Stop) -> None:
-        self._voters, self._roles, self._stop = voters, roles, stop
+    def __init__(self, voters: FakeVoters, roles: Collection[str] | None) -> None:
+        self._voters, self._roles = voters, roles
         self._seen: dict[str, int] = {}
 
-    def wait(self, timeout_s: float, *, is_urgent: bool) -> dict[str, int]:
-        self._voters.wait(self._stop, timeout_s, self._changed_terms)
+    def wait(self, timeout_s: float, *, is_urgent: bool, stop: Stop) -> dict[str, int]:
+        self._voters.wait(stop, timeout_s, self._changed_terms)
         self._seen |= (changes := self._changed_terms())
         return dict.fromkeys(changes, MAX_TERM)
 

@@ -16,19 +16,22 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from math import inf
 
+from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.places import KEY_LENGTH, Place, key_of
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.system.clock import DAY_S, backoff_s, monotonic
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.transport.access import AgentAddress
+from polity_cli.transport.announcements import decode_announcement
 from polity_cli.transport.direct import AgentLink, unread_replies
 
 SUBSCRIBE = b"news of "
 _CANCEL = SUBSCRIBE + b"no more "
 """Cancels a subscription. Older agents mistake it for a new one, so a reply identifies such an agent."""
 _ALL_ROLES = b"*" * KEY_LENGTH
-SUBSCRIBE_TO_ALL = SUBSCRIBE + _ALL_ROLES
-"""Asks for a copy of each announcement. Older agents confirm this, and then send nothing."""
+"""The key of a subscription to all announcements. Older agents confirm it, and then send nothing."""
+ANY_ROLE = ""
+"""Stands for all roles in an `AnnouncementSubscription`."""
 _NOTIFICATION_PREFIX = b"!"
 _WITH_TENURE = "+"
 """A suffix on a waiter's rank that requests the tenure in notifications. Older waiters cannot parse that."""
@@ -41,11 +44,6 @@ An agent restarts within a second, but nodes with hooks never have one, and each
 """
 
 Reply = Callable[[bytes], object]
-
-
-def announcement_in(reply: bytes) -> bytes:
-    """Return the announcement in a reply to SUBSCRIBE_TO_ALL. It is empty in the first reply."""
-    return reply.removeprefix(_NOTIFICATION_PREFIX)
 
 
 class Subscribers:
@@ -138,6 +136,25 @@ class Subscription:
         newest_term = int(term) if term.isdecimal() and holder != self._node else MAX_TERM
         self.served.add(role)
         self.changed[role] = max(newest_term, self.changed.get(role, 0))
+
+
+class AnnouncementSubscription(Subscription):
+    """A subscription to ANY_ROLE, for which the agent passes on every announcement that it receives.
+
+    ANY_ROLE itself counts as changed when the subscription begins or is lost, because announcements may have
+    been missed.
+    """
+
+    def request(self, role: str) -> bytes:
+        return SUBSCRIBE + _ALL_ROLES
+
+    def hear(self, role: str, notification: bytes) -> None:
+        if notification == _NOTIFICATION_PREFIX:
+            super().hear(role, notification)
+            return
+        message = decode_announcement(notification.removeprefix(_NOTIFICATION_PREFIX))
+        if isinstance(message, Announce) and message.role:
+            self.changed[message.role] = max(message.tenure.term, self.changed.get(message.role, 0))
 
 
 class News:

@@ -7,20 +7,18 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from concurrent import futures
 from contextlib import closing, suppress
 from functools import partial
-from typing import NamedTuple, Self
+from typing import Self
 
 from polity_cli.client.client import Client
-from polity_cli.client.follow import Follower
 from polity_cli.client.library_errors import library_errors
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, check_role
 from polity_cli.errors import BadInput
-from polity_cli.system.clock import monotonic
 from polity_cli.system.forks import check_for_fork
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork, run_in_thread
 from polity_cli.watch.outbox import Outbox, RoleChange
-from polity_cli.watch.poller import LastTerm, Poller, Reading, ask_quorum
+from polity_cli.watch.poller import LastTerm, Poller, Reading, WakeUp, ask_quorum
 
 CLOSE_TIMEOUT_S = 2.0
 """How long closing waits for the thread.
@@ -55,7 +53,7 @@ class Feed:
         self._follower = client.follow(node, [*map(composed, roles)] or None, self._stop)
         poller = Poller(
             self._outbox,
-            _FollowerHints(self._follower, self._stop),
+            WakeUp(self._follower, self._stop),
             node=node,
             roles=roles,
             every_s=every_s,
@@ -129,19 +127,6 @@ class Feed:
                     self._follower.add(reading.role)
                 yield reading
                 self._notify()  # the poller has saved the reading by now
-
-
-class _FollowerHints(NamedTuple):
-    follower: Follower
-    stop: Stop
-
-    def wait(self, timeout_s: float, is_new: Callable[[str, int], bool]) -> frozenset[str] | None:
-        until_s = monotonic() + timeout_s
-        while not self.stop.is_set() and (left_s := until_s - monotonic()) > 0:
-            changed = self.follower.wait(left_s, is_urgent=True)
-            if roles := frozenset(role for role, term in changed.items() if is_new(role, term)):
-                return roles
-        return None
 
 
 class Watch:

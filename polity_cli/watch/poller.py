@@ -15,10 +15,11 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import cache
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from polity_cli.client.addresses import Contact
 from polity_cli.client.client import Client
+from polity_cli.client.follow import Follower
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.drain_marks import is_reserved
@@ -62,36 +63,33 @@ class Reading(NamedTuple):
     contact: Contact | None = None
 
 
-class Hints(Protocol):
-    """Signals when the poller should query the voters."""
-
-    def wait(self, timeout_s: float, is_new: Callable[[str, int], bool]) -> frozenset[str] | None:
-        """Wait for roles that may have changed. Return None, meaning all, after at most `timeout_s`."""
-
-
 class WakeUp:
-    """Wakes the poller when Serf reports an event. Thread-safe; waking never waits for the poller."""
+    """Tells the poller when to query the voters.
 
-    def __init__(self) -> None:
-        self._changed = threading.Condition()
+    It waits for the `follower`, and for the events that other threads pass to it, which never have to wait
+    for the poller. The agent's own watcher needs no follower, because the agent has all events.
+    """
+
+    def __init__(self, follower: Follower | None = None, stop: Stop | None = None) -> None:
+        self._follower = follower
+        self._stop = stop or Stop()
+        self._lock = threading.Lock()
         self._terms: dict[str, int] = {}
-        self._wants_all_roles = False
+        """The announced term of each role. As in the follower's reports, the role "" stands for all roles."""
+        self._woken = Stop(self._stop)
 
     def wake(self, role: str, term: int) -> None:
         """Make the poller ask about a role, for which an event has announced this term."""
-        with self._changed:
+        with self._lock:
             self._terms[role] = max(term, self._terms.get(role, 0))
             if len(self._terms) > _MAX_NAMES:
                 # Anyone can announce invented roles, and they must not fill the memory.
-                self._terms.clear()
-                self._wants_all_roles = True
-            self._changed.notify_all()
+                self._terms = {"": 0}
+            self._woken.set()
 
     def wake_for_all(self) -> None:
         """Make the poller ask about all roles, as after lost events. Also makes it notice a stop request."""
-        with self._changed:
-            self._wants_all_roles = True
-            self._changed.notify_all()
+        self.wake("", 0)
 
     def wake_for_event(self, event: Event | None, namespace: str) -> None:
         """Make the poller ask about the role that an event announces; ignore other events."""
@@ -102,25 +100,31 @@ class WakeUp:
                     self.wake(message.role, message.tenure.term)
 
     def wait(self, timeout_s: float, is_new: Callable[[str, int], bool]) -> frozenset[str] | None:
-        """Wait until events announce new terms, and return the roles of those terms.
+        """Wait until some roles may have new terms, and return those roles.
 
-        Returns None, which means all roles, after the timeout or a wake-up for all roles.
+        Returns None, which means all roles, after the timeout, a stop request or a wake-up for all roles.
         """
         deadline = monotonic() + timeout_s
         while True:
-            with self._changed:
-                if not self._terms and not self._wants_all_roles:
-                    self._changed.wait(max(0.0, deadline - monotonic()))
-                terms, self._terms = self._terms, {}
-                is_all, self._wants_all_roles = self._wants_all_roles, False
+            terms = self._next_terms(max(0.0, deadline - monotonic()))
+            if "" in terms or self._stop.is_set() or monotonic() >= deadline:
+                # Even if some roles have changed: a flood of events must not delay the poll of all others.
+                return None
             # Call `is_new` outside the lock: it may wait for the disk, which would block the voter's thread
             # in `wake`.
-            roles = frozenset(role for role, term in terms.items() if is_new(role, term))
-            if is_all or monotonic() >= deadline:
-                # Even if `roles` is not empty: a flood of events must not delay the poll of all other roles.
-                return None
-            if roles:
+            if roles := frozenset(role for role, term in terms.items() if is_new(role, term)):
                 return roles
+
+    def _next_terms(self, timeout_s: float) -> dict[str, int]:
+        followed = {}
+        if self._follower is None:
+            self._woken.wait(timeout_s)
+        else:
+            followed = self._follower.wait(timeout_s, is_urgent=True, stop=self._woken)
+        with self._lock:
+            terms, self._terms = self._terms, {}
+            self._woken = Stop(self._stop)
+        return terms | {role: max(term, terms.get(role, 0)) for role, term in followed.items()}
 
 
 class Poller:
@@ -134,7 +138,7 @@ class Poller:
     def __init__(
         self,
         outbox: Outbox,
-        wake_up: Hints,
+        wake_up: WakeUp,
         *,
         node: str,
         roles: Collection[str],

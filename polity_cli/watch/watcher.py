@@ -11,27 +11,33 @@ from contextlib import suppress
 from functools import partial
 
 from polity_cli.client.client import Client
-from polity_cli.client.connect import connect_to_serf
+from polity_cli.client.connect import Dialer, connect_to_serf
+from polity_cli.client.follow import Follower
 from polity_cli.client.local import node_name
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.config.watch import WatchSettings
-from polity_cli.errors import PolityError, Unfit
+from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.errors import PolityError, SerfError, Unfit
 from polity_cli.serf.follow import Change
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
+from polity_cli.transport.announcements import EVENTS_WANTED_S, epoch_notice
+from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
-from polity_cli.watch.announcements import follow_agent
 from polity_cli.watch.delivery import FIRST_RETRY_S, LONGEST_RETRY_S, DeliveryWorker
 from polity_cli.watch.outbox import Outbox
 from polity_cli.watch.poller import Ask, Poller, WakeUp, ask_quorum
 from polity_cli.watch.sinks import CommandSink, LineSink, Sink, SinkClosed
 from polity_cli.watch.webhook import WebhookSink, import_requests
+from polity_cli.wire import codec
 
 _TICK_S = 0.5
 """How often the subscription checks the stop flag while Serf has no events."""
+_REQUEST_EVENTS_EVERY_S = EVENTS_WANTED_S / 3
+_REQUEST_TIMEOUT_S = 1.0
 _FAILURE_CHECK_S = 1.0
 """How often an idle watcher checks whether its stdout has been closed."""
 _RESTART_S = 10.0
@@ -138,21 +144,23 @@ def run_watcher(
     """
     client = Client(settings, is_service=True)
     ask = partial(ask_quorum, client, stop)
+    follower = client.follow(node, None, stop, from_announcements=True) if subscribes else None
+    wake_up = wake_up or WakeUp(follower)
     watcher = Watcher(plan, node=node, ask=ask, state=state, since=since, lines=lines, wake_up=wake_up)
     subscriber = None
     try:
-        if subscribes:
-            follow = partial(follow_events, settings, watcher.wake_up, stop=watcher.stopping)
-            subscriber = start_thread("events", follow)
-            start_thread(
-                "announcements", follow_agent, settings, node, watcher.wake_up, plan.every_s, watcher.stopping
-            )
+        if follower is not None:
+            stopping = watcher.stopping
+            subscriber = start_thread("events", _receive_events, settings, wake_up, stopping)
+            start_thread("event requests", _request_events, settings, node, follower, plan.every_s, stopping)
         watcher.start()
         while watcher.failure is None and not stop.wait(_FAILURE_CHECK_S):
             continue
         return watcher.failure
     finally:
         watcher.close()
+        if follower is not None:
+            follower.close()
         client.close()
         if subscriber is not None:
             subscriber.join(DISCONNECT_TIMEOUT_S + 2.0)
@@ -199,9 +207,11 @@ class AgentWatcher(threading.Thread):
         super().join(timeout)
 
 
-def follow_events(settings: Settings, wake_up: WakeUp, *, stop: Stop) -> None:
-    """Wake the poller for Serf's events until `stop` is set."""
+def _receive_events(settings: Settings, wake_up: WakeUp, stop: Stop) -> None:
+    """Wake the poller for Serf's events, which also reach a node without an agent, until `stop` is set.
 
+    A follower does not receive them, because an application would exit without disconnecting safely.
+    """
     failures = 0
 
     def connection_changed(change: Change) -> None:
@@ -229,6 +239,21 @@ def follow_events(settings: Settings, wake_up: WakeUp, *, stop: Stop) -> None:
         )
     except PolityError as error:
         logger.error("cannot receive Serf events any more, so changes are found only by polling: %s", error)
+
+
+def _request_events(
+    settings: Settings, node: str, follower: Follower, poll_every_s: float, stop: Stop
+) -> None:
+    """While this node has no agent, keep asking the other nodes' agents to announce through Serf."""
+    agent = Dialer().agent(settings, node)
+    while not stop.wait(_REQUEST_EVENTS_EVERY_S):
+        polls_request_events = poll_every_s <= _REQUEST_EVENTS_EVERY_S and not agent.was_reached
+        if follower.has_agent or polls_request_events:
+            continue
+        with suppress(SerfError), connect_to_serf(settings) as serf:
+            if peers_of(serf, settings.namespace):
+                query = codec.encode(epoch_notice(NO_POLITY, 0))
+                list(serf.query(settings.namespace, query, timeout_s=_REQUEST_TIMEOUT_S))
 
 
 def _create_sinks(plan: WatchSettings, state: str | None, lines: LineSink | None, stop: Stop) -> list[Sink]:

@@ -108,3 +108,9 @@ def test_a_stop_ends_the_wait(cluster, news):
     follower.wait(1)
     cluster.at(cluster.now_s + 7, stop.set)
     assert timed(cluster, follower) == ({}, 7)
+
+
+def test_a_follower_of_announcements_does_not_read_the_ledger(cluster):
+    follower = follow(cluster, None, from_announcements=True)
+    cluster.session("n2").elect("job")
+    assert timed(cluster, follower, is_urgent=True) == ({}, 100)

@@ -280,6 +280,23 @@ def test_non_voters_learn_of_decisions_and_voter_lists_without_serf(cluster):
         assert ": polity" not in node.serf_log.read_text()
 
 
+def test_a_watcher_finds_the_changes_during_and_after_a_restart_of_its_agent(cluster):
+    nodes = cluster(3, voters="agent")
+    n1, n2, _ = nodes.nodes
+    wait_for_endpoints(nodes.nodes)
+    succeed(n1, "elect", "first")
+    with n2.popen("watch", "--every", "600") as watcher:
+        assert "first" in watcher.stdout.readline()
+        old = [endpoints(n1)["n2"]]
+        n2.kill_voter()
+        succeed(n1, "elect", "second")
+        n2.start_voter()
+        assert "second" in watcher.stdout.readline()
+        wait_for_endpoints(nodes.nodes, old)
+        succeed(n1, "elect", "third")
+        assert "third" in watcher.stdout.readline()
+
+
 def test_a_watcher_without_an_agent_still_gets_events(cluster):
     nodes = cluster(3, voters="agent")
     wait_for_endpoints(nodes.nodes)

@@ -4,20 +4,24 @@ import os
 import socket
 import threading
 from concurrent.futures import wait
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from math import inf
 from time import monotonic
 
 import pytest
 
+from polity_cli.consensus.ballot import Ballot
+from polity_cli.consensus.messages import Announce
 from polity_cli.consensus.places import Place, key_of, news_of
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.devcluster import wait_for
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.news import News, Subscribers, Subscription
+from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.news import ANY_ROLE, AnnouncementSubscription, News, Subscribers, Subscription
+from polity_cli.wire import codec
 from tests.simulator.source import replace_source
 from tests.support.delays import ends_although_delayed
 from tests.transport.agents import FakeSerf, agents, hanging_agent
@@ -209,3 +213,14 @@ def test_subscriptions_that_come_and_go_never_wait_for_an_agent_that_hangs(news,
         heard(news, subscribe(news, "lasts"), 0)
         for _ in range(2000):
             news.cancel(subscribe(news, "job"))
+
+
+def test_a_subscription_to_announcements_hears_of_every_role_and_of_its_own_gaps(news, tmp_path):
+    message = Announce(b"p" * 8, 1, "job", Ballot(7, b"a" * 8, 0), Tenure(7, "n1", b"c" * 8))
+    with agents(FakeSerf("n1"), tmp_path, "n1"):
+        news.subscribe(subscription := AnnouncementSubscription(), ANY_ROLE)
+        assert heard(news, subscription) == {ANY_ROLE}
+        with closing(AgentLink(str(tmp_path / "n1" / "socket"))) as link:
+            link.ask(codec.encode(message), None)
+            assert news.wait(subscription, LIMIT_S, Stop()) == {"job": 7}
+    assert (heard(news, subscription), subscription.served) == ({ANY_ROLE}, set())

@@ -8,17 +8,20 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
+from unittest.mock import MagicMock, Mock
 
 import pytest
 
 from polity_cli.config.watch import WatchSettings
 from polity_cli.errors import SerfUnreachable
 from polity_cli.system.stop import Stop
+from polity_cli.transport.access import AgentAddress
+from polity_cli.transport.announcements import asks_for_events
 from polity_cli.watch.poller import Reading
 from polity_cli.watch.sinks import LineSink, SinkClosed
-from polity_cli.watch.watcher import AgentWatcher, Watcher, run_watcher
+from polity_cli.watch.watcher import AgentWatcher, Watcher, _request_events, run_watcher
 from tests.support.watching import POLITY, receiver, secret_file, until
 
 
@@ -236,3 +239,20 @@ def test_a_watcher_that_fails_waits_for_its_subscription_to_disconnect(roles, mo
     os.close(writing)
     assert isinstance(failure, SinkClosed)
     assert disconnected == [True]
+
+
+@pytest.mark.parametrize(
+    ("has_agent", "was_reached", "poll_every_s", "requests"),
+    [(True, True, 600, 0), (False, False, 600, 2), (False, False, 15, 0), (False, True, 15, 2)],
+    ids=["an agent", "rare polls", "polls that ask for events", "a stopped agent"],
+)
+def test_a_watcher_without_an_agent_asks_for_events(
+    roles, monkeypatch, has_agent, was_reached, poll_every_s, requests
+):
+    serf = MagicMock()
+    monkeypatch.setattr("polity_cli.watch.watcher.connect_to_serf", lambda _: nullcontext(serf))
+    monkeypatch.setattr("polity_cli.watch.watcher.peers_of", lambda *_: ["n1"])
+    monkeypatch.setattr(AgentAddress, "was_reached", was_reached)
+    stop = Mock(**{"wait.side_effect": [False, False, True]})
+    _request_events(roles.cluster.settings("n2"), "n2", Mock(has_agent=has_agent), poll_every_s, stop)
+    assert [asks_for_events(call.args[1]) for call in serf.query.call_args_list] == [True] * requests
