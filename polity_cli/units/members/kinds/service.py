@@ -139,7 +139,11 @@ RestartPreventExitStatus=
         return ResourceObservation()
 
     def _has_lost_its_daemon(self, state: State) -> bool:
-        return has_lost_its_daemon(state)
+        """Return whether only RemainAfterExit=, which most SysV scripts get, keeps a daemon's unit active."""
+        has_exited = state["Type"] != ServiceType.ONESHOT and state["SubState"] == SubState.EXITED
+        if not has_exited or cgroup.processes_in({state["ControlGroup"]} - {""}):
+            return False
+        return not (login_sessions.processes_of(state) or login_sessions.unproven_processes(state))
 
     def stop_crash_leftovers(self, resources: ResourceContext, state: State) -> bool:
         if is_running(state):  # the restart runs its stop commands
@@ -215,14 +219,6 @@ RestartPreventExitStatus=
 
 def sockets_of(state: State) -> list[str]:
     return sorted(name for name in systemd.names_in(state["TriggeredBy"]) if name.endswith(".socket"))
-
-
-def has_lost_its_daemon(state: State) -> bool:
-    """Return whether only RemainAfterExit=, which most SysV scripts get, keeps a daemon's unit active."""
-    has_exited = state["Type"] != ServiceType.ONESHOT and state["SubState"] == SubState.EXITED
-    if not has_exited or cgroup.processes_in({state["ControlGroup"]} - {""}):
-        return False
-    return not (login_sessions.processes_of(state) or login_sessions.unproven_processes(state))
 
 
 def _mount_dependency_settings(mount: str) -> str:
