@@ -71,3 +71,9 @@ def test_a_list_without_a_quorum_is_chosen_only_once_the_other_cluster_is_gone(g
 def test_a_silent_node_does_not_keep_others_from_joining_a_working_cluster(group):
     group.down.add("n4")
     assert choose(group, group.record) == group.record
+
+
+def test_no_cluster_is_chosen_if_the_working_one_does_not_send_its_list(group, monkeypatch):
+    monkeypatch.setattr("polity_cli.client.queries.learn_record", lambda *_, **__: None)
+    with pytest.raises(TwoPolities):
+        choose(group, group.old)

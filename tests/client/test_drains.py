@@ -113,3 +113,16 @@ def test_a_drain_is_listed_although_only_one_of_the_answering_voters_knows_it(gr
         drain(group, "n2")
     group.kill("n3")
     assert list_drained(group.session("n1"), Deadline(15)).keys() == {"n2"}
+
+
+def test_a_standby_that_cannot_read_its_ledger_asks_a_quorum(group, may_run, monkeypatch):
+    with group.without("n1"):
+        drain(group)
+    assert may_run()
+    monkeypatch.setattr("polity_cli.client.own_voter.is_unreadable", lambda _: True)
+    assert not may_run()
+
+
+def test_voters_that_are_too_old_for_lists_show_no_drain(group, monkeypatch):
+    monkeypatch.setattr("polity_cli.client.queries.list_holders", lambda *_, **__: None)
+    assert list_drained(group.session("n1"), Deadline(15)) == {}

@@ -11,6 +11,7 @@ from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.vacancy_probe import VacancyProbe
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus import messages as m
+from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.errors import Drained, NoQuorum, NotFit, RoleTaken
@@ -266,3 +267,17 @@ def test_commands_and_programs_lose_on_an_ineligible_node(cluster, tmp_path, mon
     ok(ask(n2, "drain"))
     without_ledger = ask(n2, "elect", "other", "--state-dir", str(tmp_path))
     assert (without_ledger.code, without_ledger.data["error"]) == (NO, "n2 is drained")
+
+
+@pytest.mark.parametrize("is_settled", [True, False])
+def test_the_answer_about_the_drain_is_discarded_if_the_probe_needed_another_round(three, is_settled):
+    if not is_settled:
+        three.kill("n3")
+        vacancy = three.ledger("n2").register(ROLE).tenure
+        head = b"attempt1", three.record.polity, three.record.epoch
+        three.send_query(
+            "n2", m.Accept(*head, ROLE, Ballot(2**42, b"attempt1"), vacancy.filled_by("n3", b"claim--9"))
+        )
+    probe = VacancyProbe(also_reads=mark_of("n1"))
+    three.session("n1").elect(ROLE, fills_vacancy=False, probe=probe)
+    assert (probe.extra_answer() is not None) is is_settled

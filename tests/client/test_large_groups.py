@@ -117,3 +117,24 @@ def test_a_sample_of_hung_nodes_leaves_time_to_ask_all(group):
     deadline = Deadline(3)
     assert large_groups.sample_voter_list(group.broadcaster(), hang, deadline) is NoList.ASK_ALL
     assert deadline.left_s() > 0
+
+
+def test_a_cluster_in_the_sample_counts_although_no_tag_shows_it_yet(scripted_group):
+    group = scripted_group(0, 9)
+    record = group.enter(group.record_of(["n1", "n2", "n3"]), "n1", "n2", "n3")
+    group.tags = {node: {"auto": NO_CLUSTER, "expects": 3} for node in group.voters()}
+    assert sample(group) == record
+
+
+def test_all_nodes_are_asked_if_the_sample_does_not_send_its_whole_list(group, monkeypatch):
+    monkeypatch.setattr(large_groups, "whole_record", lambda *_: None)
+    assert sample(group) is NoList.ASK_ALL
+
+
+def test_nodes_without_a_voter_tag_do_not_await_a_cluster(group):
+    assert not large_groups.all_await_cluster([node._replace(votes=False) for node in group.members()])
+
+
+def test_permanent_voters_do_not_make_a_group_large(group):
+    assert large_groups.is_large_group(group.members())
+    assert not large_groups.is_large_group([node._replace(auto="") for node in group.members()])

@@ -76,3 +76,19 @@ def test_a_fast_vote_is_never_replaced_in_its_own_round():
 
 def test_a_bootstrap_cannot_set_a_horizon():
     assert propose_record(0, FRESH, B3, HORIZON).reply.reason == m.UNUSABLE
+
+
+def test_an_announced_tombstone_is_accepted_below_the_membership_promise():
+    message = m.Announce(POLITY, 3, ROLE, B2, TOMBSTONE)
+    assert receive(voter(3), FRESH, message, promised=B3).register.tenure == TOMBSTONE
+
+
+def test_a_horizon_is_not_confirmed_while_its_record_is_only_proposed():
+    register = propose_record(2, FRESH, B3, HORIZON).register
+    assert propose_record(2, register, B4, HORIZON).register.confirmed_ballot == ZERO
+
+
+@pytest.mark.parametrize("epoch", [3, 5])
+def test_a_record_is_refused_unless_it_is_for_the_next_epoch(epoch):
+    message = m.Accept(ATTEMPT, POLITY, 3, ELECTORATE, B3, Tenure(epoch, DIGEST.hex(), b"claim--1"))
+    assert receive(voter(3), FRESH, message, [DIGEST]).reply.reason == m.UNUSABLE

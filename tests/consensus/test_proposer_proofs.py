@@ -14,6 +14,7 @@ from tests.consensus.candidates import (
     MINE,
     OTHERS,
     POLITY,
+    THIRD,
     Candidate,
     accepted,
     ids,
@@ -136,3 +137,40 @@ def test_a_fetch_that_stays_unanswered_is_abandoned_and_can_start_again():
             assert (candidate.last, candidate.c.wake_at_s > candidate.now_s) == (fetch, True)
         candidate.wake()
         assert isinstance(candidate.last, m.Read)
+
+
+def test_late_promises_do_not_change_the_tenure_that_a_ballot_has_proposed():
+    candidate = Candidate(Purpose.RECALL, n=5, floor=10)
+    candidate.hear_all(*[accepted(B1, OTHERS, candidate.ballot)] * 3)
+    proposal = candidate.last
+    candidate.on_reply(2, accepted(B1, OTHERS, candidate.ballot))
+    for voter in (3, 4):
+        candidate.on_reply(voter, accepted(B2, THIRD, candidate.ballot))
+    candidate.wake()
+    assert isinstance(proposal, m.Accept)
+    assert candidate.last == proposal
+
+
+def test_a_quorum_that_has_answered_counts_although_serf_shows_it_failed():
+    candidate = Candidate(alive=[0])
+    candidate.wake()
+    candidate.hear_all(accepted(B1, OTHERS))
+    candidate.wake(alive=[0, 1, 2])
+    candidate.on_reply(1, FRESH)
+    assert candidate.is_in(OperationPhase.READ)
+    candidate.wake(alive=[0])
+    assert candidate.c.outcome is None
+
+
+@pytest.mark.parametrize(("if_slot", "verdict"), [("6", Verdict.GUARD), ("7", None), (None, None)])
+def test_a_recall_is_refused_if_the_holder_has_used_another_slot_meanwhile(if_slot, verdict):
+    op = Candidate(Purpose.RECALL).c
+    op = op._replace(order=op.order._replace(if_slot=if_slot))
+    assert verdicts.verdict(op, VACANT.filled_by("n1", b"claim-e1", "7")) is verdict
+
+
+def test_an_election_that_may_not_fill_a_vacancy_does_not_stand_on_its_own_ledger():
+    other = Candidate()
+    order = other.c.order._replace(fills_vacancy=False)
+    step = proposer.start(order, other.electorate, local=FRESH, alive=None, now_s=0.0, rng=other.rng)
+    assert [type(message) for message in step.send] == [m.Read]

@@ -11,7 +11,7 @@ from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as
 from polity_cli.consensus.tenure import ELECTORATE, VACANT
 from tests.consensus.coordinators import DIRECT_BYTES, Coordinator
 from tests.simulator.cluster import Cluster, voter_set
-from tests.simulator.electorates import MAJORITY, POLITY
+from tests.simulator.electorates import MAJORITY, POLITY, voter_id
 
 NEW = voter_set(4, 5, 6, rule=MAJORITY)
 GROWN = voter_set(1, 2, 3, 4, rule=MAJORITY)
@@ -277,3 +277,27 @@ def test_an_acceptance_of_the_last_record_counts_only_if_it_shows_the_horizon(cl
     assert not coordinator.receive(5, reply._replace(confirmed_ballot=ZERO))
     assert not coordinator.receive(5, reply._replace(attempt=prepare_attempt))
     assert coordinator.receive(5, reply)
+
+
+@pytest.mark.parametrize("shown", [{"epoch": 2}, {"polity": b"another!", "epoch": 9}])
+def test_a_voter_that_shows_another_record_neither_counts_as_entered_nor_ends_the_change(cluster, shown):
+    coordinator = at(cluster, Phase.ENTER, 2)
+    coordinator.hear(4)
+    (reply,) = coordinator.replies(5)
+    coordinator.receive(5, reply._replace(**shown))
+    assert coordinator.give_up().verdict is Verdict.UNFINISHED
+
+
+def test_a_finished_change_keeps_its_outcome_after_a_late_refusal(cluster):
+    coordinator = at(cluster, Phase.DONE, 3)
+    coordinator.receive(4, m.Refusal(coordinator.change.attempt, voter_id(4), POLITY, 5, b"", m.OLD_EPOCH))
+    assert (coordinator.change.outcome.verdict, coordinator.change.outcome.may_take_effect) == (
+        Verdict.CHANGED,
+        False,
+    )
+
+
+def test_a_horizon_makes_a_change_ask_for_ballots_even_in_the_messages_of_earlier_versions(cluster):
+    with_horizon(cluster, 1, 2, 3)
+    coordinator = Coordinator(cluster, NEW, message_bytes=0).run_until(Phase.LIST, 4)
+    assert isinstance(coordinator.sent[0], m.ListBallots)

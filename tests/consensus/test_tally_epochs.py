@@ -38,3 +38,12 @@ def test_no_role_is_missed_if_the_lists_are_cut_at_different_names():
 
     answers = [answer("a", more=False), answer("bce", more=True), answer("dfg", more=True)]
     assert tally.listed(answers) == (set("abcde"), "e")
+
+
+def test_the_acceptance_of_an_unlisted_voter_is_not_recovered():
+    states = by_voter(*[accepted(B1, EMPTIED, B4)] * 6, accepted(B2, THIRD, B4))
+    assert tally.current_of(states, JOINT, B4) == EMPTIED
+
+
+def test_a_joint_epoch_recovers_a_tenure_that_has_only_fast_votes():
+    assert tally.current_of(by_voter(*[accepted(ZERO.fast, OTHERS, B4)] * 5), JOINT, B4) == OTHERS

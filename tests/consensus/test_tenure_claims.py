@@ -57,3 +57,19 @@ def test_a_role_is_new_at_a_horizon_but_not_after_it_was_forgotten():
 def test_a_negative_term_from_a_user_matches_no_rescued_holder():
     claim = rescued_claim(b"a rescue", HELD)
     assert not Tenure(1001, "n1", claim, claim).is_rescued_from(-1)
+
+
+def test_the_vacancy_within_a_transfer_has_its_claim_but_no_lease_or_pin():
+    assert not HELD.transferred("n2", leased_claim(b"claim--2")).vacancy_before().is_leased
+    assert not HELD.transferred("n1", marked_claim(b"claim--2", PINNED)).vacancy_before().is_pinned
+
+
+def test_a_vacancy_is_taken_neither_for_a_run_nor_for_a_rescued_holder():
+    assert not VACANT.filled_by("n1", b"claim--1", "7").emptied(b"claim--2").is_of_a_run
+    assert not HELD.emptied(b"claim--2").forgotten(forgetting_claim(b"claim--3")).is_rescued
+
+
+def test_a_holder_whose_random_claim_looks_marked_is_an_ordinary_holder():
+    assert not VACANT.filled_by("n1", forgetting_claim(b"claim--1")).is_forgotten
+    assert VACANT.filled_by("n1", exited_claim(b"claim--1", 7)).exit_code is None
+    assert not VACANT.filled_by("n2", rescued_claim(b"claim--2", HELD)).is_rescued_from(HELD.term)

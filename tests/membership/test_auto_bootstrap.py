@@ -222,3 +222,10 @@ def test_a_cluster_may_have_exactly_the_maximum_of_voters(tagged, monkeypatch):
 
 def test_the_protocol_alone_marks_no_list_for_trimming(tagged):
     assert not is_automatic(run(tagged(PERMANENT), found_with, nodes=["n1"], rule=MAJORITY).polity)
+
+
+def test_no_bootstrap_starts_if_the_cluster_appeared_while_this_node_gave_way(tagged):
+    group = tagged(*[REPLACEABLE] * 3)
+    record = group.record_of(["n1", "n2", "n3"])
+    assert run(group, give_way=lambda: group.enter(record, "n1", "n2", "n3")) == (record, False)
+    assert not any(isinstance(message, m.Prepare) for message in group.sent)

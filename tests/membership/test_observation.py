@@ -11,6 +11,7 @@ from polity_cli.consensus.electorate import Enrolled
 from polity_cli.membership import observation, policy
 from polity_cli.membership.voter_health import NO_FINDINGS, ObservedHealth
 from polity_cli.membership.voters import answering_voters
+from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.departures import DEPARTURES
 from polity_cli.transport.port import LEAVING
@@ -253,3 +254,11 @@ def test_a_trim_does_not_skip_the_check_of_a_permanent_voters_departure(scripted
     group.status["n9"] = None
     _, removed = change(group, settings=ReconcileSettings(leave_grace_s=10))
     assert "n9" not in removed
+
+
+@pytest.mark.parametrize(("status", "is_in_doubt"), [(MemberStatus.LEFT, True), (MemberStatus.FAILED, False)])
+def test_only_a_departure_needs_confirmation_after_serf_has_forgotten_the_node(group, status, is_in_doubt):
+    group.answers |= {(node, DEPARTURES): {"payload": NO} for node in group.voters()}
+    group.status["n3"] = None
+    absence = policy.Absence(status, 600.0)
+    assert observation._is_departure_in_doubt(group.session("n1"), "n3", absence) is is_in_doubt
