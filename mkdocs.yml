@@ -64,6 +64,7 @@ nav:
       - operations/maintenance.md
       - operations/upgrading.md
       - operations/nodes.md
+      - operations/hooks.md
       - operations/security.md
       - operations/troubleshooting.md
   - Reference:
