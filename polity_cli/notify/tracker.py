@@ -57,6 +57,7 @@ _MAX_FAILOVERS = 3
 _ERRORS_OF_ONE_NODE = (
     ProblemKind.DATA_UNWRITABLE,
     ProblemKind.STRAY,
+    ProblemKind.SUSPENDED,
     ProblemKind.UNGUARDED,
     ProblemKind.WITHOUT_MOUNT,
     ProblemKind.DOUBLE_MOUNT,

@@ -14,6 +14,7 @@ from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import LedgerError, PolityError
 from polity_cli.reports.store import ReportStore
+from polity_cli.run.run_locks import suspended_roles
 from polity_cli.run.slots.time_zone import zone_name
 from polity_cli.system import files
 from polity_cli.system.stop import Stop
@@ -56,6 +57,7 @@ class Inspector:
     ) -> None:
         self._report_store = report_store
         self._settings = settings
+        self._node = node
         self._folder = settings.state_dir
         self._path = file_of(self._folder, settings.namespace, node, "report")
         self._ledger = OwnLedger(ledger_path(self._folder, settings.namespace, node), node, BUSY_TIMEOUT_S)
@@ -85,6 +87,7 @@ class Inspector:
             config_error=self._config_error(),
             work=tuple(self._list_timer_jobs()),
             replaceable_voters=tuple(sorted(self._replaceable.read())),
+            suspended=tuple(suspended_roles(self._folder, self._settings.namespace, self._node)),
         )
 
     def _check_ledger(self) -> str:

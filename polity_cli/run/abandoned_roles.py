@@ -15,9 +15,10 @@ from polity_cli.run.held_role import check_released
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.reasons import LEFT_HELD, ended_with
 from polity_cli.run.run_locks import RunLock, RunRecord, orphans
+from polity_cli.run.survivors import kill_survivors
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger, occurrence
-from polity_cli.system.processes import describe, family, of_environment, variable_of
+from polity_cli.system.processes import describe, of_environment, variable_of
 from polity_cli.system.stop import Stop
 
 _CHECK_INTERVAL_S = 1.0
@@ -47,17 +48,24 @@ class AbandonedRoles:
 
     def __init__(self, settings: Settings, node: str, delay_s: float) -> None:
         self._state_location = settings.state_dir, settings.namespace, node
+        self._node = node
         self._delay_s = delay_s
         self._attempts: dict[RunRecord | None, _ReleaseAttempts] = {}
         """Keyed by the content of each abandoned run file."""
 
     def due(self) -> set[str]:
-        """Return the roles to release now, and count an attempt for each. Raises OSError."""
+        """Return the roles to release now, and count an attempt for each. Raises OSError.
+
+        The survivors of a newly found run are killed at once, because its lease is running out. That needs
+        neither Serf nor a quorum.
+        """
         earlier = self._attempts
         self._attempts = {}
         roles = set()
         for role, _, lock in orphans(*self._state_location):
             record = lock.record()
+            if record is not None and record not in earlier:
+                self._stop_survivors(record)
             is_urgent = record and (record.is_block or record.is_lent or record.exit_code is not None)
             delay_s = 0.0 if is_urgent else self._delay_s
             attempts = earlier.get(record, _ReleaseAttempts(0, monotonic() + delay_s))
@@ -69,6 +77,16 @@ class AbandonedRoles:
                 )
             self._attempts[record] = attempts
         return roles
+
+    def _stop_survivors(self, record: RunRecord) -> None:
+        if survivors := kill_survivors(record, self._node):
+            logger.warning(
+                "the `polity run` of %s was killed, and these processes may belong to its command: %s. They "
+                "can overlap with the next holder. If they should not, run `kill %s`",
+                record.role,
+                describe(survivors),
+                " ".join(map(str, survivors)),
+            )
 
 
 def keep_releasing(client: Client, node: str, stop: Stop) -> None:
@@ -102,7 +120,7 @@ def release_abandoned(session: Session, settings: Settings, roles: Container[str
         record = lock.record()
         if record is None or (roles is not None and role not in roles):
             continue
-        if survivors := _survivors(session, record):
+        if survivors := kill_survivors(record, session.node):
             logger.debug("%s: not releasing, because a killed holder has left %s", role, describe(survivors))
             continue
         try:
@@ -127,7 +145,7 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
     record = lock.record()
     if record is None:
         return 0
-    if survivors := _survivors(session, record):
+    if survivors := kill_survivors(record, session.node):
         raise Busy(
             f"an earlier holder of {record.role} was killed, but its processes are still running on "
             f"{session.node}: {describe(survivors)}",
@@ -141,19 +159,6 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
         has_ended = not _may_have_processes(session, record, deadline)
     lock.clear()
     return record.term if has_ended else 0
-
-
-def _survivors(session: Session, record: RunRecord) -> list[int]:
-    """Return the processes that a run on a terminal has left, as far as this user can identify them.
-
-    If its watchdog was killed too, the kernel has killed only the first process, and nothing stops the rest.
-    """
-    if not record.is_on_terminal or record.is_idle:
-        return []
-    pids = of_environment(
-        f"POLITY_ROLE={record.role}", f"POLITY_NODE={session.node}", f"POLITY_TERM={record.term}"
-    )
-    return list(set(pids).difference(family(os.getpid())))  # the command may have started its own successor
 
 
 def _may_have_processes(session: Session, record: RunRecord, deadline: Deadline) -> bool:

@@ -65,6 +65,7 @@ class Holder:
         self._stop_s = job.bounds.kill_grace_s if stop_s is None else stop_s
         self._started_s = inf
         self._stopped_s = inf
+        self._resumed_s = -inf
         self._notices: list[Notice] = []
         self._is_unconfirmed = False
         self._has_passed_check = False
@@ -136,6 +137,10 @@ class Holder:
         """Record that the work has started. This starts its time limit and health check start period."""
         self._started_s = now_s
 
+    def on_resume(self, now_s: float) -> None:
+        """Record that the driver was suspended until now. This changes only the messages."""
+        self._resumed_s = now_s
+
     def restart_checks(self, now_s: float, *, is_up: bool) -> None:
         """Forget the failed health checks. Unless the work `is_up`, it gets its start period again."""
         self._started_s = now_s
@@ -153,7 +158,8 @@ class Holder:
         if self.lost:
             return
         if isinstance(answer, PolityError):
-            self._warn_unconfirmed(answer, self.deadline_s - now_s)
+            if asked_s >= self._resumed_s:  # otherwise the voters may well have replied in time
+                self._warn_unconfirmed(answer, self.deadline_s - now_s)
         elif (answer.holder, answer.term) == (self._node, self._term):
             self.deadline_s = max(self.deadline_s, asked_s + self._job.bounds.grace_s)
             if self._is_unconfirmed:
@@ -193,6 +199,8 @@ class Holder:
     def on_deadline(self, now_s: float) -> None:
         """Mark the role as lost. The watchdog may enforce a deadline before it receives an extension."""
         reason = f"{UNCONFIRMED}{self._job.bounds.grace_s:g} s"
+        if self._resumed_s >= self.deadline_s:
+            reason += ", because polity was suspended"
         self.lose(reason if self._started_s < inf else TOO_OLD, now_s)
 
     def _expire(self, now_s: float) -> None:

@@ -17,7 +17,7 @@ import json
 import os
 import socket
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from itertools import count
 from typing import NamedTuple, Protocol
 
@@ -56,6 +56,15 @@ class AgentFiles(Protocol):
     def borrow(self, role: str) -> int | None: ...
 
 
+class Invocation(NamedTuple):
+    """Identifies one `polity run` on a terminal. Role, node and term can be the same in two clusters."""
+
+    id: str
+    """A random value."""
+    session: int
+    """The session ID of the terminal."""
+
+
 class RunRecord(NamedTuple):
     """The content of a run file."""
 
@@ -76,6 +85,8 @@ class RunRecord(NamedTuple):
     """The result of a job, if the voters could not be told."""
     is_on_terminal: bool = False
     """Whether the command shares its caller's process group, which the kernel does not kill with polity."""
+    invocation: Invocation | None = None
+    """None without a terminal, and up to version 0.8.0."""
 
 
 class RunLock:
@@ -98,6 +109,7 @@ class RunLock:
         self.is_block = False
         self.is_lent = False
         self.is_on_terminal = False
+        self.invocation: Invocation | None = None
         self._is_closed = False
 
     @property
@@ -112,7 +124,7 @@ class RunLock:
         BadConfiguration.
         """
         record = RunRecord(role, term, self.is_block, self.is_lent, is_on_terminal=self.is_on_terminal)
-        self._save(record, is_durable=not term)
+        self._save(record._replace(invocation=self.invocation), is_durable=not term)
 
     def note_free(self, role: str, term: int, polity: bytes) -> None:
         """Record that all previous commands have stopped.
@@ -154,6 +166,7 @@ class RunLock:
                 is_idle="idle" in fields,
                 exit_code=int(fields["exit"]) % 256 if "exit" in fields else None,
                 is_on_terminal="tty" in fields,
+                invocation=Invocation(str(fields["id"]), int(fields["sid"])) if "id" in fields else None,
             )
         return None
 
@@ -184,6 +197,8 @@ class RunLock:
             fields["tried"] = 1
         if record.is_on_terminal:
             fields["tty"] = 1
+        if record.invocation is not None:
+            fields |= {"id": record.invocation.id, "sid": record.invocation.session}
         if record.is_idle:
             fields["idle"] = 1
         if record.exit_code is not None:
@@ -309,12 +324,32 @@ def is_locked_by(pid: int, namespace: str, node: str, role: str, *, agent: str, 
     )
 
 
-@contextmanager
-def showing_command(lock_name: str, term: int) -> Iterator[None]:
+def showing_command(lock_name: str, term: int) -> AbstractContextManager[None]:
     """Make `has_command` return True within this context, or until this process is killed."""
+    return _bound(_command_socket(lock_name, term)) if lock_name else nullcontext()
+
+
+def showing_suspension(invocation_id: str) -> AbstractContextManager[None]:
+    """Make `suspended_roles` list the role of this invocation. Unlike a write to its file, it cannot hang."""
+    return _bound(_suspension_socket(invocation_id))
+
+
+def suspended_roles(state_dir: str, namespace: str, node: str) -> Iterator[str]:
+    """Yield the roles whose commands are suspended on a terminal of this node."""
+    for path in paths(state_dir, namespace, node):
+        with suppress(OSError):
+            fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+            with closing(RunLock(path, fd)) as file:
+                record = file.record()
+            if record and record.invocation and _is_bound(_suspension_socket(record.invocation.id)):
+                yield record.role
+
+
+@contextmanager
+def _bound(name: str) -> Iterator[None]:
     fd = None
     with suppress(BlockingIOError):
-        fd = _bind(_command_socket(lock_name, term)) if lock_name else None
+        fd = _bind(name)
     try:
         yield
     finally:
@@ -361,6 +396,10 @@ def _process_socket(lock_name: str, pid: int, is_block: bool) -> str:
 
 def _command_socket(lock_name: str, term: int) -> str:
     return f"{lock_name} {term}"
+
+
+def _suspension_socket(invocation_id: str) -> str:
+    return f"\0polity-run {_sha256(invocation_id)} suspended"
 
 
 def _sha256(text: str) -> str:

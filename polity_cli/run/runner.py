@@ -19,7 +19,7 @@ from polity_cli.run.job import Job
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S, KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
-from polity_cli.run.process.terminal import SharedTerminal, is_in_foreground
+from polity_cli.run.process.terminal import SharedTerminal
 from polity_cli.run.process.watchdog import POLL_S, WatchdogEvent, WatchdogOrder, cannot_kill_message
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
@@ -42,7 +42,7 @@ UNHEALTHY = 123
 """The exit code of a run whose command has failed its health checks."""
 _EXIT_CODE_BY_ERRNO = {errno.ENOENT: 127, errno.EAGAIN: 125, errno.ENOMEM: 125}
 _INSPECT_EVERY_S = 0.5
-"""How often to reap unrelated orphans, to retry starting the confirmer, and to check for `fg`."""
+"""How often to reap unrelated orphans, and to retry starting the confirmer."""
 _WAKE_BYTE = b"\0"
 """The wake-up byte for other threads. Signal numbers use the same pipe, but no signal has the number 0."""
 _WATCHDOG_LATE_S = 0.25
@@ -109,8 +109,6 @@ class Runner:
         self._ignored_signals: list[int] = []
         """The signals that this runner has begun to ignore."""
         self._terminal: SharedTerminal | None = None
-        self._awaits_foreground = False
-        """Whether the watchdog has resumed this process, while the command is still suspended."""
         self._pid = 0
         """The command's first process, or 0 before its start."""
         self._ended: Ended | None = None
@@ -139,6 +137,7 @@ class Runner:
             for fd in (self._wake_read_fd, self._wake_write_fd):
                 os.set_blocking(fd, False)
             self._previous_wakeup_fd = _pass_signals_to(self._wake_write_fd, self._on_signal)
+            signal.signal(signal.SIGCONT, lambda *_: self._holder.on_resume(boottime_s()))
             self._watchdog.prepare(self._held.job, self._held.node, self._held.lock)
             self._orphans = Orphans(self._watchdog.pid)
             self._alarm = Alarm()
@@ -193,8 +192,6 @@ class Runner:
             self._read_events(orphans)
         if self._checker is not None and self._checker.results in ready:
             self._holder.on_checks(self._checker.read(), boottime_s())
-        if self._awaits_foreground and is_in_foreground():
-            self._resume_command()
         if self._failure:
             self._holder.fail(self._failure, boottime_s())
         if self._ended is None and self._obey() is HolderOrder.KILL:
@@ -208,20 +205,9 @@ class Runner:
         left_s = wake_s - boottime_s()
         if left_s <= 0:
             return POLL_S
-        if not has_confirmer or orphans.may_be_unrelated or self._awaits_foreground:
+        if not has_confirmer or orphans.may_be_unrelated:
             return min(left_s, _INSPECT_EVERY_S)
         return left_s
-
-    def _resume_command(self) -> None:
-        """Complete an `fg`, for which bash sends no SIGCONT if it has seen this process running again.
-
-        Unlike the watchdog, this process is in the command's session, so it may resume any user's processes.
-        """
-        self._awaits_foreground = False
-        command = processes.family(self._watchdog.pid)
-        processes.signal_all(
-            [pid for pid in command if processes.group_of(pid) == os.getpgrp()], signal.SIGCONT
-        )
 
     def _read_events(self, orphans: Orphans) -> None:
         events = os.read(self._watchdog.events, 4096)
@@ -350,8 +336,10 @@ class Runner:
             case WatchdogEvent.EXITED:
                 self._forward_signals()
                 self._watchdog.order(WatchdogOrder.SYNCED)
-            case WatchdogEvent.RESUMED:
-                self._awaits_foreground = True
+            case WatchdogEvent.FOREGROUND:
+                # The shell took the job for running, and sent no SIGCONT. Unlike the watchdog, this process
+                # is in the job's session, so it may resume any user's processes.
+                os.killpg(0, signal.SIGCONT)
             case WatchdogEvent.STOPPING:
                 self._holder.on_deadline(boottime_s())
                 self._obey()

@@ -1,4 +1,4 @@
-"""Lists the holders of a role, and reports those that are down or are not running anything."""
+"""Lists the holders of a role, and reports those that are down, suspended or not running anything."""
 
 from collections.abc import Iterator, Sequence
 
@@ -12,12 +12,30 @@ from polity_cli.wire.report import Origin
 
 
 def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Iterator[Problem]:
-    """Yield a problem for each holder that is running nothing, or that Serf does not list as alive."""
+    """Yield a problem for each holder that is idle or suspended, or that Serf does not list as alive."""
     for seat in facts.seats:
         if seat.idle:
             yield _idle_problem(facts, seat, level_if_idle)
         elif seat.gone:
             yield _holder_gone_problem(facts.role, seat)
+        elif _is_suspended(facts, seat):
+            yield _suspended_problem(facts.role, seat, level_if_idle)
+
+
+def _is_suspended(facts: RoleFacts, seat: SeatFacts) -> bool:
+    report = facts.view.reports.get(seat.tenure.holder or "")
+    # A 0.8.0 process may load this file after an upgrade, and its `NodeReport` lacks the field.
+    return seat.name in getattr(report, "suspended", ())
+
+
+def _suspended_problem(role: str, seat: SeatFacts, level: Level) -> Problem:
+    node = seat.tenure.holder
+    text = f"{_describe_holder(seat)}, but its command is suspended, for example by Ctrl-Z"
+    hint = (
+        f"type `fg` in its terminal on {node}, or stop the command with "
+        f"`{recall_command(seat.name, seat.tenure)}`"
+    )
+    return Problem(level, ProblemKind.SUSPENDED, role, text, hint, node)
 
 
 def _idle_problem(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:

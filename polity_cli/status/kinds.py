@@ -56,6 +56,7 @@ class ProblemKind(StrEnum):
     # The holders of all roles: `holder_problems.py`
     IDLE = "idle"
     HOLDER_GONE = "holder_gone"
+    SUSPENDED = "suspended"
 
     # What `polity service add` has set up: `setup_problems.py`
     UNGUARDED = "unguarded"

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 def stat_field(pid: int, number: int) -> int:
     """Return a field of /proc/PID/stat, numbered as in proc(5). Raises OSError.
 
-    Field 4 is the parent, 9 has the flags, and 33 the ignored signals.
+    Field 4 is the parent, 8 the terminal's foreground group, 9 has the flags, and 33 the ignored signals.
     """
     with open(f"/proc/{pid}/stat", "rb") as file:
         return int(file.read().rpartition(b")")[2].split()[number - 3])

@@ -297,6 +297,8 @@ class NodeReport(NamedTuple):
     """Whether the agent replaces voters that are unable to vote. Version 0.6.0 does not."""
     on_probation: tuple[str, ...] = ()
     """The nodes that this agent saw being replaced for that reason (`membership/voter_health.py`)."""
+    suspended: tuple[str, ...] = ()
+    """The seats whose commands are suspended on a terminal. Version 0.8.0 does not report them."""
 
     @property
     def disk_fault(self) -> str:

@@ -580,20 +580,14 @@ def test_killing_the_runner_stops_its_command_and_releases_the_role(
             os.kill(watchdog_of(run), signal.SIGKILL)
         run.kill()
         killed = time.time()
-        if tty and victim == "runner and watchdog":
-            try:
-                refused = n1.polity("run", "job", "--", "true")
-                assert (refused.returncode, f"(process {pid_in(started)})" in refused.stderr) == (NO, True)
-                assert n2.polity("run", "job", "--wait-for", "5", "--", "true").returncode == NO
-                assert ask(n2, "who", "job").data["holder"] == "n1"
-            finally:
-                os.killpg(run.pid, signal.SIGKILL)
-        wait_for(lambda: not is_running(pid_in(started)), 30, "the command to end")
+        if not (tty and (voters, victim) == ("hook", "runner and watchdog")):  # there, the release kills it
+            wait_for(lambda: not is_running(pid_in(started)), 30, "the command to end")
         if (voters, victim) == ("hook", "runner and watchdog"):
             # Hooks ignore lock files that were written a moment ago.
             for path in Path(n1.state_dir).glob("*.run"):
                 os.utime(path, (killed - 60, killed - 60))
         wait_for(lambda: ask(n2, "who", "job").code == VACANT, 30, "the role to be given back")
+        assert not is_running(pid_in(started))
         if voters == "agent":
             folder = Path(n1.state_dir)
             wait_for(lambda: not any(map(Path.read_bytes, folder.glob("*.run"))), 20, "the agent to clear up")

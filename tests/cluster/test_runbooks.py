@@ -5,6 +5,7 @@ import shlex
 import shutil
 import signal
 import sys
+import time
 from contextlib import ExitStack, closing, suppress
 from importlib.util import find_spec
 from pathlib import Path
@@ -21,6 +22,7 @@ from tests.cluster.runs import TIGHT, clock, last_alive, pid_in, start_of_succes
 from tests.support.commands import listener
 from tests.support.needs import demand
 from tests.support.privileges import AS_NOBODY
+from tests.support.releases import LATEST, exported, install
 from tests.support.terminals import CTRL_BACKSLASH, CTRL_C, CTRL_Z, TIMEOUT_S, LoginShell
 
 pytestmark = pytest.mark.slow
@@ -469,7 +471,7 @@ def test_the_script_gets_the_terminal_back_after_a_failure(start, line):
     assert start(f"{line} && exit; sh step", IN_FOREGROUND).result() == 0
 
 
-def test_a_long_ctrl_z_kills_the_command_before_a_successor_starts(start, shared_cluster, role, tmp_path):
+def test_a_recall_kills_a_suspended_command_before_a_successor_starts(start, shared_cluster, role, tmp_path):
     n1, n2, _ = founded(shared_cluster(3, voters="agent")).nodes
     first = tmp_path / "first"
     line = f"{POLITY} run $role {shlex.join(TIGHT)} -- sh step"
@@ -483,19 +485,251 @@ def test_a_long_ctrl_z_kills_the_command_before_a_successor_starts(start, shared
     assert runbook.result() == 122
 
 
-@pytest.mark.parametrize("how", ["", "exec"], ids=["script", "typed"])
-def test_ctrl_z_keeps_the_lock_of_a_command_that_cannot_be_killed(start, sudo, how):
-    line = f"{how} {shlex.join(AS_NOBODY)} {POLITY} run $role {shlex.join(TIGHT)} -- {sudo} sh step"
-    runbook = start(line, f"echo $$ >step.pid; {PROMPTS}")
-    step = runbook.wait_for_step()
-    runbook.send(CTRL_Z)
-    runbook.see("Stopped")
-    runbook.send("sleep 6; echo slept$?\n")  # longer than the command could run without a renewal
-    runbook.terminal.see("slept0")
-    assert state_of(step) == "T"
-    runbook.send("fg; echo status=$?\nyes\n")
-    assert runbook.result() == (ENDS if how else 0)
-    runbook.terminal.see("status=0")
+LEASE_S = 4
+WAITS = "echo $$ >step.pid; echo Proceed >&2; read _ <finish; sleep 0.5"
+IGNORES_CTRL_Z = "env --ignore-signal=TSTP"
+# `hidepid` does not apply to group 0.
+MOUNT_PROC = 'mount -t proc -o hidepid=2 proc /proc && exec setpriv --regid 65534 --clear-groups "$@"'
+HIDEPID = shlex.join(["unshare", "--mount", "sh", "-c", MOUNT_PROC, "-", *AS_NOBODY])
+STOPPED = {"bash": "Stopped", "zsh": "suspended"}
+FG, BG = "fg; echo status=$?\n", "bg; wait %1; echo status=$?\n"
+
+
+class Suspension(NamedTuple):
+    """A line for an interactive shell, which must keep its locks during a long Ctrl-Z."""
+
+    line: str
+    keys: str = FG
+    """What the user types afterwards."""
+    shown: str = "status=0"
+    step: str = WAITS
+    step_state: str = "T"
+
+
+SUSPENSIONS = {
+    "fg": Suspension("{lock} sh step"),
+    "bg": Suspension("{lock} sh step", BG),
+    "exit": Suspension("{lock} sh step", "exit\n", " jobs."),
+    "prompt": Suspension("{lock} sh step", f"{FG}yes\n", step=f"echo $$ >step.pid; {PROMPTS}"),
+    "script": Suspension("sh -c '{lock} sh step; exit $?'"),
+    "pipeline": Suspension("{lock} sh step | tee log"),
+    "pipeline and bg": Suspension("{lock} sh step | tee log", BG),
+    "editor": Suspension("{lock} sh step", f"{FG}:q\n", step="echo $$ >step.pid; exec vim.tiny -u NONE text"),
+    "nested": Suspension("{lock} {inner} sh step"),
+    "nested and bg": Suspension("{lock} {inner} sh step", BG),
+    "sudo outside": Suspension(f"{SUDO} {{lock}} sh step"),
+    "sudo outside and bg": Suspension(f"{SUDO} {{lock}} sh step", BG),
+    "sudo outside a script": Suspension(f"{SUDO} sh -c '{{lock}} sh step; exit $?'"),
+    "sudo inside": Suspension(f"{{lock}} {SUDO} sh step"),
+    "another user's command": Suspension(f"{shlex.join(AS_NOBODY)} {{lock}} {{sudo}} sh step", BG),
+    "hidepid": Suspension(f"{HIDEPID} {{lock}} {{sudo}} sh step"),
+    "hidepid and nested": Suspension(f"{HIDEPID} {{lock}} {{inner}} {{sudo}} sh step"),
+    "first process ignores it": Suspension(
+        f"{{lock}} {IGNORES_CTRL_Z} sh -c 'env --default-signal sh step; exit $?'"
+    ),
+    "command ignores it": Suspension(f"{{lock}} {IGNORES_CTRL_Z} sh step | tee log", step_state="S"),
+    "health check": Suspension("{checked} sh step"),
+}
+
+
+class TypedJob:
+    """A line that is typed into an interactive shell, and that runs the file `step`."""
+
+    def __init__(self, terminal, folder, finish, shell):
+        self.terminal = terminal
+        self.folder = folder
+        self.step = pid_in(folder / "step.pid")
+        self._finish = finish
+        self._shell = shell
+        terminal.see("Proceed")
+
+    def suspend(self):
+        self.terminal.type(CTRL_Z)
+        self.terminal.see(STOPPED[self._shell])
+
+    def finish_step(self):
+        self._finish.write(b"\n")
+
+    def runner(self):
+        """The outermost `polity run`."""
+        pid, found = self.step, None
+        while pid != os.getpid():
+            if b"polity_cli" in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0"):
+                found = pid
+            pid = stat_field(pid, 4)
+        return found
+
+    def wait_for_renewal(self):
+        """Return when the runner has just been suspended again, so that the shell takes it for stopped."""
+        runner = self.runner()
+        before = Path(f"/proc/{runner}/schedstat").read_text()
+        wait_for(
+            lambda: Path(f"/proc/{runner}/schedstat").read_text() != before and state_of(runner) == "T",
+            TIMEOUT_S,
+            "a renewal",
+        )
+
+
+@pytest.fixture
+def type_job(node, tmp_path_factory):
+    with ExitStack() as stack:
+
+        def type_job(line, step=WAITS, shell="bash", node=node):
+            folder = tmp_path_factory.mktemp("job")
+            folder.chmod(0o777)
+            (folder / "step").write_text(step)
+            (folder / "text").write_text("Proceed\n")
+            os.mkfifo(folder / "finish")
+            finish = stack.enter_context((folder / "finish").open("r+b", buffering=0))
+            terminal = stack.enter_context(closing(LoginShell(shell, folder, node.env)))
+            terminal.type(f"{line}\n")
+            return TypedJob(terminal, folder, finish, shell)
+
+        yield type_job
+
+
+def suspended_roles(node):
+    problems = ask(node, "status").data["work"]["problems"]
+    return {problem["role"] for problem in problems if problem["kind"] == "suspended"}
+
+
+@pytest.mark.parametrize("tool", LOCKS)
+@pytest.mark.parametrize("shell", STOPPED)
+def test_a_long_suspension_goes_as_with_flock(type_job, node, role, sudo, shell, tool):
+    """The rows run side by side, so that they share the wait."""
+    for program in (shell, "sudo", "vim.tiny"):
+        demand_program(program)
+    jobs, suspended = {}, set()
+    for number, (name, row) in enumerate(SUSPENSIONS.items()):
+        locks = LOCKS["flock"] | {"checked": "flock lock"}
+        if tool == "polity":
+            run = f"{POLITY} run --lease {LEASE_S} {role}.{number}"
+            checked = f"{run} --health-cmd true --health-interval 1 --"
+            locks = {"lock": f"{run} --", "inner": f"{run}.inner --", "checked": checked}
+        jobs[name] = type_job(row.line.format(sudo=sudo, **locks), row.step, shell)
+        jobs[name].suspend()
+        if row.step_state == "T":
+            suspended |= {f"{role}.{number}", *[f"{role}.{number}.inner"] * ("{inner}" in row.line)}
+
+    time.sleep(3 * LEASE_S if tool == "polity" else 0.5)
+    states = {name: state_of(job.step) for name, job in jobs.items()}
+    assert states == {name: row.step_state for name, row in SUSPENSIONS.items()}
+    if tool == "polity":
+        assert suspended_roles(node) == suspended
+
+    for name, row in SUSPENSIONS.items():
+        job = jobs[name]
+        if tool == "polity" and not row.keys.startswith(FG) and SUDO not in row.line:
+            job.wait_for_renewal()  # in the instant that the runner is awake, only `fg` works
+        job.terminal.type(row.keys)
+        if row.step_state == "T":
+            job.finish_step()
+    for name, row in SUSPENSIONS.items():
+        job = jobs[name]
+        job.finish_step()
+        job.terminal.see(row.shown)
+        assert "polity:" not in job.terminal.screen, name
+
+
+@pytest.mark.parametrize(
+    ("line", "keys"),
+    [
+        ("{} sh step | tee log", FG),
+        (f"{shlex.join(AS_NOBODY)} {{}} {{sudo}} sh step", FG),
+        ("sh -c '{} sh step; exit $?'", BG),
+    ],
+    ids=["pipeline", "another user's command", "script and bg"],
+)
+@pytest.mark.parametrize("shell", ["bash", pytest.param("zsh", marks=pytest.mark.release)])
+def test_a_job_can_be_resumed_while_its_runner_is_awake(type_job, node, role, sudo, shell, line, keys):
+    demand_program(shell)
+    job = type_job(line.format(f"{POLITY} run {role} --check 1 --grace 10 --", sudo=sudo), shell=shell)
+    runner = job.runner()
+    job.suspend()
+    node.pause_voter()  # the runner stays awake until it gets an answer
+    try:
+        wait_for(lambda: state_of(runner) != "T", TIMEOUT_S, "the runner to wake up")
+        job.terminal.type("sleep 0.1; echo noticed$?\n")
+        job.terminal.see("noticed0")
+        job.terminal.type(keys)
+        wait_for(lambda: state_of(job.step) != "T", 3, "the command to go on")
+    finally:
+        node.resume()
+    wait_for(lambda: role not in suspended_roles(node), TIMEOUT_S, "the status to show that")
+    time.sleep(1)
+    assert state_of(runner) != "T"
+    job.finish_step()
+    job.terminal.see("status=0")
+
+
+def test_whatever_stops_a_command_also_stops_a_suspended_one(type_job, node, role):
+    causes = {
+        "recall": "",
+        "signal": "",
+        "killed": "",
+        "time": "--max-runtime 5",
+        "health": "--health-cmd '! [ -e sick ]' --health-interval 0.5 --health-retries 1",
+    }
+    # Without the runner, the stopped group is orphaned, and the kernel sends it HUP.
+    step = f"trap 'touch cleaned; exit 7' TERM HUP; {WAITS}"
+    jobs = {}
+    for cause, options in causes.items():
+        jobs[cause] = type_job(f"{POLITY} run {role}.{cause} --check 1 --grace 6 {options} -- sh step", step)
+        jobs[cause].suspend()
+    ask(node, "recall", f"{role}.recall")
+    os.kill(jobs["signal"].runner(), signal.SIGTERM)
+    os.kill(jobs["killed"].runner(), signal.SIGKILL)
+    (jobs["health"].folder / "sick").touch()
+    for cause, job in jobs.items():
+        job.terminal.wait_until_idle()
+        assert (job.folder / "cleaned").exists(), cause
+        assert ask(node, "who", f"{role}.{cause}").code == VACANT
+        job.terminal.type("true; echo over$?\n")
+        job.terminal.see("over0")
+        assert "quorum" not in job.terminal.screen + node.polity("log", f"{role}.{cause}").stdout
+
+
+def test_a_command_that_ends_while_its_runner_is_suspended_releases_the_role(type_job, node, role):
+    job = type_job(f"{POLITY} run {role} --lease 600 -- {IGNORES_CTRL_Z} sh step")
+    job.suspend()
+    job.finish_step()
+    job.terminal.wait_until_idle()
+    assert ask(node, "who", role).code == VACANT
+
+
+def test_a_suspended_command_is_stopped_without_a_quorum(type_job, node, role):
+    job = type_job(f"{POLITY} run {role} {shlex.join(TIGHT)} -- sh step")
+    job.suspend()
+    node.pause_voter()
+    try:
+        wait_for(lambda: not is_running(job.step), 15, "the command to be stopped")
+        job.terminal.see("no quorum has confirmed it for 3 s. The command is being stopped")
+    finally:
+        node.resume()
+
+
+def test_a_suspended_job_keeps_its_lock_next_to_the_latest_release(type_job, cluster, role, tmp_path):
+    nodes = cluster(3, voters="agent")
+    new, old, other = founded(nodes, "--min-votes", "2").nodes
+    install(old, exported(LATEST, tmp_path))
+    job = type_job(f"{POLITY} run {role} --lease {LEASE_S} -- sh step", node=new)
+    job.suspend()
+    contender = old.polity("run", role, "--take-over", "--wait-for", str(2 * LEASE_S), "--", "true")
+    assert contender.returncode == 3, contender.stderr
+    assert old.polity("status").returncode == 0
+    shown = other.polity("status").stdout
+    assert f"n1 holds {role} (term 1), but its command is suspended" in shown
+    hint = shown.partition("stop the command with `polity ")[2].partition("`")[0]
+    assert other.polity(*hint.split()).returncode == 0
+    job.terminal.wait_until_idle()
+
+
+def test_a_command_may_clean_up_after_ctrl_c_has_made_python_kill_the_runner(start):
+    caller = "import subprocess, sys; subprocess.run(sys.argv[1:])"
+    line = f"exec {shlex.join([sys.executable, '-c', caller])} {LINES['polity']}"
+    runbook = start(line, f"exec {shlex.join([sys.executable, '-c', TOOL])}")
+    runbook.after(CTRL_C)
+    assert runbook.signals() == ["SIGINT"]
 
 
 def test_killing_the_whole_job_stops_its_daemons_and_releases_the_role(start, node, role):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 from contextlib import closing, nullcontext
 from types import SimpleNamespace
@@ -13,6 +14,7 @@ from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.errors import NoQuorum
 from polity_cli.run import run_locks
 from polity_cli.run.abandoned_roles import AbandonedRoles, clear, release_abandoned
+from polity_cli.system import processes
 from polity_cli.system.clock import Deadline
 from tests.run.jobs import ELECTORATE, SETTINGS, held_role
 from tests.simulator.source import replace_source
@@ -153,7 +155,7 @@ def test_an_agent_releases_dead_holds_immediately_and_commands_later_with_backof
 
 @pytest.mark.parametrize("has_finished", [False, True], ids=["killed", "left running on purpose"])
 def test_the_survivors_of_a_run_on_a_terminal_keep_its_role(tmp_path, monkeypatch, has_finished):
-    monkeypatch.setattr("polity_cli.run.abandoned_roles.family", lambda pid: [pid])  # ours is a child
+    monkeypatch.setattr("polity_cli.system.processes.family", lambda pid: [pid])  # ours is a child
     role = tmp_path.name
     place = str(tmp_path), "polity", "n1"
     with closing(run_locks.lock_run(*place, role, agent=str(tmp_path))) as lock:
@@ -167,6 +169,25 @@ def test_the_survivors_of_a_run_on_a_terminal_keep_its_role(tmp_path, monkeypatc
         process.stdout.readline()
         release_abandoned(session_of(**{role: Verdict.RECALLED}), SETTINGS._replace(state_dir=str(tmp_path)))
     assert len(list(run_locks.orphans(*place))) == (0 if has_finished else 1)
+
+
+@pytest.mark.parametrize("has_finished", [False, True], ids=["killed", "left running on purpose"])
+def test_survivors_are_killed_at_once_unless_their_run_has_spared_them(tmp_path, monkeypatch, has_finished):
+    invocation = run_locks.Invocation(tmp_path.name, os.getsid(0))
+    with closing(run_locks.lock_run(str(tmp_path), "polity", "n1", "job", agent=str(tmp_path))) as lock:
+        lock.is_on_terminal, lock.invocation = True, invocation
+        lock.write("job", 7)
+        if has_finished:
+            lock.note_idle()
+    # The survivor must not be a child of this process, which stands in for the agent.
+    script = "sleep 60 >/dev/null & echo $!"
+    pid = int(subprocess.check_output(["sh", "-c", script], env={"POLITY_INVOCATION": invocation.id}))
+    monkeypatch.setattr(processes, "children", lambda _: ())  # even if this process adopts orphans
+    try:
+        assert AbandonedRoles(SETTINGS._replace(state_dir=str(tmp_path)), "n1", 15.0).due() == set()
+        assert processes.is_running(pid) == has_finished
+    finally:
+        processes.signal_all([pid], signal.SIGKILL)
 
 
 def test_after_a_run_on_a_terminal_even_root_waits_for_the_lease(lock, tmp_path):

@@ -34,6 +34,18 @@ def test_a_quorum_answer_after_the_deadline_does_not_restore_a_lost_role():
     assert (holder.lost, holder.kill_at_s) == ("no quorum has confirmed it for 6 s", 7.0)
 
 
+def test_a_suspension_is_not_blamed_on_the_voters():
+    holder = started()
+    holder.on_resume(3.0)
+    holder.on_answer(1.0, NoQuorum("no answer from n2"), 3.1)
+    assert holder.take_notices() == []
+    holder.on_answer(3.1, NoQuorum("no answer from n2"), 4.0)
+    assert len(holder.take_notices()) == 1
+    holder.on_resume(8.0)
+    assert holder.step(8.0) is HolderOrder.KILL
+    assert holder.lost == "no quorum has confirmed it for 6 s, because polity was suspended"
+
+
 def test_work_must_not_start_after_the_deadline():
     holder = Holder(JOB, "n1", 7, 0.0)
     assert (holder.step(6.0), holder.lost) == (HolderOrder.STOP, TOO_OLD)

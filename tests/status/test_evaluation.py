@@ -9,6 +9,7 @@ from polity_cli.run.slots.runs import SlotOutcome
 from polity_cli.status.evaluation import VoterHealth
 from polity_cli.status.idle import IdleCause
 from polity_cli.status.work import Level, RoleFacts
+from polity_cli.wire.report import NodeReport
 from tests.status.facts import (
     NIGHTLY,
     NOW,
@@ -123,6 +124,23 @@ WARNINGS = {
 def test_each_warning_is_reported_without_an_error(warnings, facts):
     work = evaluate([facts], NOW)
     assert (kinds(work, Level.ERROR), kinds(work, Level.WARNING)) == ([], warnings)
+
+
+@pytest.mark.parametrize(
+    ("facts", "level"),
+    [
+        (service(held("db2")), Level.ERROR),
+        (service(held("db2"), use=None), Level.WARNING),
+        (job(SlotOutcome.RUNNING), Level.WARNING),
+    ],
+    ids=["service", "lock", "job"],
+)
+def test_a_command_is_suspended_only_if_its_holder_reports_that(facts, level):
+    def levels(node):
+        work = evaluate([facts], NOW, reports={node: NodeReport(clock_at=NOW, suspended=(facts.role,))})
+        return [problem.level for problem in work.problems if problem.kind == "suspended"]
+
+    assert (levels("db2"), levels("db3")) == ([level], [])
 
 
 @pytest.mark.parametrize(("voters", "spare"), [(1, 0), (3, 0), (3, 1)])

@@ -40,7 +40,7 @@ class LoginShell:
         self._terminal = os.fdopen(ours, "r+b", buffering=0)
         self._mark = f"LOGIN_SHELL_IN={folder}"
         self.screen = ""
-        options = ["--norc", "--noediting"] if shell == "bash" else []
+        options = {"bash": ["--norc", "--noediting"], "zsh": ["--no-rcs", "--no-zle"]}.get(shell, [])
         self._shell = subprocess.Popen(
             ["setsid", "--ctty", "env", "--default-signal", self._mark, shell, *options, "-i"],
             env={**env, "HISTFILE": os.devnull, "TERM": "vt100"},

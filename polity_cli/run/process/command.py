@@ -87,10 +87,6 @@ class RunningCommand:
         # If there are new children, a process may have started one and ended during the search.
         return running or list(set(processes.children(os.getpid())) - children)
 
-    def may_survive_kill(self) -> bool:
-        """Return whether a process belongs to another user, or /proc hides it and thus its children."""
-        return any(processes.refuses_signals(pid) or processes.state_of(pid) == "?" for pid in self.running())
-
     def resume_after_tstp(self) -> None:
         """Undo SIGTSTP. No shell would resume this group, so it would hold the role while idle."""
         with suppress(ChildProcessError):  # it has just ended
@@ -213,6 +209,17 @@ class SharedGroupCommand(RunningCommand):
         else:
             processes.signal_all(members, number)
         processes.signal_all(members, signal.SIGCONT)  # a stopped process would not handle it
+
+    def is_suspended(self) -> bool:
+        """Return whether a process that the terminal's keys reach is stopped.
+
+        The first process alone is not enough: it may ignore Ctrl-Z, or be a nested runner that is awake for a
+        renewal. If /proc hides one of the others, that one counts as stopped.
+        """
+        with suppress(ChildProcessError):  # it has ended
+            if os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT) is not None:
+                return True
+        return any(processes.state_of(pid) in ("T", "?") for pid in self._members() if pid != self.pid)
 
     def _is_member(self, pid: int) -> bool:
         return pid == self.pid or processes.group_of(pid) in (self._group, self.pid)

@@ -1,7 +1,7 @@
 """Lets the runner share a terminal and a process group with its command.
 
 The kernel and the user's shell do the job control. The runner only has to avoid forwarding a signal that the
-whole group has received, and to clean up where polity itself has killed or resumed a process.
+whole group has received, and to clean up where polity itself has killed a process.
 """
 
 import os
@@ -22,7 +22,7 @@ class SharedTerminal:
 
     def __init__(self) -> None:
         self.signals = SignalReader(TERMINAL_SIGNALS)
-        self._started_in_foreground = is_in_foreground()
+        self._started_in_foreground = foreground_group() == os.getpgrp()
         self._keys_from_sudo: set[int] = set()
 
     def new_signals(self) -> Iterator[tuple[WatchdogOrder, int]]:
@@ -57,10 +57,6 @@ def reserve_terminal_signals() -> None:
     """Prepare this process for a `SharedTerminal`. Call this before it starts any threads."""
     if foreground_group() is not None:
         reserve_signals(TERMINAL_SIGNALS)
-
-
-def is_in_foreground() -> bool:
-    return foreground_group() == os.getpgrp()
 
 
 def _is_sudo_monitor(pid: int) -> bool:

@@ -26,19 +26,19 @@ may keep running for `linger_s` after it exits, under the same deadline and the 
 `leaves_running`, those of a command that exits by itself are no longer supervised at all.
 
 The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
-was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command at once, and
-then releases the role, unless some processes could not be killed. If the runner dies before `go`, the
-watchdog knows no term to release, and just exits. If the watchdog itself is killed, the kernel kills the
-command's process group, or on a terminal its first process (`parent_death.py`).
+was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command, and then
+releases the role, unless some processes could not be killed. If the runner dies before `go`, the watchdog
+knows no term to release, and just exits. If the watchdog itself is killed, the kernel kills the command's
+process group, or on a terminal its first process (`parent_death.py`, `run/survivors.py`).
 
 Without a terminal, the command leads a new process group. With one, it stays in the caller's group, which the
-watchdog leaves and never signals. There are then more lines (`terminal.py`):
+watchdog leaves and never signals. There are then more lines (`terminal.py`, `suspension.py`):
 
     delivered NUMBER ────►                         the caller's whole group has received this signal
     broadcast NUMBER ────►                         the terminal has sent this signal to the runner only
                      ◄────      exited             the first process has exited, possibly because of a key
     synced           ────►                         all signals from before `exited` have been reported
-                     ◄────      resumed            the runner was suspended, but has to renew the lease
+                     ◄────      foreground         `fg` came while the runner was awake for a renewal
 """
 
 import os
@@ -52,6 +52,7 @@ from typing import NamedTuple, NoReturn
 
 from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand, SharedGroupCommand
 from polity_cli.run.process.launch import GroupSharing, launch, restore_signals
+from polity_cli.run.process.suspension import Suspension
 from polity_cli.run.run_locks import showing_command
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
@@ -100,7 +101,7 @@ class WatchdogEvent(StrEnum):
     REFUSED = "refused"
     INTERRUPTED = "interrupted"
     EXITED = "exited"
-    RESUMED = "resumed"
+    FOREGROUND = "foreground"
     ENDING = "ending"
     STOPPING = "stopping"
     LEFT = "left"
@@ -127,6 +128,7 @@ class Assignment(NamedTuple):
     leaves_running: bool = False
     """Whether background processes are spared if the command exits by itself."""
     is_on_terminal: bool = False
+    invocation_id: str = ""
 
     def release_command(self, term: str) -> list[str]:
         """Return the command line that releases the role if the runner has died."""
@@ -191,7 +193,10 @@ class _CommandWatchdog:
         self._runner = os.getppid()
         self._buffer = b""
         self._deadline_s = 0.0
+        self._suspension: Suspension | None = None
         self._must_stop = False
+        self._may_delay_stop = True
+        """False once there is another reason to stop the command than the death of the runner."""
         self._is_done = False
         self._is_exit_seen = False
         """Whether the first process had exited before any key that is reported from now on."""
@@ -212,12 +217,20 @@ class _CommandWatchdog:
         while not (self._is_done or self.is_runner_dead):
             self._follow_orders()
 
+    def _stop_now(self) -> None:
+        self._must_stop = True
+        self._may_delay_stop = False
+
     def _supervise(self) -> int | None:
         """Return the command's status once no process needs the role; None if it cannot be started."""
         command = self._start()
         if command is None:
             return None
+        if isinstance(command, SharedGroupCommand):
+            self._suspension = Suspension(self._runner, command, self._assignment.invocation_id)
         self._wait_while_running(command)
+        if not self._assignment.linger_s:  # background processes can still be suspended
+            self._keep_runner_awake()
         if self._assignment.is_on_terminal and command.has_ended():
             self._collect_keys(command)
         ended_by_itself = command.has_ended() and not command.got_stop_signal
@@ -229,6 +242,10 @@ class _CommandWatchdog:
         else:
             self._end(command, report_leftovers=ended_by_itself)
         return command.reap()
+
+    def _keep_runner_awake(self) -> None:
+        if self._suspension is not None:
+            self._suspension.end()
 
     def _collect_keys(self, command: RunningCommand) -> None:
         """Wait for the runner to report any key that has made the command exit."""
@@ -290,9 +307,9 @@ class _CommandWatchdog:
             now_s = boottime_s()
             if now_s >= self._deadline_s:
                 self._report(WatchdogEvent.STOPPING)
-                self._must_stop = True
+                self._stop_now()
             elif now_s >= until_s:
-                self._must_stop = True
+                self._stop_now()
             elif not self._must_stop:
                 delay_s = min(max(EXIT_POLL_S, now_s - started_s), _CHECK_STOPPED_S)
                 self._follow_orders(command, min(delay_s, until_s - now_s, self._deadline_s - now_s))
@@ -307,6 +324,7 @@ class _CommandWatchdog:
         With `report_leftovers`, they first get a moment to exit, and those that remain are reported. After a
         hang-up or a key, they get up to half of the kill grace, unless polity itself must stop them.
         """
+        self._keep_runner_awake()
         # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
         started_s = boottime_s()
@@ -339,8 +357,11 @@ class _CommandWatchdog:
             self._wait_for_end(command, delay_s)
 
     def _lets_clean_up(self, command: RunningCommand) -> bool:
-        """Return whether the stop signal can wait, because it would repeat the user's request to stop."""
-        if self._must_stop or boottime_s() >= self._deadline_s:
+        """Return whether the stop signal can wait, because it would repeat the user's request to stop.
+
+        That holds even if the runner is dead: Python's `subprocess.run` kills its child just after Ctrl-C.
+        """
+        if not self._may_delay_stop or boottime_s() >= self._deadline_s:
             return False
         return command.may_be_cleaning_up(self._assignment.kill_grace_s)
 
@@ -370,15 +391,15 @@ class _CommandWatchdog:
         exit_pidfd: int | None = None,
     ) -> None:
         """Carry out the next orders. Waits for `limit_s` at most, or until `exit_pidfd` is readable."""
-        if isinstance(command, SharedGroupCommand) and limit_s is not None:
-            self._keep_runner_renewing(command)
-            # Even with a short lease, a suspended runner must be noticed while it still has time to renew.
-            limit_s = min(limit_s, max(POLL_S, (self._deadline_s - boottime_s()) / 4))
+        if self._suspension is not None and limit_s is not None:
+            if self._suspension.step(self._deadline_s):
+                self._report(WatchdogEvent.FOREGROUND)
+            limit_s = min(limit_s, max(POLL_S, self._suspension.sleep_s()))
         for order, *rest in list(self._next_orders(limit_s, exit_pidfd)):
             if order == WatchdogOrder.STOP:
-                self._must_stop = True
+                self._stop_now()
             elif order == WatchdogOrder.END and command is not None:
-                self._must_stop = True
+                self._stop_now()
                 if not command.has_ended():
                     self._report(WatchdogEvent.ENDING)
             elif order == WatchdogOrder.SIGNAL and command is not None:
@@ -395,16 +416,6 @@ class _CommandWatchdog:
             self._report(WatchdogEvent.INTERRUPTED)
         if not command.signal(number):
             self._report(WatchdogEvent.REFUSED, number)
-
-    def _keep_runner_renewing(self, command: RunningCommand) -> None:
-        """Resume a suspended runner if the command could outlive the lease.
-
-        The runner cannot just ignore Ctrl-Z, because the shell shows its prompt only once it has stopped.
-        """
-        is_suspended = os.getppid() == self._runner and processes.state_of(self._runner) == "T"
-        if is_suspended and command.may_survive_kill():
-            processes.signal_all([self._runner], signal.SIGCONT)
-            self._report(WatchdogEvent.RESUMED)
 
     def _next_orders(
         self, limit_s: float | None = None, exit_pidfd: int | None = None

@@ -5,6 +5,7 @@ It receives the term together with the order to start.
 """
 
 import os
+import secrets
 import signal
 import sys
 from contextlib import ExitStack, suppress
@@ -14,7 +15,8 @@ from polity_cli.run.job import Job
 from polity_cli.run.process import watchdog
 from polity_cli.run.process.forking import fork
 from polity_cli.run.reasons import KILLED
-from polity_cli.run.run_locks import RunLock
+from polity_cli.run.run_locks import Invocation, RunLock
+from polity_cli.run.survivors import INVOCATION_VARIABLE
 from polity_cli.system.process_exit import foreground_group
 
 
@@ -33,6 +35,8 @@ class WatchdogLink:
     def prepare(self, job: Job, node: str, lock: RunLock) -> None:
         """Fork a watchdog for this job, unless one is already waiting. Raises OSError."""
         lock.is_on_terminal = foreground_group() is not None
+        if lock.is_on_terminal and lock.invocation is None:
+            lock.invocation = Invocation(secrets.token_hex(8), os.getsid(0))
         assignment = assignment_of(job, node, lock)
         if assignment != self._assignment or self._is_in_state(os.WEXITED | os.WSTOPPED):
             self.dismiss()
@@ -104,10 +108,13 @@ def environment_of(job: Job, node: str) -> dict[str, str]:
 def assignment_of(job: Job, node: str, lock: RunLock) -> watchdog.Assignment:
     # The watchdog has no connection to the voters, so it runs `polity resign` to release the role.
     resign = [sys.executable, "-P", "-m", "polity_cli", "resign", *job.command.connection_options]
+    environment = environment_of(job, node)
+    if lock.invocation is not None:
+        environment[INVOCATION_VARIABLE] = lock.invocation.id
     return watchdog.Assignment(
         role=job.role,
         argv=job.command.argv,
-        environment=environment_of(job, node),
+        environment=environment,
         kill_grace_s=job.bounds.kill_grace_s,
         locks=lock.fds,
         resign=[*resign, "--released", "--reason", KILLED, "--timeout", "60", "--wait"],
@@ -116,4 +123,5 @@ def assignment_of(job: Job, node: str, lock: RunLock) -> watchdog.Assignment:
         linger_s=job.command.linger_s,
         leaves_running=job.command.leaves_running,
         is_on_terminal=lock.is_on_terminal,
+        invocation_id=lock.invocation.id if lock.invocation else "",
     )

@@ -133,6 +133,7 @@ def test_each_signal_is_sent_on_time(monkeypatch, order, wakes_s, expected) -> N
         exit_pidfd=None,
         has_ended=lambda: "KILL" in sent,
         running=lambda: [] if "KILL" in sent else [77],
+        may_be_cleaning_up=lambda _: False,
         send_stop_signal=lambda _: sent.setdefault("TERM", now_s),
         kill=lambda: sent.setdefault("KILL", now_s),
     )
