@@ -29,6 +29,10 @@ def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
             hint="omit --with, and set only_if in the job's [roles.NAME] table to a command that tests the "
             "service",
         )
+    if job.catches_up:
+        raise BadInput(
+            "this machine has no systemd, and cron cannot catch up on a missed run", hint="omit --catch-up"
+        )
     argv = with_environment(job.argv, job.variables, job.chdir) if job.env or job.chdir else job.argv
     fields = schedule_of(job.schedule.line)
     options = ["--slot", fields, "--wait", "--conflict-exit-code=0", *option_args(job.options)]

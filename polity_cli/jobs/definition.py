@@ -39,6 +39,8 @@ class JobDefinition(NamedTuple):
     """Whether the command gets /etc/environment and its user's limits. Units before 0.2.0 lack the flag."""
     has_cron_umask: bool = False
     """Whether the command gets cron's umask. Units written by 0.2.0 or earlier lack the flag."""
+    catches_up: bool = False
+    """Whether a time that was missed while the job's nodes were off runs after the boot."""
 
     @property
     def location(self) -> dict[str, str]:
@@ -75,6 +77,8 @@ class JobDefinition(NamedTuple):
             args.append("--cron-umask")
         if self.is_private:
             args.append("--private-output")
+        if self.catches_up:
+            args.append("--catch-up")
         return [*args, "--", self.role, *self.argv]
 
     def add_args(self) -> list[str]:
@@ -100,6 +104,8 @@ class JobDefinition(NamedTuple):
             args.append("--cron-umask" if self.has_cron_umask else "--no-cron-umask")
         if self.is_private:
             args.append("--private-output")
+        if self.catches_up:
+            args.append("--catch-up")
         for option, value in options:
             args += [f"{option}={value}"] if value.startswith("-") else [option, value]
         return [*args, "--", *command] if command else args
@@ -138,6 +144,7 @@ class JobDefinition(NamedTuple):
             is_private=given.pop("private_output", None) is not None,
             has_cron_environment=given.pop("cron_environment", None) is not None,
             has_cron_umask=given.pop("cron_umask", None) is not None,
+            catches_up=given.pop("catch_up", None) is not None,
             options=given,
         )
 

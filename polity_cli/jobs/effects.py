@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definition import JobDefinition
-from polity_cli.jobs.inventory import report_of
+from polity_cli.jobs.inventory import catches_up, report_of
 from polity_cli.jobs.schedule import Schedule, ScheduleEffect, effect_of_change
 from polity_cli.wire.report import Origin, WorkReport
 
@@ -70,6 +70,8 @@ def describe_job_on_other_nodes(
         yield f"the job has a different command on {', '.join(nodes)}"
     if nodes := [node for node, work in others.items() if work.with_service != job.with_service]:
         yield f"the job's --with option differs on {', '.join(nodes)}; each node uses its own definition"
+    if nodes := [node for node, work in added.items() if catches_up(work) != job.catches_up]:
+        yield f"the job's --catch-up option differs on {', '.join(nodes)}; only nodes that have it catch up"
 
 
 def _describe_other_schedule(

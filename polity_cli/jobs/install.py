@@ -7,9 +7,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 from polity_cli.errors import Unfit
+from polity_cli.jobs import timer_stamp
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import files, needrestart, systemd
+from polity_cli.system.clock import time
 from polity_cli.system.unit_files import DROP_IN, FileChanges, apply, read
 
 _LOCK_FOLDER = "/run/polity-job-locks"
@@ -71,7 +73,7 @@ def plan_removal(units: JobUnits) -> FileChanges:
     return FileChanges({}, [path for path in map(path_of, names) if os.path.lexists(path)])
 
 
-def add(units: JobUnits, changes: FileChanges) -> bool:
+def add(units: JobUnits, changes: FileChanges, *, catches_up: bool) -> bool:
     """Write the units and start the timer, and return whether anything has changed. Raises Unfit.
 
     A run in progress is not interrupted.
@@ -82,10 +84,20 @@ def add(units: JobUnits, changes: FileChanges) -> bool:
     is_loaded = all(state["NeedDaemonReload"] == "no" for state in states)
     if not changes.paths and is_loaded and units.is_enabled() and units.is_active():
         return False
+    if catches_up and not _is_catching_up(units):
+        timer_stamp.write(units, time())
     apply(changes)
     systemd.systemctl("enable", "--", units.timer)  # also reloads the units, and so sets the new times
     systemd.systemctl("start", "--", units.timer, units.marker)
+    if not catches_up:
+        timer_stamp.delete(units)
     return True
+
+
+def _is_catching_up(units: JobUnits) -> bool:
+    """Return whether --catch-up is already in effect, so that the timer's stamp may record a missed time."""
+    installed = units.definition()
+    return installed is not None and installed.catches_up and units.is_active()
 
 
 def copy_drop_ins(units: JobUnits) -> None:
@@ -125,6 +137,7 @@ def remove(units: JobUnits, changes: FileChanges) -> None:
         systemd.systemctl("disable", "--no-reload", "--", units.timer)
     with suppress(Unfit):  # systemd has already unloaded the units that have not failed
         systemd.systemctl("reset-failed", "--", *names)
+    timer_stamp.delete(units)
     shutil.rmtree(units.output_folder, ignore_errors=True)
     if units.definition() is not None:
         with suppress(Unfit):  # a full disk must not prevent the removal

@@ -16,7 +16,7 @@ from polity_cli.run.slots.slot_user import command_digest
 from polity_cli.status.schedules import times_at
 from polity_cli.system.clock import time
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.wire.report import Origin, WorkReport, described
+from polity_cli.wire.report import Origin, WorkReport, described, options_of
 
 
 def added_jobs(settings: Settings) -> list[WorkReport]:
@@ -40,6 +40,11 @@ def report_of(job: JobDefinition) -> WorkReport:
         with_service=job.with_service,
         failure=problems[0] if problems else "",
     )
+
+
+def catches_up(work: WorkReport) -> bool:
+    """Return whether a reported job has --catch-up."""
+    return "--catch-up" in options_of(work)
 
 
 def belongs_to(job: JobDefinition, settings: Settings) -> bool:

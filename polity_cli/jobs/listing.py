@@ -10,7 +10,7 @@ from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import BadInput
-from polity_cli.jobs.inventory import added_jobs
+from polity_cli.jobs.inventory import added_jobs, catches_up
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.slots.cron import current_datetime
@@ -25,6 +25,7 @@ class _Variant(NamedTuple):
     schedule: Schedule
     is_added: bool
     command_hash: str
+    catches_up: bool
 
 
 class ListedJob(NamedTuple):
@@ -39,6 +40,7 @@ class ListedJob(NamedTuple):
     """The command, which is known only if this node is among the `nodes`."""
     problems: dict[str, str]
     """The job's problem on each node that reports one."""
+    catches_up: bool
 
 
 class JobListing(NamedTuple):
@@ -74,7 +76,8 @@ def _variants_in(work_by_node: Mapping[str, Sequence[WorkReport]]) -> dict[_Vari
         for work in work_by_node[node]:
             if work.kind == Kind.JOB and work.line:
                 is_added = work.origin == Origin.TIMER
-                variant = _Variant(work.role, Schedule(work.line, work.zone), is_added, work.command)
+                schedule = Schedule(work.line, work.zone)
+                variant = _Variant(work.role, schedule, is_added, work.command, catches_up(work))
                 variants[variant][node] = work.failure
     return variants
 
@@ -91,6 +94,7 @@ def _listed_job(variant: _Variant, failures: Mapping[str, str], own_node: str) -
         nodes=list(failures),
         argv=None if own is None else own.argv,
         problems={node: failure for node, failure in failures.items() if failure},
+        catches_up=variant.catches_up,
     )
 
 

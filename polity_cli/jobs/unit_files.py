@@ -26,6 +26,9 @@ OUTPUT_FOLDER = "/var/log/polity-jobs"
 _HEADER = "# Written by `polity job add`. `polity job remove` deletes it.\n"
 _STOP_TIMEOUT_S = 90
 """systemd's default stop timeout. --kill-grace is added to it, so that the job is not killed early."""
+_AFTER_BOOT = """# A run that catches up starts during the boot.
+After=network-online.target remote-fs.target nss-user-lookup.target
+"""
 
 
 class JobUnits(NamedTuple):
@@ -118,6 +121,8 @@ class JobUnits(NamedTuple):
         """Return the text of the timer. Raises BadInput."""
         lines = on_calendar(job.schedule, datetime.fromtimestamp(job.since, UTC))
         times = "\n".join(f"OnCalendar={line}" for line in lines)
+        if job.catches_up:
+            times += "\nPersistent=true"
         return f"""{_HEADER}[Unit]
 Description=polity: the schedule of the job {self.name}
 Wants={self.marker}
@@ -132,11 +137,12 @@ WantedBy=timers.target
 
     def _service_text(self, job: JobDefinition, program: str, start: str) -> str:
         stop_s = _STOP_TIMEOUT_S + float(job.options.get("kill_grace", 0))
+        after_boot = _AFTER_BOOT if job.catches_up else ""
         return f"""{_HEADER}[Unit]
 Description=polity: the job {self.name}
 # At a shutdown the role is given back while Serf still runs.
 After=serf.service polity.service
-ConditionFileIsExecutable={program.replace("%", "%%")}
+{after_boot}ConditionFileIsExecutable={program.replace("%", "%%")}
 StartLimitIntervalSec=0
 
 [Service]

@@ -155,6 +155,8 @@ class Slot(NamedTuple):
     retry_delay_s: float = RETRY_DELAY_S
     is_rerun: bool = False
     """Whether the user has requested one more attempt with --rerun."""
+    is_catch_up: bool = False
+    """Whether the slot was due while this node was off (`slots/catch_up.py`)."""
 
     @property
     def plain_name(self) -> str:

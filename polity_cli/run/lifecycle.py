@@ -70,6 +70,7 @@ from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.shutdown import check_no_shutdown
+from polity_cli.run.slots.catch_up import CatchUpCheck
 from polity_cli.run.slots.clocks import future_slot
 from polity_cli.run.slots.runs import is_too_old, refusal, too_old
 from polity_cli.run.spread import priority_of
@@ -131,6 +132,7 @@ class Run:
         self._reporter = reporter or Reporter(client, job)
         self._owns_reporter = reporter is None
         self._drain = DrainWatch()
+        self._catch_up = CatchUpCheck(job)
         self._rescues = rescues or RescueWatch()
         self._has_passed_drain_check = False
         """Whether a quorum has confirmed, since the win, that neither a drain nor a pause applies."""
@@ -373,6 +375,7 @@ class Run:
         if not self._waiter.is_following:
             self._role = self._resolve_name(session)
         self._reporter.connect(session, self._role)
+        self._catch_up.before_waiting(session, self._role)
         if self.job.slot and is_too_old(self.job.slot):
             raise self._slot_error(session) or too_old(self.job.role, self.job.slot)
         policy = settings.failover_of(self._role)
@@ -511,6 +514,7 @@ class Run:
             self._release(held, reason, released=self.is_free or held.tenure.released, spares_slot=True)
             self.held = None
             raise
+        self._catch_up.after_winning(session, self._role, held.tenure)
         self._check_clock(session, held)
         self._has_passed_drain_check = True
 

@@ -164,6 +164,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("added", "yes/no", "whether it was added with `polity job add`"),
         Key("argv", "[text]?", "the command; null unless this node has the job"),
         Key("with", "text?", "the service on whose node it runs"),
+        Key("catch_up", "yes/no", "whether it has `--catch-up` on these nodes"),
         Key("problems", "texts by name", "the job's problem on each node that has one"),
     ),
     "job output": (

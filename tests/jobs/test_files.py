@@ -59,7 +59,7 @@ def test_a_job_is_read_as_it_was_written() -> None:
     argv = "echo", *ODD, "\nExecStart=x", "\udcff"
     odd = JOB._replace(argv=argv, env=("A=--", "B=%n\n"), chdir="/a b", with_service="--")
     jobs = [
-        odd._replace(role=role, has_cron_environment=role < "a")
+        odd._replace(role=role, has_cron_environment=role < "a", catches_up=role > "a")
         for role in ("a b", "a_b", "a/b", "..", "--", "%n", "日" * 40)
     ]
     for job in jobs:
@@ -71,6 +71,7 @@ def test_a_job_is_read_as_it_was_written() -> None:
     "job",
     [
         JOB,
+        JOB._replace(catches_up=True),
         JOB._replace(role="-n", argv=("/bin/sh", "-c", "-a | b"), has_cron_environment=True),
         JOB._replace(argv=("/bin/sh", "-c", "a"), env=("SHELL=/bin/bash", "A=--"), is_private=True),
         JOB._replace(argv=("/bin/sh", "-c", ""), options={"stop_signal": "2", "reason": "--", "linger": "0"}),
@@ -110,6 +111,19 @@ print(json.dumps(JobUnits.of("backup").files(Definition{job[:7]!r}, ["/usr/bin/p
         again = added_by(words, monkeypatch)._replace(since=job.since)
         assert list(units.files(again, ["/usr/bin/polity"]).values()) == list(old.values())
     assert added_by([*words, "--cron-environment"], monkeypatch).has_cron_environment
+
+
+@pytest.mark.slow
+def test_a_job_without_catch_up_has_the_units_of_the_latest_release(tmp_path: Path) -> None:
+    script = f"""
+from polity_cli.jobs.definition import JobDefinition
+from polity_cli.jobs.schedule import Schedule
+from polity_cli.jobs.unit_files import JobUnits
+print(*JobUnits.of("backup").files(JobDefinition{JOB[:7]!r}, ["/usr/bin/polity"]).values(), end="")
+"""
+    source = releases.exported(releases.LATEST, tmp_path)
+    old = subprocess.check_output([sys.executable, "-c", script], cwd=source, text=True)
+    assert " ".join(JobUnits.of("backup").files(JOB, ["/usr/bin/polity"]).values()) == old
 
 
 def test_the_report_lists_the_jobs_of_its_own_cluster_without_their_commands(tmp_path: Path) -> None:
@@ -191,6 +205,7 @@ def test_arguments_are_quoted_safely_in_a_crontab() -> None:
         ("--with '' true", 2, "empty"),
         ("--with backup true", 2, "its own name"),
         ("--with db --chdir /on/its/disk true", 2, "cannot follow a service"),
+        ("--catch-up true", 2, "cron cannot catch up"),
         ("--with db no-such-program", 127, "no-such-program"),
     ],
 )

@@ -108,6 +108,7 @@ def job_lines(draw, number):
     if any(word.startswith("--retries=") for word in words):
         words += draw(options({"--retry-delay": SECONDS}))
     words += draw(st.sampled_from([[], ["--private-output"]]))
+    words += draw(st.sampled_from([[], ["--catch-up"]]))
     words += draw(st.sampled_from([[], ["--cron-environment"], ["--no-cron-environment"]]))
     words += draw(st.sampled_from([[], ["--cron-umask"], ["--no-cron-umask"]]))
     words += [f"--env={name}={draw(TEXT)}" for name in draw(st.lists(st.sampled_from("AB_"), max_size=3))]

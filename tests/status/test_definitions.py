@@ -59,6 +59,7 @@ def warnings(*works):
         (BACKUP, "echo a b", "echo 'a b'", "command variant 1 on db1, but variant 2 on db2"),
         (BACKUP, "--user nobody true", "true", "--user nobody on db1, but unset on db2"),
         (BACKUP, "--private-output true", "true", "--private-output set on db1, but unset on db2"),
+        (BACKUP, "--catch-up true", "true", "--catch-up set on db1, but unset on db2"),
         (BACKUP, "--linger 1h true", "--linger 7 true", "--linger 3600 on db1, but 7 on db2"),
         (BACKUP, "--shell 'a secret'", "--shell b", "command variant 1 on db1, but variant 2 on db2"),
         (BACKUP, "--env A=secret true", "--env A= true", "--env A variant 1 on db1, but variant 2 on db2"),

@@ -64,7 +64,7 @@ def _add(
         _warn_if_redirected(invocation, job, heading)
         return preview(data, changes, [heading, *lines])
     outcome = "added" if old is None else "changed"
-    if not install.add(units, changes):
+    if not install.add(units, changes, catches_up=job.catches_up):
         outcome = "unchanged"
     heading = f"{job.role} is {outcome} on this node, as:"
     _warn_if_redirected(invocation, job, heading)

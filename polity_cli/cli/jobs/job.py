@@ -106,8 +106,9 @@ def add(timeout: float, dry_run: bool, as_json: bool, location: Location, **give
 def list_jobs(as_json: bool, location: Location) -> int:
     """List each job with its schedule, its next run time and its nodes. This works without a quorum.
 
-    A job appears on several lines if its schedule or command differs between nodes. The command is shown only
-    for jobs that were added on this node. To see whether the runs succeeded, use `polity status`.
+    A job appears on several lines if its schedule, command or --catch-up differs between nodes. The command
+    is shown only for jobs that were added on this node. To see whether the runs succeeded, use
+    `polity status`.
     """
     with open_invocation("job list", Options(as_json=as_json, location=location)) as invocation:
         return invocation.report(job_list.carry_out(invocation))

@@ -31,6 +31,7 @@ def _data(job: ListedJob, service: str | None) -> dict[str, object]:
         "added": job.is_added,
         "argv": None if job.argv is None else list(job.argv),
         "with": service,
+        "catch_up": job.catches_up,
         "problems": job.problems,
     }
 
@@ -41,6 +42,8 @@ def _text(listing: JobListing) -> str:
     lines = terminal.columns([_HEADINGS, *map(_row, listing.jobs)])
     for job in listing.jobs:
         lines += [f"{job.role} on {node}: {problem}" for node, problem in job.problems.items()]
+        if job.catches_up:
+            lines.append(f"{job.role} has --catch-up on {', '.join(job.nodes)}")
     lines += [f"{role} runs where {service} is up" for role, service in sorted(listing.services.items())]
     return "\n".join(map(terminal.printable, lines))
 

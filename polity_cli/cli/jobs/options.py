@@ -63,6 +63,12 @@ class JobCommand(RunCommand):
                 "zone].",
             ),
             click.Option(
+                ["--catch-up"],
+                is_flag=True,
+                help="If all of the job's nodes were off at its latest scheduled time, run it once after the "
+                "boot, unless --start-within has passed.",
+            ),
+            click.Option(
                 ["--shell"],
                 metavar="'COMMAND'",
                 help="Run COMMAND with /bin/sh instead of CMD. As in a crontab, it may use pipes, "
@@ -135,6 +141,7 @@ def definition_of(given: Mapping[str, Any], location: Location) -> JobDefinition
         with_service=_service_of(given["with_service"], role),
         has_cron_environment=bool(given["cron_environment"]),
         has_cron_umask=bool(given["cron_umask"]),
+        catches_up=given["catch_up"],
     )
 
 

@@ -7,18 +7,47 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.options import Location, Options
 from polity_cli.cli.runs import execution as run_command
 from polity_cli.cli.runs import report as run_report
-from polity_cli.errors import PolityError, SlotTaken
-from polity_cli.jobs import manual, program
+from polity_cli.errors import PolityError, SlotTaken, Unfit
+from polity_cli.jobs import manual, program, timer_stamp
 from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.command import CapturedCommand
 from polity_cli.jobs.definition import JobDefinition
+from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.run.job import Job, slot_name
+from polity_cli.run.slots.cron import time_of
 
 
 def carry_out(definition: JobDefinition, job: Job, location: Location, *, is_manual: bool) -> int:
     """Run the job with its output captured, and return the exit code."""
     if not is_manual and definition.is_newer_than(slot_name(job.slot)):
         return 0
+    if definition.catches_up and not is_manual:
+        return _run_with_catch_up(definition, job, location)
+    return _run_captured(definition, job, location, is_manual=is_manual)
+
+
+def _run_with_catch_up(definition: JobDefinition, job: Job, location: Location) -> int:
+    """Run a job with --catch-up. Unless it exits with status 0, the next boot asks the voters again."""
+    assert job.slot is not None
+    units = JobUnits.of(job.role)
+    due_s = time_of(job.slot.name).timestamp()
+    _write_stamp(units, due_s - 1)
+    slot = job.slot._replace(is_catch_up=not timer_stamp.was_active_at(units, due_s))
+    code = _run_captured(definition, job._replace(slot=slot), location, is_manual=False)
+    if code == 0:
+        _write_stamp(units, due_s)
+    return code
+
+
+def _write_stamp(units: JobUnits, at_s: float) -> None:
+    """Write the timer's stamp. A failure must not keep the job from running."""
+    try:
+        timer_stamp.write(units, at_s)
+    except Unfit as error:
+        terminal.say(f"polity: {error}")
+
+
+def _run_captured(definition: JobDefinition, job: Job, location: Location, *, is_manual: bool) -> int:
     os.environ["CRON_TZ"] = definition.schedule.zone
     journal = os.dup(1)
     destinations = [journal]

@@ -47,6 +47,7 @@ from polity_cli.run.held_role import check_released
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job, Slot
 from polity_cli.run.reasons import Cause, ending_of, lease_over
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
+from polity_cli.run.slots.catch_up import NothingToCatchUp
 from polity_cli.run.slots.cron import cron_zone, next_slot, time_of
 from polity_cli.run.slots.runs import (
     MAY_TAKE_S,
@@ -176,7 +177,7 @@ class Attempts:
             try:
                 ended = execute(job)
             except PolityError as error:
-                if error.exit_code != SlotTaken.exit_code:
+                if error.exit_code != SlotTaken.exit_code or isinstance(error, NothingToCatchUp):
                     raise
                 self._after_conflict(job, error)
             else:

@@ -291,11 +291,16 @@ def is_too_old(slot: Slot) -> bool:
 
 def too_old(role: str, slot: Slot) -> SlotTaken:
     """Return the error for a slot whose --start-within limit has passed."""
+    how = (
+        f"use `polity job run {shell_word(role)}`"
+        if slot.is_catch_up
+        else "repeat the command manually with --rerun"
+    )
     return SlotTaken(
         f"nothing was started for the slot {slot.plain_name} of {role}: it was due "
         f"{age_s(slot.plain_name):.0f} s ago, and --start-within is {slot.start_within_s:.10g} s",
         is_news=True,
-        hint="to run it anyway, repeat the command manually with --rerun",
+        hint=f"to run it anyway, {how}",
     )
 
 
