@@ -217,7 +217,6 @@ class Client:
         *,
         with_queue: bool = False,
         place: Place | None = None,
-        from_announcements: bool = False,
     ) -> Follower:
         """Follow these roles, or all roles, without asking a quorum. `node` is this node. See `Follower`."""
         check_for_fork()
@@ -225,14 +224,7 @@ class Client:
         with self._lock:
             if (key := (destination(settings), node)) not in self._sources:
                 self._sources[key] = Sources(self.dialer, settings, node)
-            return Follower(
-                self._sources[key],
-                roles,
-                stop,
-                with_queue=with_queue,
-                place=place,
-                from_announcements=from_announcements,
-            )
+            return Follower(self._sources[key], roles, stop, with_queue=with_queue, place=place)
 
     def heartbeat_sender(self, node: str) -> HeartbeatSender:
         """Return a heartbeat sender for one thread. `node` is the local node's name."""

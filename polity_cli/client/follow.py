@@ -49,9 +49,9 @@ class Follower:
     If `with_queue` is set, queue changes are reported too. Among the local followers that have a `place` in a
     queue, the agent wakes only the first.
 
-    A follower of all roles has to poll the whole ledger. With `from_announcements`, it listens to the agent's
-    announcements instead. These also reach a non-voter, but without an agent the follower reports nothing.
-    It reports the role "" if it may have missed some.
+    A follower of all roles has to poll the whole ledger. A follower of the role "" instead reports every role
+    that the agent announces, and "" itself if it may have missed some. Announcements also reach a non-voter,
+    but without an agent this follower reports nothing.
     """
 
     def __init__(
@@ -62,25 +62,22 @@ class Follower:
         *,
         with_queue: bool,
         place: Place | None,
-        from_announcements: bool,
     ) -> None:
         self._sources = sources
         self._stop = stop
         self._with_queue = with_queue
         self._follows_all = roles is None
         self._roles: set[str] = set()
-        self._from_announcements = from_announcements
-        self._subscription = AnnouncementSubscription() if from_announcements else Subscription(place)
+        self._from_announcements = ANY_ROLE in (roles or ())
+        self._subscription = AnnouncementSubscription() if self._from_announcements else Subscription(place)
         self._seen: dict[str, object] = {}
-        self._has_ledger = not from_announcements
-        for role in [ANY_ROLE] if from_announcements else roles or ():
+        self._has_ledger = not self._from_announcements
+        for role in roles or ():
             self.add(role)
 
     @property
     def is_served(self) -> bool:
         """Whether the agent reports all changes. Agents of earlier versions do not."""
-        if self._from_announcements:
-            return self.has_agent
         return not self._follows_all and self._subscription.served >= self._roles
 
     @property

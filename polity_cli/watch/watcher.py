@@ -34,6 +34,8 @@ from polity_cli.watch.sinks import CommandSink, LineSink, Sink, SinkClosed
 from polity_cli.watch.webhook import WebhookSink, import_requests
 from polity_cli.wire import codec
 
+_ANNOUNCED_ROLES = ""
+"""Makes a `Follower` report every role that the agent announces."""
 _TICK_S = 0.5
 """How often the subscription checks the stop flag while Serf has no events."""
 _REQUEST_EVENTS_EVERY_S = EVENTS_WANTED_S / 3
@@ -144,7 +146,7 @@ def run_watcher(
     """
     client = Client(settings, is_service=True)
     ask = partial(ask_quorum, client, stop)
-    follower = client.follow(node, None, stop, from_announcements=True) if subscribes else None
+    follower = client.follow(node, [_ANNOUNCED_ROLES], stop) if subscribes else None
     wake_up = wake_up or WakeUp(follower)
     watcher = Watcher(plan, node=node, ask=ask, state=state, since=since, lines=lines, wake_up=wake_up)
     subscriber = None

@@ -111,6 +111,6 @@ def test_a_stop_ends_the_wait(cluster, news):
 
 
 def test_a_follower_of_announcements_does_not_read_the_ledger(cluster):
-    follower = follow(cluster, None, from_announcements=True)
+    follower = follow(cluster, [""])
     cluster.session("n2").elect("job")
     assert timed(cluster, follower, is_urgent=True) == ({}, 100)
