@@ -1,7 +1,10 @@
 """Which reports of the agents keep `polity elect --take-over` from replacing a holder."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import Drained
@@ -85,3 +88,18 @@ def test_without_a_quorum_a_failover_ends_unless_it_should_retry(group):
     group.at(group.now_s + 10, group.revive, "n3")
     assert take_over(group).verdict is Verdict.NO_QUORUM
     assert take_over(group, retry=True).verdict is Verdict.WON
+
+
+def test_a_lease_that_an_earlier_voter_list_granted_protects_the_holder(group, monkeypatch):
+    monkeypatch.setattr(Session, "leases", lambda *_, **__: [Mock(left_s=0, older_s=30)])
+    group.kill("n1")
+    assert "a lease on it has not expired" in take_over(group).refusal
+
+
+def test_a_user_who_cannot_read_the_ledger_takes_over_through_the_agent(group, monkeypatch):
+    monkeypatch.setattr(Session, "has_agent", True)
+    session = group.session("n2")
+    session.ignore_ledger()
+    group.kill("n1")
+    outcome = TakeOverElection(session, session.elect).run("report", deadline=Deadline(30))
+    assert outcome.verdict is Verdict.WON

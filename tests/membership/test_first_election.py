@@ -4,8 +4,10 @@ import pytest
 
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.quorum import SimpleMajority
+from polity_cli.errors import FoundingRefused
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
+from tests.simulator.groups import scripted_group as scripted_group
 
 
 def elect(cluster, **options):
@@ -39,3 +41,11 @@ def test_an_election_needs_the_demanded_votes_and_waits_for_them_only_if_it_shou
     options = {"quorum_func": lambda voters: voters, "spares_slot": is_run}
     assert elect(cluster, **options).verdict is Verdict.NO_QUORUM
     assert elect(cluster, retry=True, **options).verdict is Verdict.WON
+
+
+def test_an_election_leaves_the_bootstrap_to_a_large_group_whose_tags_arrive_late(scripted_group):
+    group = scripted_group(0, 10)
+    group.tags = {node: {"auto": "", "expects": 0} for node in group.voters()}
+    group.on_ask = lambda _: group.tags.clear()
+    with pytest.raises(FoundingRefused, match="too little time is left"):
+        elect_or_found(group.session("n1"), "job", deadline=Deadline(15))
