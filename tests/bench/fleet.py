@@ -11,11 +11,13 @@ from statistics import mean
 
 from tests.bench.autoscaling import measure_growth, measure_joins, measure_scale_out
 from tests.bench.group_start import SIZES, measure_group_start
-from tests.bench.nodes import VOTERS, fleet, wait
+from tests.bench.nodes import VOTERS, await_calm, fleet, wait
+from tests.cluster.commands import NO, OK
+from tests.cluster.cron_run import cron_run
 
 DEFAULT_PART = "together"
 _README_PARTS = (DEFAULT_PART, "readme", "joins", "scale-out")
-PARTS = ("cost", "takeover", "cron", "seats", "start", *_README_PARTS)
+PARTS = ("cost", "takeover", "cron", "dead-holder", "seats", "start", *_README_PARTS)
 FEWEST_NODES = 10
 _SIZES = (FEWEST_NODES, 50, 100)
 _LEASE_S = 3
@@ -23,6 +25,8 @@ _STARTS_AT_ONCE = 4
 """More would starve the holder, which on a machine of its own would not notice them."""
 _FULL_EXCHANGE_S = 120
 """Serf repairs lost gossip only by an exchange of its whole state: this often at 200 nodes."""
+_FEW_QUERIES = 8
+"""Two from each candidate with an early turn, and two to spare."""
 _SEATS, _JOB_S = 5, 0.5
 _SERVICE = (
     "exec 9>service.lock; flock -n 9 && fits=alone || fits=beside; "
@@ -61,6 +65,8 @@ def measure_fleet(report, size, parts, is_quick):
             nodes.sync_members()
         if "cron" in parts:
             _measure_cron(report, nodes, 2 if is_quick else 3)
+        if "dead-holder" in parts:
+            _measure_dead_holder(report, nodes)
         if "seats" in parts:
             _measure_seats(report, nodes)
         if "cost" in parts:
@@ -172,6 +178,26 @@ def _measure_cron(report, nodes, rounds):
     wrong = sum(nodes.lines("slots").count([str(number)]) != 1 for number in range(rounds))
     report.at_most(f"{what}: slots not run exactly once", wrong, 0, "", f"of {rounds}")
     _report_problems(report, what, failures, nodes.new_lines("run.log"))
+
+
+def _measure_dead_holder(report, nodes):
+    """The holder of an elected role loses power. Then the README's cron line starts on all other nodes."""
+    *others, holder = nodes.nodes
+    wait(lambda: holder.polity("elect", "report").returncode == OK, "the first election")
+    holder.pause()
+    holder.kill()
+    for node in others:
+        wait(lambda node=node: node.members()[holder.name] != "alive", f"{node.name} to notice the failure")
+    await_calm()
+    queries = nodes.queries()
+    exits = cron_run(others, "elect", "report", "--quiet", "--take-over")
+    what = f"{len(nodes.nodes)} nodes, dead holder"
+    wins = [f"won after {it.after_s:.1f} s" for it in exits if it.code == OK]
+    errors = sum(it.code not in (OK, NO) for it in exits)
+    detail = f"{', '.join(wins) or 'no winner'}; {errors} errors; all exited after {exits[-1].after_s:.1f} s"
+    report.at_most(f"{what}: wrong results", abs(len(wins) - 1) + errors, 0, "", detail)
+    report.at_most(f"{what}: Serf queries", nodes.queries() - queries, _FEW_QUERIES, "")
+    holder.start()
 
 
 def _measure_seats(report, nodes):

@@ -18,6 +18,7 @@ from polity_cli.errors import SerfError
 from polity_cli.system.processes import family, signal_all
 from polity_cli.transport.endpoint import tag_name
 from polity_cli.voter.ledger import ledger_path
+from tests.cluster.cron_run import serf_queries
 
 VOTERS = 5
 LIMIT_S = 180
@@ -120,9 +121,7 @@ class Fleet:
         return lines
 
     def queries(self):
-        """How many queries Serf has carried, or fewer if some were sent at the same moment."""
-        with self.cluster.running[-1].serf() as serf:
-            return int(serf.stats()["serf"]["query_time"])
+        return serf_queries(self.cluster.running[-1])
 
     def usage(self, seconds):
         """For each node, by what is counted: the rates over this time, and the amounts at its end."""

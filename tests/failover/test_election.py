@@ -1,5 +1,6 @@
 """When `polity elect --take-over` replaces a holder. `tests/simulation/take_over.py` has the races."""
 
+import operator
 import os
 import signal
 from functools import partial
@@ -12,16 +13,19 @@ from polity_cli.client.client import Client
 from polity_cli.client.seat_choice import SeatChoice
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
-from polity_cli.consensus.tenure import PAUSED, PINNED
+from polity_cli.consensus.tenure import PAUSED, PINNED, VACANT
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import Drained, NoQuorum, NotFit, OutcomeUnknown
 from polity_cli.failover import election
+from polity_cli.failover.policy import stagger_s
 from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
 from polity_cli.testing import FakeCluster
 from tests.cluster.commands import NO, NO_QUORUM, OK, ask, ok
+from tests.cluster.cron_run import cron_run, serf_queries
+from tests.simulator.cluster import node_names
 from tests.simulator.only_if import SimulatedOnlyIf
 from tests.support.releases import BEFORE_SPARES, exported, install
 
@@ -198,6 +202,20 @@ def test_a_candidate_that_loses_one_abandoned_seat_takes_the_next(five):
     assert choice.name == "report#2"
 
 
+@pytest.mark.parametrize("size", [1, 2, 3])
+def test_the_turns_of_three_nodes_are_no_later_than_those_of_the_agent(size):
+    nodes = node_names(size)
+    turns_s = sorted(election.turn_s(node, nodes, "report") for node in nodes)
+    agents_s = sorted(stagger_s(node, nodes, "report", 0) for node in nodes)
+    assert all(map(operator.le, turns_s, agents_s))
+
+
+def test_a_higher_term_in_a_ledger_of_an_earlier_cluster_does_not_end_the_wait(five, monkeypatch):
+    monkeypatch.setattr(election.own_voter, "confirmed", lambda *_: VACANT._replace(term=100))
+    five.kill("n1")
+    assert take_over(five) == (Verdict.WON, "")
+
+
 def test_the_fake_cluster_accepts_the_take_over_argument():
     with FakeCluster() as fake, Polity() as polity:
         fake.connect("n2").run_election("report", take_over=True).result()
@@ -254,6 +272,25 @@ def test_a_holder_that_has_just_lost_serf_stays_until_its_agent_is_gone_too(clus
         won = ok(ask(n2, "elect", "report", "--take-over", "--timeout", "60")).data
         assert (won["outcome"], won["previous_holder"], won["term"]) == ("won", "n1", 3)
         assert by_library.result().holder == "n3"
+
+
+@pytest.mark.slow
+@pytest.mark.alone
+def test_most_candidates_send_no_serf_query_to_a_dead_holder(cluster):
+    nodes = cluster(3, voters="agent")
+    ok(ask(nodes.nodes[0], "elect", "first", "--wait"))
+    for _ in range(7):
+        nodes.add_node(voters="non-voter")
+    *others, holder = nodes.nodes
+    for node in nodes.nodes:
+        ok(ask(node, "who", "first", "--wait"))
+    ok(ask(holder, "elect", "report"))
+    holder.kill()
+    wait_for(lambda: all(node.members()[holder.name] == "failed" for node in others), 60, "the failure")
+    before = serf_queries(others[0])
+    exits = cron_run(others, "elect", "report", "--quiet", "--take-over")
+    assert sorted(it.code for it in exits) == [OK] + [NO] * 8
+    assert 0 < serf_queries(others[0]) - before <= 6
 
 
 @pytest.mark.slow
