@@ -2,7 +2,8 @@
 
 A file next to the ledger has the start of each absence, so that a grace period continues across processes.
 Its modification time is the time of the last check. Serf forgets absent nodes after a day or a restart, after
-which only the voters know who left (`voter/departures.py`).
+which only the voters know who left (`voter/departures.py`). After a partition, Serf may wrongly
+report that a failed node has left. Such a voter is removed, and is added again when it returns.
 
 A node is *replaceable* if it was started with `polity agent --vote`, so that a spare may take its place when
 it is gone. Its Serf tag for that appears as `Node.auto`. All other voters are *permanent*.

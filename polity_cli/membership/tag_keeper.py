@@ -2,6 +2,8 @@
 
 Each change starts the `member-update` handlers of all nodes, so the tags are set in one call. That call waits
 until it cannot hide a `member-join` (`serf/join_window.py`).
+
+Serf repeats a node's last `member-update` with every later member event, so handlers see duplicates.
 """
 
 import os
