@@ -76,7 +76,7 @@ def with_service_definition(function: Function) -> Function:
         ),
         click.option(
             "--interface",
-            metavar="CARD",
+            metavar="NAME",
             multiple=True,
             help="The network interface for all virtual IPs. To use several, repeat it for each --ip, in "
             "the same order [default: the interface on the address's subnet].",
