@@ -3,7 +3,7 @@
 Only `polity service add` requests an adoption, and the request is valid once, because after a crash there is
 no way to know what the resources have missed. A service is adopted only if it ran nowhere else in the
 meantime. If another node has used the disk, this node's caches are stale, so the resources are stopped as on
-any standby.
+any standby. An adopted process has no POLITY_TERM variable until its next start.
 """
 
 import os
