@@ -1,4 +1,8 @@
-"""The recipe for a mirrored disk, and its events. Both machines become voters, so these tests come last."""
+"""The recipe for a mirrored disk, and its events. Both machines become voters, so these tests come last.
+
+The machines run DRBD 8.4.11 and drbd-utils 9.22 from Debian 12. Pinning, and losing the link at the last
+packet of a resynchronization, are tested only in simulation.
+"""
 
 from __future__ import annotations
 

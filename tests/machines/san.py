@@ -1,4 +1,7 @@
-"""The recipe for PostgreSQL with `--fence disk`, on iSCSI: a whole disk, multipath, and layers."""
+"""The recipe for PostgreSQL with `--fence disk`, on iSCSI: a whole disk, multipath, and layers.
+
+The tests with LIO do not restart the storage server.
+"""
 
 from __future__ import annotations
 

@@ -45,7 +45,8 @@ def sources_of(definition: Definition) -> list[str]:
 def disks_below(definition: Definition, sources: Sequence[str]) -> list[str]:
     """Return the kernel's names of the lowest devices. The walk ends at multipath, DRBD and RAID.
 
-    A device may be missing if an earlier layer can provide it. Raises Unfit.
+    A device may be missing if an earlier layer can provide it. If two layers are independent, a missing disk
+    of the second is therefore noticed only when its start fails. Raises Unfit.
     """
     layers = _layers_of(definition)
     result: list[str] = []
