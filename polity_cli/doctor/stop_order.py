@@ -3,6 +3,8 @@
 A service that is saving its data must keep renewing its lease, or it is killed. systemd stops units in the
 reverse of their start order, so polity's units need After= on everything that connects them to the voters.
 Serf's unit can be identified by its process. Nothing identifies the unit of a tunnel, so the operator has to.
+
+The check cannot see IPsec without an interface of its own, a tunnel inside a bridge, or a routing daemon.
 """
 
 import os

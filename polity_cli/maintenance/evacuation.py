@@ -3,6 +3,9 @@
 Roles move one at a time. The next one moves when the previous command has exited (`departures.py`) and its
 service is up elsewhere (`moved_services.py`). Each move is a recall rather than a transfer, so that the queue
 can skip a standby that has just failed.
+
+A `polity elect` that checked for the mark just before it was written can still fill a vacancy. The next drain
+reports that role.
 """
 
 from collections.abc import Mapping

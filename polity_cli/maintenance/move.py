@@ -3,6 +3,8 @@
 The move is a transfer whose tenure requires a lease. The standby on the target starts its own term and takes
 that lease. If it does not, for example because the node has died, the move expires and another standby takes
 over (`run/takeover.py`). This works even if the command that requested the move has exited.
+
+With a very short lease or a slow `only_if` command, the move can expire before a healthy target accepts it.
 """
 
 from polity_cli.client.session import Session

@@ -1,4 +1,8 @@
-"""Undoes a drain if no standby can start one of the node's services. This is the third phase of a drain."""
+"""Undoes a drain if no standby can start one of the node's services. This is the third phase of a drain.
+
+A repeated drain only reports the failure if work on the node may already have begun. It assumes so if the
+node is down, the service was paused, no node has tried to start it, or it has run elsewhere for five minutes.
+"""
 
 from contextlib import suppress
 from functools import partial

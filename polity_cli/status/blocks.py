@@ -2,6 +2,10 @@
 
 A service is blocked when its role has left a node that still holds the work lock. Nothing records this
 directly, because that node may be down. A very slow stop therefore looks the same as a block.
+
+On an overloaded node, where systemd needs 2 seconds to get from one resource to the next, a stop that takes
+over 5 seconds can also be reported as blocked for a moment. If `polity service add` caused that stop, it
+keeps the old definition and has to be run again.
 """
 
 from collections.abc import Iterator, Sequence

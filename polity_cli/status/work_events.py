@@ -3,6 +3,11 @@
 A role often moves before the service has stopped, and it does not move when a changed definition causes a
 restart. Kills, such restarts, pins, blocks and unblocks therefore come from the log of the work lock. A
 partitioned node cannot write to any log, so its latest kill and quorum losses come from its status report.
+
+If a supervisor dies during a shutdown, the log shows only that the role was released late. A kill by systemd
+during a cold backup or a pin appears once the unit starts again or the role moves. Two kinds of kill may
+appear only in the journal: a timeout during `systemctl restart`, whose result systemd clears at once, and
+workers in login sessions that ExecStopPost= kills.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
