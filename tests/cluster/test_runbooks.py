@@ -719,6 +719,7 @@ def test_a_suspended_job_keeps_its_lock_next_to_the_latest_release(type_job, clu
     assert old.polity("status").returncode == 0
     shown = other.polity("status").stdout
     assert f"n1 holds {role} (term 1), but its command is suspended" in shown
+    assert [role, "suspended", "n1"] in [line.split()[:3] for line in shown.splitlines()]
     hint = shown.partition("stop the command with `polity ")[2].partition("`")[0]
     assert other.polity(*hint.split()).returncode == 0
     job.terminal.wait_until_idle()

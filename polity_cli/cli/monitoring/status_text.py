@@ -10,6 +10,7 @@ from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.terminal import columns, printable
 from polity_cli.run.slots.cron import time_of
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.node_problems import grouped
 from polity_cli.status.status import StatusView
 from polity_cli.status.work import JobState, Level, ScheduledJob, Service, ServiceState, Work
@@ -42,9 +43,9 @@ def screen(view: StatusView, *, shows_all: bool) -> list[str]:
 
 
 def _work_sections(work: Work, limit: int | None) -> list[list[str]]:
-    services = [_service_row(service) for service in work.services]
-    jobs = [_job_row(job) for job in work.jobs]
-    others = [_service_row(role) for role in work.held]
+    services = [_with_suspension(_service_row(service), work) for service in work.services]
+    jobs = [_with_suspension(_job_row(job), work) for job in work.jobs]
+    others = [_with_suspension(_service_row(role), work) for role in work.held]
     has_only_roles = not services and not jobs
     title = "ROLE" if has_only_roles else "OTHER ROLE"
     parts = [
@@ -58,6 +59,14 @@ def _work_sections(work: Work, limit: int | None) -> list[list[str]]:
         kinds = "roles" if has_only_roles else "locks and other roles"
         parts.append([f"Vacant {kinds}: {_names(work.vacant, limit is None)}"])
     return parts
+
+
+def _with_suspension(row: _Row, work: Work) -> _Row:
+    """Show a suspended command in the state column. In JSON, `state` keeps the values that scripts know."""
+    role, _, *rest = row
+    if any((problem.kind, problem.role) == (ProblemKind.SUSPENDED, role) for problem in work.problems):
+        return (role, ProblemKind.SUSPENDED, *rest)
+    return row
 
 
 def _reported_pins(view: StatusView) -> list[str]:
