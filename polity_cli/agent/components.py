@@ -24,7 +24,7 @@ from polity_cli.shutdown.coordinator import ShutdownCoordinator
 from polity_cli.system import systemd, systemd_signals
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
-from polity_cli.transport.exchange.server import ReportHandler
+from polity_cli.transport.exchange.host import ReportHandler
 from polity_cli.transport.questions import Topic
 from polity_cli.wire.affiliation import Affiliation
 

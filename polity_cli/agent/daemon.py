@@ -16,7 +16,7 @@ import sys
 import threading
 from collections import ChainMap
 from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, suppress
 from functools import partial
 from itertools import count
 from typing import NamedTuple
@@ -64,6 +64,8 @@ from polity_cli.transport.agent_lock import AgentLock
 from polity_cli.transport.announcements import asks_for_events, decode_announcement, is_epoch_notice
 from polity_cli.transport.departures import departure_topics
 from polity_cli.transport.direct import own_agent_unavailable
+from polity_cli.transport.endpoint import Endpoint
+from polity_cli.transport.exchange.host import ReportHandler
 from polity_cli.transport.exchange.keyring import KeyWatch
 from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.own_tag import OwnTag
@@ -355,15 +357,11 @@ class Agent:
                     self._tasks.log_copier.check_soon()
                 self._note_new_members()
 
-    def _listed_voters(self) -> set[str] | None:
-        electorate = self._electorate
-        return None if electorate is None else {entry.node for entry in electorate.voters}
-
     def _nodes_on_probation(self) -> frozenset[str]:
-        return self._maintainer.voter_watch.health.on_probation(self._listed_voters() or ())
+        return self._maintainer.voter_watch.health.on_probation(self.listed_voters() or ())
 
     def _members_changed(self, changes: MemberChanges) -> None:
-        voters = self._listed_voters() or set()
+        voters = self.listed_voters() or set()
         self._update_links()
         has_voter_tag = any(node.tags.get(self._settings.namespace) == VOTER_TAG for node in changes.records)
         if self._own is not None and self._own.node in changes.nodes:
@@ -374,14 +372,6 @@ class Agent:
             self._bootstrapper.on_new_members()
         if not self._is_voter and voters & changes.joined:
             self._voter_list_follower.fetch_soon()
-
-    def _handle_announcement(self, message: bytes) -> None:
-        """React to an announcement that has arrived directly. This must not block."""
-        self._features.on_event(UserEvent(self._settings.namespace, 0, message, False))
-        if (not self._is_voter or is_epoch_notice(message)) and (
-            announcement := decode_announcement(message)
-        ):
-            self._announced_list = announcement.polity, announcement.epoch
 
     def _check_for_rescue(self) -> None:
         if self._tasks is not None:
@@ -460,10 +450,10 @@ class Agent:
         return self._tasks
 
     def _open_voter_when_disk_has_room(self, node: str) -> None:
-        """Call `_open_voter` until it succeeds. Raises SerfUnreachable if the agent is stopped meanwhile."""
+        """Call `_open_ledger` until it succeeds. Raises SerfUnreachable if the agent is stopped meanwhile."""
         for attempt in count(1):
             try:
-                self._open_voter(node)
+                self._open_ledger(node)
                 return
             except DiskFull as error:
                 logger.warning("%s; %s", error, error.hint, extra=occurrence(attempt))
@@ -471,7 +461,7 @@ class Agent:
             if self._stopping.wait(_TICK_S):
                 raise SerfUnreachable("stopped while waiting for disk space")
 
-    def _open_voter(self, node: str) -> None:
+    def _open_ledger(self, node: str) -> None:
         """Open and check the ledger, and start the heartbeat and inspector threads."""
         state_dir = self._settings.state_dir
         namespace = self._settings.namespace
@@ -531,35 +521,17 @@ class Agent:
             tasks.tag_keeper.publish(None)
             return
 
-        def open_voter() -> Voter:
-            path = ledger_path(state_dir, namespace, node)
-            ledger = Ledger.open(path, node, busy_timeout_s=_EXCHANGE_BUSY_TIMEOUT_S)
-            ledger.memory = self._heartbeat_voter.memory
-            ledger.let_log_grow()  # the main thread's voter truncates the log
-            return Voter(
-                ledger, namespace, on_change=self._wake_waiters, on_failure=self._features.on_failed_vote
-            )
-
         departures = departure_topics(Departures(state_dir, namespace, node).answer)
         self._exchange = Exchange(
+            self,
             node=node,
             namespace=namespace,
             path=file_of(state_dir, namespace, node, "socket"),
-            open_voter=open_voter,
-            connect=partial(self._connect_exchange, node),
-            publish=tasks.tag_keeper.publish,
             listen_on=(direct.host, direct.port),
-            listed_voters=self._listed_voters,
-            connects_early=lambda: not awaits_trim(self._electorate, self._settings.reconcile),
-            on_link_lost=self._member_watch.expect_change,
-            find_bound=lambda port: bound_host(self._settings.rpc_addr, port),
-            on_announcement=self._handle_announcement,
             lender=self._features.run_files(node),
-            answer_heartbeat=self._heartbeat_voter.answer,
             topics=ChainMap(
                 self._features.topics(), tasks.rescue_follower.topics, tasks.log_copier.topics, departures
             ),
-            open_report_channel=self._features.open_report_channel,
         )
         key_watch = KeyWatch(self._connect, self._exchange.replace_token, lambda: self._is_voter)
         exchange_ended = Stop(self._stopping)
@@ -601,16 +573,6 @@ class Agent:
             on_error.pop_all()
         return serf
 
-    def _connect_exchange(self, node: str) -> SerfClient:
-        """Connect for the exchange, whose polls also detect a frozen Serf. The voter's stream stays open."""
-        try:
-            serf = self._connect_as(node)
-        except SerfError:
-            self._features.set_serf_reachable(False)
-            raise
-        self._features.set_serf_reachable(True)
-        return serf
-
     def _connect_as(self, node: str) -> SerfClient:
         """Connect to Serf, unless it has restarted under another name. That node must not get our tags."""
         with ExitStack() as on_error:
@@ -622,6 +584,59 @@ class Agent:
 
     def _connect(self) -> SnapshotClient:
         return open_client(SnapshotClient, self._settings)
+
+    # The methods of `ExchangeHost`. The exchange starts after step 2.
+
+    def open_voter(self) -> Voter:
+        assert self._own is not None
+        ledger = Ledger.open(self._own.ledger.path, self._own.node, busy_timeout_s=_EXCHANGE_BUSY_TIMEOUT_S)
+        ledger.memory = self._heartbeat_voter.memory
+        ledger.let_log_grow()  # the main thread's voter truncates the log
+        namespace = self._settings.namespace
+        return Voter(
+            ledger, namespace, on_change=self._wake_waiters, on_failure=self._features.on_failed_vote
+        )
+
+    def connect_for_exchange(self) -> SerfClient:
+        """Connect for the exchange, whose polls also detect a frozen Serf. The voter's stream stays open."""
+        assert self._own is not None
+        try:
+            serf = self._connect_as(self._own.node)
+        except SerfError:
+            self._features.set_serf_reachable(False)
+            raise
+        self._features.set_serf_reachable(True)
+        return serf
+
+    def listed_voters(self) -> set[str] | None:
+        electorate = self._electorate
+        return None if electorate is None else {entry.node for entry in electorate.voters}
+
+    def bound_host(self, port: int) -> str:
+        return bound_host(self._settings.rpc_addr, port)
+
+    def publish(self, endpoint: Endpoint | None) -> None:
+        assert self._tasks is not None
+        self._tasks.tag_keeper.publish(endpoint)
+
+    def connects_early(self) -> bool:
+        return not awaits_trim(self._electorate, self._settings.reconcile)
+
+    def answer_heartbeat(self, message: bytes) -> bytes:
+        return self._heartbeat_voter.answer(message)
+
+    def open_report_channel(self) -> AbstractContextManager[ReportHandler]:
+        return self._features.open_report_channel()
+
+    def on_announcement(self, message: bytes) -> None:
+        self._features.on_event(UserEvent(self._settings.namespace, 0, message, False))
+        if (not self._is_voter or is_epoch_notice(message)) and (
+            announcement := decode_announcement(message)
+        ):
+            self._announced_list = announcement.polity, announcement.epoch
+
+    def on_link_lost(self) -> None:
+        self._member_watch.expect_change()
 
 
 def serve(

@@ -13,7 +13,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.serf.types import Event
 from polity_cli.system.stop import Stop
-from polity_cli.transport.exchange.server import ReportHandler, RunFileProvider
+from polity_cli.transport.exchange.host import ReportHandler, RunFileProvider
 from polity_cli.transport.questions import Topic
 from polity_cli.wire.affiliation import Affiliation
 

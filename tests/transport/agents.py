@@ -4,13 +4,13 @@ import os
 import socket
 import ssl
 import threading
-from contextlib import contextmanager, suppress
-from functools import partial
+from contextlib import contextmanager, nullcontext, suppress
 
 from polity_cli.devcluster import wait_for
 from polity_cli.serf.types import Member
 from polity_cli.transport.direct import NOTICE
 from polity_cli.transport.endpoint import socket_address, tag_name
+from polity_cli.transport.exchange.host import ExchangeHost
 from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.exchange.tls import client_context
 
@@ -68,6 +68,37 @@ class Voter:
         return None if message == b"silence" else self.node.encode() + b":" + message
 
 
+class Host(ExchangeHost):
+    """An agent that only votes."""
+
+    def __init__(self, serf, node):
+        self.serf, self.node = serf, node
+
+    def open_voter(self):
+        return Voter(self.node)
+
+    def connect_for_exchange(self):
+        return self.serf.connect(self.node)
+
+    def listed_voters(self):
+        return ()
+
+    def bound_host(self, port):
+        return self.serf.bound
+
+    def publish(self, endpoint):
+        self.serf.publish(self.node, endpoint)
+
+    def connects_early(self):
+        return True
+
+    def answer_heartbeat(self, message):
+        return b""
+
+    def open_report_channel(self):
+        return nullcontext(lambda *_: None)
+
+
 @contextmanager
 def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0), lender=None):
     started = {}
@@ -76,15 +107,11 @@ def agents(serf, tmp_path, *nodes, has_tag=True, listen_on=("127.0.0.1", 0), len
         if has_tag:
             serf.tags_of[node].pop(TAG, None)
         exchange = Exchange(
+            Host(serf, node),
             node=node,
             namespace="polity",
             path=str(tmp_path / node / "socket"),
-            open_voter=lambda node=node: Voter(node),
-            connect=lambda node=node: serf.connect(node),
             listen_on=listen_on,
-            publish=partial(serf.publish, node),
-            listed_voters=tuple,
-            find_bound=lambda port: serf.bound,
             lender=lender,
         )
         started[exchange] = threading.Thread(target=exchange.run)

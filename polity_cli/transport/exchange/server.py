@@ -19,18 +19,17 @@ import asyncio
 import secrets
 import socket
 from collections import ChainMap
-from collections.abc import Callable, Collection, MutableMapping
-from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
+from collections.abc import Callable, MutableMapping
+from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
 from io import FileIO
 from math import inf
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 import msgpack
 
 from polity_cli.consensus.messages import Beat
 from polity_cli.errors import SerfError, Unfit
-from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.loop import EventLoop, Worker, contain_errors, wait_for_event
@@ -39,11 +38,12 @@ from polity_cli.transport.announcements import decode_announcement, is_epoch_not
 from polity_cli.transport.direct import ABSENT, NOTICE, is_served
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.announcements import DELIVERED, FEW_NON_VOTERS, RELAY, AnnouncementRouter
-from polity_cli.transport.exchange.answering import BatchVoter, VoterThread
+from polity_cli.transport.exchange.answering import VoterThread
 from polity_cli.transport.exchange.connection import MessageStream
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView, Directory
 from polity_cli.transport.exchange.dispatcher import TopicDispatcher
 from polity_cli.transport.exchange.greetings import Greeter
+from polity_cli.transport.exchange.host import ExchangeHost, RunFileProvider
 from polity_cli.transport.exchange.link import Link
 from polity_cli.transport.exchange.listener import (
     listen_shared,
@@ -65,8 +65,6 @@ from polity_cli.wire.fields import pack
 from polity_cli.wire.report import TELL
 
 T = TypeVar("T")
-ReportHandler = Callable[[Body, Callable[[Body], object]], None]
-"""Takes a status report from a local process, and a function that sends the reply."""
 
 _POLL_EVERY_S = 5.0
 """The interval between polls of Serf's member list.
@@ -98,68 +96,40 @@ _MAX_CALLS = 1024
 """The limit on queued requests to the `RunFileProvider`."""
 
 
-class RunFileProvider(Protocol):
-    """Opens lock files and records command exits for processes that cannot write the state directory."""
-
-    def open_run_file(self, role: str) -> FileIO | None: ...
-
-    def save_end(self, role: str, term: int, polity: bytes) -> None: ...
-
-
 class Exchange:
     """Answers other agents, and passes messages between them and the processes of this node.
 
-    `path` is the unix socket for those processes. `open_voter` is called once by each thread that answers
-    messages. `listen_on` is a host and a port; an empty host means this node's address in Serf. For
-    `listed_voters` and `find_bound` see `Directory`. `on_announcement` gets each announcement that arrives
-    directly. Neither it nor `answer_heartbeat` may block. `lender` handles the calls of `../lending.py`.
-    `open_report_channel` opens a channel for the status reports of one local process.
-
-    `topics` are the handlers for the requests of `../questions.py`. `publish` is called with the
-    endpoint for the node's tag after each poll, or None if the agent does not listen. It must not block.
-    While `connects_early` returns True, a voter connects to the others before it has a message for them.
+    `path` is the unix socket for those processes. `listen_on` is a host and a port; an empty host means this
+    node's address in Serf. `lender` handles the calls of `../lending.py`, and `topics` the requests of
+    `../questions.py`.
     """
 
     def __init__(
         self,
+        host: ExchangeHost,
         *,
         node: str,
         namespace: str,
         path: str,
-        open_voter: Callable[[], BatchVoter],
-        connect: Callable[[], SerfClient],
         listen_on: tuple[str, int],
-        publish: Callable[[Endpoint | None], None] = lambda endpoint: None,
-        listed_voters: Callable[[], Collection[str] | None] = lambda: None,
-        connects_early: Callable[[], bool] = lambda: True,
-        find_bound: Callable[[int], str] = lambda port: "",
-        on_announcement: Callable[[bytes], None] = lambda message: None,
-        on_link_lost: Callable[[], None] = lambda: None,
         lender: RunFileProvider | None = None,
-        answer_heartbeat: Callable[[bytes], bytes] = lambda message: b"",
         topics: MutableMapping[str, Topic] | None = None,
-        open_report_channel: Callable[[], AbstractContextManager[ReportHandler]] = lambda: nullcontext(
-            lambda *_: None
-        ),
     ) -> None:
-        self._open_report_channel = open_report_channel
-        self._answer_heartbeat = answer_heartbeat
+        self._host = host
         self._run_file_provider = lender
-        self._publish = publish
-        self._connects_early = connects_early
         self._files_worker = Worker("exchange-run-files")
         self._save_end_worker = Worker("exchange-ends")
-        self._on_announcement = on_announcement
         self._node = node
         self._path = path
         self._listen_on = listen_on
         self._voter = VoterThread(
-            "exchange-voter", open_voter, per_commit=_PER_COMMIT, most_queued=_MAX_QUEUED_VOTES
+            "exchange-voter", host.open_voter, per_commit=_PER_COMMIT, most_queued=_MAX_QUEUED_VOTES
         )
         self._bulk_voter = VoterThread(
-            "exchange-many-roles", open_voter, per_commit=1, most_queued=_MAX_QUEUED
+            "exchange-many-roles", host.open_voter, per_commit=1, most_queued=_MAX_QUEUED
         )
-        self._directory = Directory(connect, namespace, node, listed_voters, find_bound)
+        connect = host.connect_for_exchange
+        self._directory = Directory(connect, namespace, node, host.listed_voters, host.bound_host)
         self._serf_worker = Worker("exchange-directory")
         self._links: dict[str, Link] = {}
         self._heartbeat_links: dict[str, Link] = {}
@@ -182,7 +152,7 @@ class Exchange:
         self._outdated: dict[Endpoint, float] = {}
         """The endpoints that a Serf key change may have excluded, and the time of that change."""
         self._tasks = asyncio.TaskGroup()
-        self._new_link = partial(Link, context=client_context(), tasks=self._tasks, on_lost=on_link_lost)
+        self._new_link = partial(Link, context=client_context(), tasks=self._tasks, on_lost=host.on_link_lost)
         self._greeter = Greeter(node, self._voter_links)
         self._dispatcher = TopicDispatcher(ChainMap(self._greeter.topics, topics or {}), self._tasks)
         self._reachability = Reachability(self._links, partial(probe_node, connect, namespace), self._tasks)
@@ -225,7 +195,7 @@ class Exchange:
         try:
             self._loop.run(self._serve())
         except (OSError, Unfit) as error:
-            self._publish(None)
+            self._host.publish(None)
             hint = f"; {error.hint}" if isinstance(error, Unfit) and error.hint else ""
             logger.warning(
                 "direct connections to other voters are unavailable, so messages are sent through Serf: %s%s",
@@ -235,7 +205,7 @@ class Exchange:
         except Exception as error:
             if shortage(error):
                 raise
-            self._publish(None)
+            self._host.publish(None)
             logger.exception(
                 "direct connections failed because of a bug; messages are sent through Serf until `polity "
                 "agent` is restarted"
@@ -306,16 +276,16 @@ class Exchange:
         """Poll Serf: keep the links up to date, listen at this node's address, and publish the endpoint."""
         while True:
             self._poll_now.clear()
-            could_connect = self._connects_early()  # the voter list may change during the poll
+            could_connect = self._host.connects_early()  # the voter list may change during the poll
             view = await _result_of(self._serf_worker, self._directory.poll, set(self._outdated))
             if view is not None:
                 self._update_links(view)
-                if could_connect and self._connects_early() and self._node not in view.non_voters:
+                if could_connect and self._host.connects_early() and self._node not in view.non_voters:
                     for link in self._voter_links().values():
                         link.open()  # so that no message waits for a handshake
                 port.move(self._listen_on)
                 await port.follow(view.address, view.bound)
-                self._publish(port.endpoint)
+                self._host.publish(port.endpoint)
             self._polled.set()
             self._polled = asyncio.Event()
             # A poll reads all members, so a non-voter among many polls less often, at a constant cost.
@@ -392,7 +362,7 @@ class Exchange:
         process = WaitingProcess(forward)
         with ExitStack() as stack:
             subscribe = stack.enter_context(self._subscribers.of_connection())
-            handle_report = stack.enter_context(self._open_report_channel())
+            handle_report = stack.enter_context(self._host.open_report_channel())
             stack.callback(self._requests.forget, process)
             while True:
                 number, data = await connection.receive()
@@ -482,16 +452,16 @@ class Exchange:
         elif message.startswith(ASK_STATUS):
             self._tasks.create_task(self._answer_status(message.removeprefix(ASK_STATUS), reply))
         elif is_kind(message, Beat):
-            reply(self._answer_heartbeat(message))
+            reply(self._host.answer_heartbeat(message))
         elif is_about_many(message):
             self._bulk_voter.ask(message, reply)
         elif is_announcement(message):
             self._voter.ask(message, lambda answer: reply(DELIVERED))
             self._subscribers.announce(message)
-            self._on_announcement(message)
+            self._host.on_announcement(message)
         elif is_epoch_notice(message):
             reply(DELIVERED)
-            self._on_announcement(message)
+            self._host.on_announcement(message)
         else:
             self._voter.ask(message, reply)
 

@@ -36,7 +36,7 @@ def test_non_voters_are_reached_without_serf(fast, tmp_path, monkeypatch, sender
     serf.tags_of |= {"n2": {}, "n3": {}}
     heard = []
     with agents(serf, tmp_path, "n1", "n2", "n3") as started:
-        started[2]._on_announcement = heard.append
+        started[2]._host.on_announcement = heard.append
         wait_for(lambda: all(len(agent._links) == 2 for agent in started), 20, "the links")
         AgentLink(str(tmp_path / sender / "socket")).ask(codec.encode(news), None)
         wait_for(lambda: heard, 20, "the announcement")

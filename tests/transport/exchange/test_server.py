@@ -27,7 +27,7 @@ from polity_cli.transport.exchange.visit import visit
 from polity_cli.wire import codec
 from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import frame
-from tests.transport.agents import TAG, FakeSerf, Voter, agents, answers, client_hello, next_answer
+from tests.transport.agents import TAG, FakeSerf, Host, Voter, agents, answers, client_hello, next_answer
 
 MANY = codec.encode(ListBallots(b"attempt1", b"polity-1", 1, ""))
 NEWS = codec.encode(Announce(b"polity-1", 1, "leader", ZERO, VACANT))
@@ -264,7 +264,7 @@ def test_an_announcement_survives_the_exit_of_the_process_that_made_it(fast, tmp
     serf = FakeSerf("n1", "n2", "n3", "n4")
     count, heard = 100, []
     with agents(serf, tmp_path, "n1", "n2", "n3", "n4") as (first, *_, last):
-        last._on_announcement = heard.append
+        last._host.on_announcement = heard.append
         wait_for(lambda: len(first._links) == 3, 20, "the first agent to find the others")
         for _ in range(count):
             link = AgentLink(str(tmp_path / "n1" / "socket"))
@@ -352,11 +352,10 @@ def test_an_agent_without_room_for_its_socket_still_answers_other_agents(fast, t
 def test_without_openssl_the_agent_says_what_to_install(tmp_path, monkeypatch, caplog):
     monkeypatch.setenv("PATH", "")
     exchange = Exchange(
+        Host(FakeSerf("n1"), "n1"),
         node="n1",
         namespace="polity",
         path=str(tmp_path / "socket"),
-        open_voter=lambda: Voter("n1"),
-        connect=lambda: FakeSerf("n1").connect("n1"),
         listen_on=("127.0.0.1", 7374),
     )
     exchange.run()
