@@ -3,16 +3,13 @@
 from collections.abc import Mapping
 
 from polity_cli.client import queries
+from polity_cli.client.list_or_query import should_list_in_full
 from polity_cli.client.session import Session
 from polity_cli.consensus import uses
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import is_lock, lock_of
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
-
-_MOST_DIRECT_QUERIES = 64
-_MOST_SERF_QUERIES = 2
-"""If more roles need a query of their own, the full list is probably quicker."""
 
 
 class ActiveRoleReader:
@@ -39,7 +36,7 @@ class ActiveRoleReader:
         if listed is None:
             self._needs_full_lists = True
             return None
-        if len(listed.unsettled) > (_MOST_DIRECT_QUERIES if session.has_agent else _MOST_SERF_QUERIES):
+        if should_list_in_full(len(listed.unsettled), has_agent=session.has_agent):
             return None
         queried = {name: session.tenure_of(name, deadline=deadline) for name in listed.unsettled}
         return dict(sorted((listed.tenures | queried).items()))

@@ -15,6 +15,7 @@ from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.connections import Connections, HolderTerms
 from polity_cli.client.explain import leaving_error
 from polity_cli.client.ledger_reader import LedgerReader
+from polity_cli.client.list_or_query import should_list_once
 from polity_cli.client.local import entered_record
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
@@ -63,9 +64,6 @@ from polity_cli.voter.ledger import Ledger
 
 TENURES = 20
 """The default length of a role's log."""
-_FEW_NAMES = 10
-_ROLES_PER_QUERY = 10
-"""Listing this many roles takes about as long as querying a single role."""
 
 
 class _SessionAddressing(Addressing):
@@ -514,9 +512,7 @@ class Session:
         deadline = deadline or Deadline(DEFAULT_TIMEOUT_S)
         tenures: dict[str, Tenure] = {}
         listed = None
-        # Query a few roles one by one: voters of earlier versions cannot list the holders, and it takes
-        # seconds to find that out.
-        if roles is None or (len(roles) > _FEW_NAMES and self.is_listing_quicker(len(roles))):
+        if roles is None or should_list_once(len(roles), self.ledger_reader):
             listed = self.list_holders(deadline)
         if roles is None:
             tenures, names = ({}, self.roles(deadline=deadline)) if listed is None else listed
@@ -536,13 +532,6 @@ class Session:
         """Return all known tenures and the roles that need a separate query, or None if listing fails."""
         with self._tracking_electorate(deadline) as electorate:
             return queries.list_holders(self.voters, electorate, deadline=deadline)
-
-    def is_listing_quicker(self, count: int) -> bool:
-        """Return whether listing all roles is probably faster than querying `count` of them."""
-        limit = _ROLES_PER_QUERY * count
-        return count > 1 and self.ledger_reader.read(
-            lambda ledger: len(ledger.roles(limit=limit + 1)) <= limit, False
-        )
 
     def tenures(
         self,

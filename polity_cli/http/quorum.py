@@ -7,6 +7,7 @@ from math import inf
 
 from polity_cli.client.client import Client
 from polity_cli.client.connections import HolderTerms
+from polity_cli.client.list_or_query import should_list_for_http
 from polity_cli.client.resolver import Resolver
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import VACANT, Tenure
@@ -28,12 +29,6 @@ _LIST_TIMEOUT_S = 1.0
 """The timeout for listing roles. If listing fails, there is still time to query the client's role."""
 _LIST_BACKOFF_S = 10.0, 600.0
 """The first and longest backoff after listing roles has failed. Older versions ignore list requests."""
-_ROLES_PER_QUERY = 10
-"""Listing this many roles takes about as long as one query on a fast network, or one Serf query."""
-_LISTED_ROLE_S = 0.0001
-"""The approximate time per role for a listing over direct connections."""
-_MAX_LISTED_BY_SERF = 30
-"""Each Serf query lists about ten roles, so a longer list would take too long."""
 
 
 class ListedTenures:
@@ -114,9 +109,7 @@ class Quorum:
             return False
         with self._session() as session:
             roles = self._view.role_count
-            if not session.has_agent:
-                return roles <= min(_ROLES_PER_QUERY * count, _MAX_LISTED_BY_SERF)
-            return roles <= count * max(_ROLES_PER_QUERY, session.answer_s / _LISTED_ROLE_S)
+            return should_list_for_http(count, roles, has_agent=session.has_agent, answer_s=session.answer_s)
 
     def all_roles(self) -> ListedTenures | None:
         """Return the list of all roles, or None if no quorum sends it in time. Query errors propagate."""
