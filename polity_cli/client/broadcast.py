@@ -142,6 +142,10 @@ class Broadcaster:
         stop: Stop | None = None,
         rng: Randomness | None = None,
         remembered: Mapping[Source, int] | None = None,
+        ignores_other_polities: bool = False,
+        stale_nodes: StaleNodes | None = None,
+        base_pace: RetryTiming | None = None,
+        on_outcome: Callable[[Purpose, Verdict, float], None] | None = None,
     ) -> None:
         self.network = network
         self.rollbacks = RollbackDetector(remembered or {})
@@ -149,13 +153,13 @@ class Broadcaster:
         self.voter_ids: dict[str, bytes] = {}
         self.recipients: set[str] = set()
         self.electorate: Electorate | None = None
-        self.ignores_other_polities = False
-        self.stale_nodes: StaleNodes | None = None
-        self.base_pace = RetryTiming()
+        self.ignores_other_polities = ignores_other_polities
+        self.stale_nodes = stale_nodes
+        self.base_pace = base_pace or RetryTiming()
         """The delays of an operation while nothing is known about the speed of the voters."""
         self.backlog: Backlog | None = None
         """If set, it delays retries and deadlines while the hooks are busy."""
-        self.on_outcome: Callable[[Purpose, Verdict, float], None] | None = None
+        self.on_outcome = on_outcome
         """Called after each operation on a role, with its duration in seconds."""
         self._attempts: set[bytes] = set()
         self.rng: Randomness = rng or SystemRandomness()

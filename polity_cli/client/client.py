@@ -5,6 +5,7 @@ afresh on pooled connections (`connections.py`). The client keeps what the sessi
 numbers and the voter list.
 """
 
+import os
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
@@ -18,9 +19,13 @@ from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.connections import Connections, HolderTerms
 from polity_cli.client.follow import Follower, Sources
 from polity_cli.client.heartbeats import HeartbeatSender
+from polity_cli.client.leases import save_end
 from polity_cli.client.ledger_reader import LedgerReader
-from polity_cli.client.session import Session, save_end
+from polity_cli.client.records import ElectorateRecords
+from polity_cli.client.role_names import RoleNames
+from polity_cli.client.session import Session
 from polity_cli.client.silent_voter import explain_missing_votes
+from polity_cli.client.stale_nodes import StaleNodes
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.places import Place
@@ -33,6 +38,7 @@ from polity_cli.system.forks import after_fork, check_for_fork
 from polity_cli.system.greenlets import refuse_eventlet
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
+from polity_cli.transport import outcomes
 from polity_cli.transport.serf_fallback import is_lost
 from polity_cli.voter.schema import UnreadableLedger
 
@@ -307,21 +313,32 @@ class Client:
             self._add_serials(ledger.read(lambda own: own.known_serials(), {}))
             self._spellings = {}
             self._refreshed_s = monotonic()
+        node = connections.node
+        counts = connections.file_of("counts")
         voters = Broadcaster(
             connections.network,
             watch=watch,
             stop=stop,
             remembered=self._serials,
+            ignores_other_polities=holding is not None,
+            stale_nodes=StaleNodes(node, connections.ask_question),
+            base_pace=holding.pace if holding else None,
+            on_outcome=partial(outcomes.report, counts) if os.path.exists(counts) else None,
         )
         learned = self._electorate
-        if holding:
-            holding = holding._replace(electorate=self.newest(holding.electorate))
-        session = Session(connections, voters, ledger, holding)
-        if holding is None and learned is not None and self._is_current(learned, ledger):
-            session.records.current = learned
-        if holding is None or not holding.role:  # a holder keeps the spelling under which it has won
-            session.names.spellings = self._spellings
-        return session
+        is_reusable = holding is None and learned is not None and self._is_current(learned, ledger)
+        records = ElectorateRecords(
+            voters,
+            ledger,
+            self.newest(holding.electorate) if holding else None,
+            node=node,
+            send_to_agents=connections.send_to_agents,
+            known=learned if is_reusable else None,
+        )
+        # A holder keeps the spelling under which it has won.
+        spellings = {holding.role: holding.role} if holding and holding.role else self._spellings
+        names = RoleNames(voters, records, ledger, node, spellings)
+        return Session(connections, voters, ledger, records, names)
 
     def _open_ledger(self, connections: Connections) -> LedgerReader:
         if self._is_disk_hung:

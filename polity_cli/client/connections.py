@@ -4,19 +4,22 @@ They are replaced only when Serf fails. If `polity agent` or the ledger was unav
 simply reopens it.
 """
 
+from collections.abc import Collection, Iterator
 from contextlib import ExitStack
 from functools import partial
 from typing import NamedTuple
 
 from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.local import node_name
+from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import RetryTiming
 from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
-from polity_cli.system.clock import monotonic
+from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.transport.direct import is_served
+from polity_cli.transport.questions import WITHIN_S, Body, question
 from polity_cli.voter.identity import Identity
 
 _SERF_RETRY_S = 4.0
@@ -70,6 +73,16 @@ class Connections:
             opened.callback(self.ledger.close)
             self.close = opened.pop_all().close
         self._opened_s = monotonic()
+
+    def ask_question(
+        self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
+    ) -> Iterator[tuple[str, Body]]:
+        """Yield the answers of these nodes' agents as they arrive (`transport/questions.py`)."""
+        return self.ask_agents(nodes, question(topic, body | {WITHIN_S: deadline.left_s()}), deadline)
+
+    def file_of(self, kind: str) -> str:
+        """Return the path of one of this node's files in the state directory."""
+        return file_of(self.settings.state_dir, self.settings.namespace, self.node, kind)
 
     def suits(self, holding: HolderTerms | None) -> bool:
         """Return whether these connections can be reused for such a session.

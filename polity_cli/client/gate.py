@@ -60,6 +60,11 @@ class Caller(Enum):
     BYPASS = "neither waits nor keeps others waiting, because it asks nearly all the time"
 
 
+def is_crowded(session: Session) -> bool:
+    """Return whether other commands of this node wait at the gate, or the hooks have a backlog."""
+    return session.voters.backlog is not None and session.voters.backlog.is_seen
+
+
 @contextmanager
 def admitted(
     session: Session,

@@ -3,7 +3,7 @@
 from polity_cli.client import own_voter
 from polity_cli.client.session import Session
 from polity_cli.errors import BadConfiguration, StillWorking
-from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes, tags_of
+from polity_cli.serf.tags import MAX_TAG_BYTES, change_tags, excess_bytes, tags_of
 from polity_cli.system.clock import time
 from polity_cli.transport.port import LEAVING
 from polity_cli.transport.serf_queries import VOTER_TAG
@@ -61,4 +61,4 @@ def _change(session: Session, changes: dict[str, str]) -> None:
             hint=f"shorten this node's other tags by {excess} bytes",
         )
     if wanted != tags:
-        session.change_tags(changes)
+        change_tags(session.serf, changes)

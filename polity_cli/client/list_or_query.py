@@ -31,9 +31,9 @@ def should_list_once(wanted: int, reader: LedgerReader) -> bool:
 
 
 def should_list_for_http(wanted: int, roles: int, *, has_agent: bool, answer_s: float) -> bool:
-    """Return whether the HTTP server should list all `roles` for the clients that wait for `wanted` of them.
+    """Return whether the HTTP server should list all `roles` for clients that wait for `wanted` of them.
 
-    The server has measured how long the voters take to answer, and the slower they are, the more a list saves.
+    The server measures how long the voters take to answer. The slower they are, the more a list saves.
     """
     if not has_agent:
         return roles <= min(_ROLES_PER_QUERY * wanted, _MAX_LISTED_BY_SERF)

@@ -45,7 +45,7 @@ def merged_notes(session: Session, role: str, deadline: Deadline) -> dict[str, s
 
 def has_left(session: Session, role: str, place: Place, deadline: Deadline) -> bool:
     """Ask a quorum whether a waiter has given up this place. Raises NoQuorum, SerfError."""
-    leases = session.place_leases(role, place, deadline=deadline)
+    leases = session.leases.latest_of_place(role, place, deadline=deadline)
     return max(lease.term for lease in leases) == place.ticket + 1
 
 

@@ -3,13 +3,17 @@
 Without a readable ledger, the functions return empty results (see `LedgerReader`). All may raise LedgerError.
 """
 
+from contextlib import suppress
+
 from polity_cli.client.local import entered_record, known_roles, stored_name, tenure_in
 from polity_cli.client.session import Session
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import Leased, Register
+from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, VACANT, Tenure
+from polity_cli.errors import LedgerError
 
 
 def is_unreadable(session: Session) -> bool:
@@ -67,3 +71,19 @@ def running_lease(session: Session, name: str) -> Leased | None:
     """Return the latest lease of a role, or None if it has expired."""
     lease = session.ledger_reader.read(lambda ledger: ledger.lease(name), None)
     return lease if lease and lease.left_s else None
+
+
+def note_on_case(session: Session, role: str, won: Tenure) -> str:
+    """Return a note if this tenure created a role whose name differs from another role's only in case.
+
+    Such a name is valid, so an election does not fail for it.
+    """
+    if not won.vacancy_before().is_initial:
+        return ""
+    name = composed(role)
+    with suppress(LedgerError):  # the note is optional, and the election is already won
+        known = session.ledger_reader.read(lambda ledger: ledger.roles(limit=-1), list[str]())
+        for other in map(composed, known):
+            if other != name and other.lower() == name.lower():
+                return f"{role} is a new role, separate from {other}, because role names are case-sensitive"
+    return ""

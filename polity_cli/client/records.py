@@ -3,8 +3,8 @@
 A node reads the list from its ledger if its voter has one. Otherwise it queries the voters.
 """
 
-from collections.abc import Collection
-from contextlib import suppress
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from polity_cli.client import queries
@@ -52,7 +52,7 @@ class ElectorateRecords:
         any state       -> _SettledRecord   `reread` or `adopt` switches to a list that is at least as new
 
     Only `adopt` writes to the ledger. With a `pinned` list it never does, and the session stays with that
-    cluster even if the local voter has joined another.
+    cluster even if the local voter has joined another. `known` is a list from an earlier session.
     """
 
     def __init__(
@@ -63,6 +63,7 @@ class ElectorateRecords:
         *,
         node: str,
         send_to_agents: SendToAgents,
+        known: Electorate | None = None,
     ) -> None:
         self._voters = voters
         self._ledger = ledger
@@ -70,6 +71,7 @@ class ElectorateRecords:
         self._send_to_agents = send_to_agents
         self._is_pinned = pinned is not None
         self._state: _NoRecord | _FetchedRecord | _SettledRecord = _NoRecord()
+        self.current = known
         if pinned is not None:
             self.reread(pinned)
 
@@ -131,6 +133,16 @@ class ElectorateRecords:
         if isinstance(found, NotFounded):
             self._ledger.check_readable()  # this node may be the only one that knows the cluster
         raise found
+
+    @contextmanager
+    def tracking(self, deadline: Deadline) -> Iterator[Electorate]:
+        """Yield the voter list for a request, and afterwards adopt any newer list that the request saw.
+
+        Nothing is adopted after an error, because the replies may have come from two clusters.
+        """
+        electorate = self.require(deadline)
+        yield electorate
+        self.follow(electorate)
 
     def _fetch(self, deadline: Deadline) -> Electorate | NotFounded | NoQuorum:
         """Switch to the voter list of the other nodes. If those that answer have none, return the error."""

@@ -18,10 +18,10 @@ from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.resolver import Resolver, current_form
 from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.names import composed, is_quoted, look_alikes, starts_of
+from polity_cli.consensus.names import is_quoted, look_alikes, starts_of
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure, check_visible
-from polity_cli.errors import BadInput, LedgerError, NoQuorum
+from polity_cli.errors import BadInput, NoQuorum
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
@@ -30,23 +30,26 @@ class RoleNames:
     """Maps the names that people type to the names that the voters know. `node` is this node's name."""
 
     def __init__(
-        self, voters: Broadcaster, records: ElectorateRecords, ledger: LedgerReader, node: str
+        self,
+        voters: Broadcaster,
+        records: ElectorateRecords,
+        ledger: LedgerReader,
+        node: str,
+        spellings: dict[str, str],
     ) -> None:
         self._voters = voters
         self._records = records
         self._ledger = ledger
         self._node = node
-        self.spellings: dict[str, str] = {}
+        self.spellings = spellings
         """Names as they were typed, and as the voters know them. Sessions may share this dictionary."""
         self._election_forms: dict[str, str] = {}
         """For a name that nodes have held in two forms: the form that is held, and the form for elections."""
 
     def all(self, deadline: Deadline) -> tuple[str, ...]:
         """Return every role that was ever decided, in byte order."""
-        electorate = self._records.require(deadline)
-        roles = queries.list_roles(self._voters, electorate, deadline=deadline)
-        self._records.follow(electorate)
-        return roles
+        with self._records.tracking(deadline) as electorate:
+            return queries.list_roles(self._voters, electorate, deadline=deadline)
 
     def for_elections(self, name: str) -> str:
         """Return the form of `name` that elections use. It differs only if nodes have held two forms."""
@@ -101,12 +104,10 @@ class RoleNames:
         return ()
 
     def _tenure_of(self, name: str, deadline: Deadline) -> Tenure:
-        electorate = self._records.require(deadline)
-        order = Order(Purpose.QUERY, name, self._node, self._voters.rng.id())
-        outcome = run_operation(self._voters, order, electorate, local=None, deadline=deadline)
-        tenure = answered(name, outcome, electorate)
-        self._records.follow(electorate)
-        return tenure
+        with self._records.tracking(deadline) as electorate:
+            order = Order(Purpose.QUERY, name, self._node, self._voters.rng.id())
+            outcome = run_operation(self._voters, order, electorate, local=None, deadline=deadline)
+            return answered(name, outcome, electorate)
 
     def meant_instead(self, role: str, outcome: Outcome, deadline: Deadline) -> str | None:
         """Return the role that a person probably meant, if an operation on `role` found that name unused.
@@ -155,22 +156,6 @@ class RoleNames:
                 f"`polity resign {shell_word(other)}` on its holder, and run `polity forget "
                 f"{shell_word(other)}`",
             )
-
-    def note_on_case(self, role: str, won: Tenure) -> str:
-        """Return a note if this tenure created a role whose name differs from another role's only in case.
-
-        Such a name is valid, so an election does not fail for it.
-        """
-        if not won.vacancy_before().is_initial:
-            return ""
-        name = composed(role)
-        with suppress(LedgerError):  # the note is optional, and the election is already won
-            for other in map(composed, self._ledger.read(lambda ledger: ledger.roles(limit=-1), list[str]())):
-                if other != name and other.lower() == name.lower():
-                    return (
-                        f"{role} is a new role, separate from {other}, because role names are case-sensitive"
-                    )
-        return ""
 
 
 def answered(role: str, outcome: Outcome, electorate: Electorate) -> Tenure:

@@ -4,34 +4,30 @@ A session gathers what an operation needs (the voter list, the role's stored nam
 ledger) and runs it to completion. The library adds futures on top, and the CLI adds exit codes.
 """
 
-import os
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 
 from polity_cli.client import addresses, queries
 from polity_cli.client.broadcast import Broadcaster
-from polity_cli.client.connections import Connections, HolderTerms
+from polity_cli.client.connections import Connections
 from polity_cli.client.explain import leaving_error
+from polity_cli.client.leases import Leases
 from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.list_or_query import should_list_once
-from polity_cli.client.local import entered_record
 from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
-from polity_cli.client.stale_nodes import StaleNodes
 from polity_cli.client.vacancy_probe import VacancyProbe
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
-from polity_cli.config.paths import file_of
 from polity_cli.consensus.drain_marks import is_reserved
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.messages import NO_POLITY, Lease, Register, RunningLease
+from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
-from polity_cli.consensus.places import Place, UnfitNote
 from polity_cli.consensus.rollback import NO_CHECK, RollbackDetector
 from polity_cli.consensus.slot import NO_SLOT, check_slot
 from polity_cli.consensus.tenure import (
@@ -49,16 +45,13 @@ from polity_cli.consensus.tenure import (
 )
 from polity_cli.consensus.verdicts import local_vacancy
 from polity_cli.consensus.work_locks import check_no_lock
-from polity_cli.errors import BadInput, LedgerError
+from polity_cli.errors import BadInput
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.serf.tags import change_tags
 from polity_cli.system.clock import Deadline
-from polity_cli.transport import outcomes
-from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.endpoint import peers_of
-from polity_cli.transport.lending import RunFiles, report_end
+from polity_cli.transport.lending import RunFiles
 from polity_cli.transport.port import Addressing, Node
-from polity_cli.transport.questions import WITHIN_S, Body, question
+from polity_cli.transport.questions import Body
 from polity_cli.transport.spares import spares_in
 from polity_cli.voter.ledger import Ledger
 
@@ -97,8 +90,9 @@ class Session:
     cluster is not bootstrapped, Unfit for other problems with this node or the voter list, and NoQuorum if
     too few voters reply. Without a `deadline`, the timeout is DEFAULT_TIMEOUT_S.
 
-    If this session bootstrapped the cluster, `founded` is the first voter list. `connections`, `serf`,
-    `voters`, `records`, `names`, `ledger` and `ledger_reader` are internal to this package.
+    `leases` records and reads leases. If this session bootstrapped the cluster, `founded` is the first voter
+    list. `connections`, `serf`, `voters`, `records`, `names`, `ledger` and `ledger_reader` are only for
+    `client/` and `operations/`.
     """
 
     reads_start_times = False
@@ -111,7 +105,8 @@ class Session:
         connections: Connections,
         voters: Broadcaster,
         ledger: LedgerReader,
-        holding: HolderTerms | None,
+        records: ElectorateRecords,
+        names: RoleNames,
     ) -> None:
         self.connections = connections
         self.serf = connections.serf
@@ -121,26 +116,13 @@ class Session:
         self.founded: Electorate | None = None
         self.ledger_reader = ledger
         self.voters = voters
-        self.records = ElectorateRecords(
-            voters,
-            ledger,
-            holding.electorate if holding else None,
-            node=self.node,
-            send_to_agents=connections.send_to_agents,
-        )
-        self.names = RoleNames(voters, self.records, ledger, self.node)
+        self.records = records
+        self.names = names
+        self.leases = Leases(voters, records, names, node=self.node, ledger=ledger, agent=connections.agent)
         self._changes_work_locks = False
         self._ignores_leave = False
         self._network = connections.network
-        self._addressing = self._network.addressing = _SessionAddressing(self.records, voters.rollbacks)
-        voters.stale_nodes = StaleNodes(self.node, partial(_ask_agents, connections))
-        if os.path.exists(counts := self.file_of("counts")):
-            voters.on_outcome = partial(outcomes.report, counts)
-        if holding is not None:
-            voters.ignores_other_polities = True
-            voters.base_pace = holding.pace
-            if holding.role:
-                self.names.remember_name(holding.role, holding.role)
+        self._addressing = self._network.addressing = _SessionAddressing(records, voters.rollbacks)
 
     @property
     def ledger(self) -> Ledger | None:
@@ -158,11 +140,6 @@ class Session:
         return self._network.answer_s
 
     @property
-    def is_crowded(self) -> bool:
-        """Whether other commands of this node wait at the gate, or the hooks have a backlog."""
-        return self.voters.backlog is not None and self.voters.backlog.is_seen
-
-    @property
     def undecodable_answers(self) -> int:
         """The number of answers that could not be decoded, for example from another version of polity."""
         return self._network.undecodable
@@ -177,10 +154,6 @@ class Session:
         """The nodes as the last operation saw them."""
         return self._network.last_members
 
-    def electorate_of_ledger(self) -> Electorate | None:
-        """Return the local voter's list of voters. A holder's session may be using another cluster's."""
-        return self.ledger_reader.read(entered_record, None)
-
     def members(self) -> tuple[Node, ...]:
         """Return the nodes that Serf knows now. Spares are shown without the voter tag, like non-voters."""
         members = self._network.members()
@@ -188,10 +161,6 @@ class Session:
             return members
         spares = spares_in(members, self.records.stored())
         return tuple(node._replace(votes=False) if node.name in spares else node for node in members)
-
-    def change_tags(self, changes: Mapping[str, str]) -> None:
-        """Change this node's Serf tags. An empty value deletes a tag."""
-        change_tags(self.serf, changes)
 
     def check_not_leaving(self, node: str) -> None:
         """Raise Drained if `polity leave` has been run on `node`, which then gets no roles."""
@@ -219,7 +188,7 @@ class Session:
         self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
     ) -> Iterator[tuple[str, Body]]:
         """Yield the answers of these nodes' agents as they arrive (`transport/questions.py`)."""
-        return _ask_agents(self.connections, nodes, topic, body, deadline)
+        return self.connections.ask_question(nodes, topic, body, deadline)
 
     def ignore_ledger(self) -> None:
         """Ask the other voters in place of this node's ledger, which is out of date."""
@@ -231,11 +200,7 @@ class Session:
 
     def file_of(self, kind: str) -> str:
         """Return the path of one of this node's files in the state directory."""
-        return file_of(self.connections.settings.state_dir, self.namespace, self.node, kind)
-
-    def note_end(self, role: str, term: int, polity: bytes) -> None:
-        """Record with this node's voter, if possible, that all commands up to this term have exited here."""
-        save_end(self.connections.agent, self.ledger, role, term, polity)
+        return self.connections.file_of(kind)
 
     def has_own_voter(self, deadline: Deadline) -> bool:
         """Return whether the local agent is a voter. If so, queue queries are sent only to it."""
@@ -459,10 +424,6 @@ class Session:
         """Return a role in use that looks like `role`, if the operation found `role` unused."""
         return self.names.meant_instead(role, outcome, deadline)
 
-    def note_on_case(self, role: str, won: Tenure) -> str:
-        """Return a warning if this election created a role that differs from another only in case."""
-        return self.names.note_on_case(role, won)
-
     def who_is_meant(
         self, role: str, *, deadline: Deadline | None = None, retry: bool = False
     ) -> tuple[str, Outcome]:
@@ -530,7 +491,7 @@ class Session:
 
     def list_holders(self, deadline: Deadline) -> tuple[dict[str, Tenure], Sequence[str]] | None:
         """Return all known tenures and the roles that need a separate query, or None if listing fails."""
-        with self._tracking_electorate(deadline) as electorate:
+        with self.records.tracking(deadline) as electorate:
             return queries.list_holders(self.voters, electorate, deadline=deadline)
 
     def tenures(
@@ -557,7 +518,7 @@ class Session:
         if current is None:
             name, outcome = self.who_is_meant(role, deadline=deadline)
             current = outcome.tenure
-        with self._tracking_electorate(deadline) as electorate:
+        with self.records.tracking(deadline) as electorate:
             return queries.list_tenures(
                 self.voters,
                 electorate,
@@ -568,59 +529,6 @@ class Session:
                 earliest=earliest,
                 deadline=deadline,
             )
-
-    def ended(self, role: str, node: str, *, deadline: Deadline) -> int | None:
-        """Return the term in which a command for `role` last exited on `node`.
-
-        Returns 0 if no command has exited there, and None if that node's voter does not answer.
-        """
-        polity = self.electorate(deadline=deadline).polity
-        role = self.names.name_of(role, deadline=deadline)
-        return queries.ask_end(self.voters, role, node, polity=polity, deadline=deadline)
-
-    def renew(self, role: str, term: int, lasts_s: int, *, deadline: Deadline) -> None:
-        """Have a quorum record a lease: this node may run a command for `role` in `term` for `lasts_s`."""
-        role = self.names.name_of(role, deadline=deadline)
-        with self._tracking_electorate(deadline) as electorate:
-            queries.renew(self.voters, electorate, role, self.node, term, lasts_s, deadline=deadline)
-
-    def renew_place(self, role: str, place: Place | UnfitNote, lasts_s: int, *, deadline: Deadline) -> None:
-        """Have a quorum record a place in the queue for `lasts_s`. With 0 seconds, the waiter leaves.
-
-        `role` is spelt as the voters know it.
-        """
-        name = place.name(role)
-        term = place.ticket if lasts_s else place.ticket + 1
-        with self._tracking_electorate(deadline) as electorate:
-            queries.renew(self.voters, electorate, name, place.holder, term, lasts_s, deadline=deadline)
-
-    def place_leases(self, role: str, place: Place, *, deadline: Deadline) -> list[Lease]:
-        """Like `leases`, for a place in the queue of `role`."""
-        with self._tracking_electorate(deadline) as electorate:
-            return queries.leases(self.voters, electorate, place.name(role), deadline=deadline)
-
-    def leases(self, role: str, *, deadline: Deadline) -> list[Lease]:
-        """Return the latest lease of `role` that each voter of a quorum knows."""
-        role = self.names.name_of(role, deadline=deadline)
-        with self._tracking_electorate(deadline) as electorate:
-            return queries.leases(self.voters, electorate, role, deadline=deadline)
-
-    def list_leases(self, deadline: Deadline) -> list[tuple[RunningLease, ...]]:
-        """Return the unexpired leases and queue entries that each voter of a quorum knows."""
-        with self._tracking_electorate(deadline) as electorate:
-            return [
-                answer.leases for answer in queries.list_leases(self.voters, electorate, deadline=deadline)
-            ]
-
-    @contextmanager
-    def _tracking_electorate(self, deadline: Deadline) -> Iterator[Electorate]:
-        """Yield the voter list for a query, and afterwards adopt any newer list that the query saw.
-
-        Nothing is adopted after an error, because the replies may have come from two clusters.
-        """
-        electorate = self.records.require(deadline)
-        yield electorate
-        self.records.follow(electorate)
 
     def _claim(self, leased: bool) -> bytes:
         """Return a random claim for a tenure with a holder. It has the LEASED prefix only if `leased`."""
@@ -682,7 +590,7 @@ class Session:
         probe: VacancyProbe | None = None,
     ) -> Outcome:
         """Run an operation whose names are spelt as the voters know them."""
-        with self._tracking_electorate(deadline) as electorate:
+        with self.records.tracking(deadline) as electorate:
             wanted = None if quorum_func is None else partial(_required_votes, quorum_func)
             at_least = 0 if wanted is None else wanted(electorate)
             population = max(voter_set.n for voter_set in electorate.voter_sets)
@@ -723,20 +631,5 @@ class Session:
         return register if is_current and electorate.node_of(me.voter) == self.node else None
 
 
-def _ask_agents(
-    connections: Connections, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
-) -> Iterator[tuple[str, Body]]:
-    return connections.ask_agents(nodes, question(topic, body | {WITHIN_S: deadline.left_s()}), deadline)
-
-
 def _required_votes(quorum_func: Callable[[int], int], electorate: Electorate) -> int:
     return max(quorum_func(voter_set.n) for voter_set in electorate.voter_sets)
-
-
-def save_end(agent: AgentAddress, ledger: Ledger | None, role: str, term: int, polity: bytes) -> None:
-    """Record in the local ledger, directly or through the agent, that a term's commands have exited."""
-    if ledger is None or agent.is_known:  # the agent then has another state directory
-        report_end(agent, role, term, polity)
-    if ledger is not None:
-        with suppress(LedgerError):  # the next holder then waits for the lease
-            ledger.save_end(role, term, polity)

@@ -174,7 +174,10 @@ class TakeOverElection:
         # 4. A query reaches a hook, or a running node that `serf force-leave -prune` has removed.
         if report is None:
             self._check_unchanged(target, deadline, retry)
-            if session.ended(target.name, target.holder, deadline=deadline.within(ANSWER_S)) is not None:
+            if (
+                session.leases.ended(target.name, target.holder, deadline=deadline.within(ANSWER_S))
+                is not None
+            ):
                 return _still_answers(target.holder)
 
         # 5. Those steps may have taken seconds, so the earlier answers are out of date.
@@ -312,7 +315,7 @@ def _why_protected(session: Session, seat: str, old: Tenure, deadline: Deadline)
     # A node that is drained for a reboot may keep a role on purpose, such as the lock for reboots.
     if is_drained(session, old.holder, deadline, role=seat):
         return f"{old.holder} is drained for maintenance"
-    if any(lease.left_s or lease.older_s for lease in session.leases(seat, deadline=deadline)):
+    if any(lease.left_s or lease.older_s for lease in session.leases.latest(seat, deadline=deadline)):
         return "a lease on it has not expired"
     return None
 

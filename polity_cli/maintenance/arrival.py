@@ -126,7 +126,7 @@ class TargetStartup:
         unknown = ServiceProgress(ProgressState.UNKNOWN)
         if node is None or tenure.is_paused or tenure.term <= self.after_term:
             return unknown
-        leases = session.leases(self.seat, deadline=operation_deadline())
+        leases = session.leases.latest(self.seat, deadline=operation_deadline())
         if any(lease.left_s or lease.older_s for lease in leases):
             # The service is starting, or is waiting for the previous holder to stop.
             self._start_deadline = Deadline(2 * FIRST_LEASE_S)

@@ -99,7 +99,7 @@ class StandbyConfirmation:
         """
         asked_s = monotonic()
         is_renewed = False
-        for lease in session.place_leases(role, place, deadline=operation_deadline()):
+        for lease in session.leases.latest_of_place(role, place, deadline=operation_deadline()):
             left_s = lease.left_s if lease.term == place.ticket else 0  # other terms are not this entry
             before = self._readings.get((role, place, lease.voter), _PlaceReading())
             # The voter answered at some time between `asked_s` and now. So that a slow reply cannot pass for
@@ -118,8 +118,9 @@ def ask_to_renew(session: Session, role: str) -> None:
     all waiters.
     """
     place = Place(ASKER, 0, 0, 0)  # priority 0 sorts first; the lookup needs no ticket
-    last = max(lease.term for lease in session.place_leases(role, place, deadline=operation_deadline()))
+    leases = session.leases.latest_of_place(role, place, deadline=operation_deadline())
+    last = max(lease.term for lease in leases)
     # Add 2, because an odd term would mean that the entry has left the queue (`consensus/places.py`).
-    session.renew_place(
+    session.leases.renew_place(
         role, place._replace(ticket=last + 2), _REQUEST_VALID_S, deadline=operation_deadline()
     )

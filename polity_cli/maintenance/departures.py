@@ -67,7 +67,7 @@ class LeavingCommands:
         listed = []
         is_complete = False
         with suppress(NoQuorum):  # Voters of earlier versions cannot list leases.
-            answers = session.list_leases(deadline=Deadline(ANSWER_S))
+            answers = session.leases.running(deadline=Deadline(ANSWER_S))
             listed = [lease for leases in answers for lease in leases]
             # A truncated listing replaces the shortest leases, which are the ones needed here, with one entry
             # for ELECTORATE.
@@ -85,7 +85,7 @@ class LeavingCommands:
         for role, tenure in roles_in(tenures).items():
             if tenure.released or tenure.term <= 1 or (role, tenure.term) in self._queried:
                 continue
-            for lease in session.leases(role, deadline=operation_deadline()):
+            for lease in session.leases.latest(role, deadline=operation_deadline()):
                 if lease.node == self._node and lease.left_s:
                     self._seen.add((role, lease.term))
             self._queried.add((role, tenure.term))
@@ -136,4 +136,4 @@ def _is_handover_in_progress(session: Session, role: str, term: int) -> bool:
 
 def _has_successor_started(session: Session, role: str, term: int) -> bool:
     """Return whether a later term has a lease, which is taken only after the previous command exits."""
-    return max(lease.term for lease in session.leases(role, deadline=operation_deadline())) > term
+    return max(lease.term for lease in session.leases.latest(role, deadline=operation_deadline())) > term

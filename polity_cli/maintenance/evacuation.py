@@ -245,7 +245,7 @@ class Evacuation:
         if kind is Kind.SERVICE:
             startup = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
             self.services.startups[role] = startup
-        left_s = max(lease.left_s for lease in session.leases(role, deadline=operation_deadline()))
+        left_s = max(lease.left_s for lease in session.leases.latest(role, deadline=operation_deadline()))
         return self._recall(session, role, tenure, reason, start_by=Deadline(left_s + 2 * FIRST_LEASE_S))
 
     def _evaluate_objections(self, view: View, role: str) -> Ruling:

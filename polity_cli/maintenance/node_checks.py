@@ -156,7 +156,8 @@ class NodeChecks:
         """
         if not tenure.is_leased:
             return False
-        if any(lease.term >= tenure.term for lease in session.leases(seat, deadline=operation_deadline())):
+        leases = session.leases.latest(seat, deadline=operation_deadline())
+        if any(lease.term >= tenure.term for lease in leases):
             return False
         return not self._dead_runs.has_lapsed(session, seat, tenure, operation_deadline())
 

@@ -58,7 +58,7 @@ def may_be_unqueued_standby(session: Session, view: View, seat: str, node: str, 
             if is_queued(session, name, node, deadline.within(_QUERY_TIMEOUT_S)) is not False:
                 return True
         # `older_s` shows that a voter change had no room for all leases, and it drops queue entries first.
-        if any(lease.older_s for lease in session.leases(seat, deadline=deadline)):
+        if any(lease.older_s for lease in session.leases.latest(seat, deadline=deadline)):
             return True
         log = session.tenures(seat, current=view.tenure(seat), deadline=deadline)
     except NoQuorum:

@@ -173,7 +173,7 @@ def _may_have_processes(session: Session, record: RunRecord, deadline: Deadline)
     terms = [variable_of(pid, "POLITY_TERM") or "" for pid in pids]
     if all(term.isdecimal() and int(term) < record.term for term in terms):
         with suppress(NotFounded):
-            leases = session.leases(record.role, deadline=deadline)
+            leases = session.leases.latest(record.role, deadline=deadline)
             return not any((lease.node, lease.term) == (session.node, record.term) for lease in leases)
     return True
 
@@ -204,7 +204,7 @@ def _recall(session: Session, record: RunRecord, deadline: Deadline) -> bool:
     """
     released = _is_ended_block(session, record, deadline)
     if released:  # the role may have moved on, to a holder that waits for this block
-        session.note_end(record.role, record.term, record.free_in)
+        session.leases.note_end(record.role, record.term, record.free_in)
     recall = partial(
         session.recall,
         record.role,

@@ -1,6 +1,7 @@
 """Runs the election for a role, and ensures that each run gets a term of its own."""
 
 from polity_cli.client.explain import error_of, slot_taken
+from polity_cli.client.gate import is_crowded
 from polity_cli.client.holder_notes import add_holder_note
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
@@ -102,7 +103,7 @@ class Candidacy:
             except (NoQuorum, FoundingRefused) as error:
                 # Quick retries would block the local commands that wait for their turn (`client/gate.py`).
                 # Leave the retry to the standby loop, which does not.
-                if session.is_crowded:
+                if is_crowded(session):
                     raise
                 if not job.wait or deadline.left_s() <= RETRY_S or self._frontend.stop.is_set():
                     raise

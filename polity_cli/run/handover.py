@@ -66,7 +66,7 @@ def wait_for_runs(
     """
     if tenure.released or tenure.term <= 1:
         return Wait()
-    leases = session.leases(role, deadline=deadline)
+    leases = session.leases.latest(role, deadline=deadline)
     latest = _latest_lease(leases)
     older_s = max(lease.older_s for lease in leases)
     if latest.term > tenure.term:
@@ -89,7 +89,7 @@ def has_other_local_run(session: Session, role: str, tenure: Tenure, deadline: D
 
     Raises NoQuorum, SerfError.
     """
-    latest = _latest_lease(session.leases(role, deadline=deadline))
+    latest = _latest_lease(session.leases.latest(role, deadline=deadline))
     is_its_lease = (latest.node, latest.term) == (session.node, tenure.term)
     return is_its_lease and latest.left_s > 0 and not _has_ended(session, role, latest, ANSWER_S)
 
@@ -98,13 +98,13 @@ def is_held_by_run(session: Session, role: str, tenure: Tenure, deadline: Deadli
     """Return `tenure.is_of_a_run`, but False for an election with a slot. Raises NoQuorum, SerfError."""
     if tenure.is_leased or not tenure.is_of_a_run:
         return tenure.is_leased
-    leases = session.leases(role, deadline=deadline)
+    leases = session.leases.latest(role, deadline=deadline)
     return any(lease.term == tenure.term or lease.older_s for lease in leases)
 
 
 def is_lease_expired_or_replaced(session: Session, role: str, term: int, deadline: Deadline) -> bool:
     """Return whether this term's lease has expired or a later term has one. Raises NoQuorum, SerfError."""
-    latest = _latest_lease(session.leases(role, deadline=deadline))
+    latest = _latest_lease(session.leases.latest(role, deadline=deadline))
     return latest.term > term or (latest.term == term and not latest.left_s)
 
 
@@ -115,5 +115,5 @@ def _latest_lease(leases: list[Lease]) -> Lease:
 def _has_ended(session: Session, role: str, lease: Lease, limit_s: float) -> bool:
     """Return whether the voter on the lease's node reports that the command has exited."""
     assert lease.node is not None
-    ended = session.ended(role, lease.node, deadline=Deadline(limit_s))
+    ended = session.leases.ended(role, lease.node, deadline=Deadline(limit_s))
     return ended is not None and ended >= lease.term

@@ -155,14 +155,14 @@ class HeldRole(NamedTuple):
                     )
             finally:  # This comes last, so that the next holder does not wait for the disk write.
                 if released:
-                    session.note_end(role, self.tenure.term, self.electorate.polity)
+                    session.leases.note_end(role, self.tenure.term, self.electorate.polity)
             check_released(session, role, outcome)
         with suppress(BadConfiguration):  # the agent will find nothing to release, and clear the file
             self.lock.clear()
         return outcome.verdict is Verdict.RECALLED
 
     def _renew(self, session: Session, deadline: Deadline) -> None:
-        session.renew(self.job.role, self.tenure.term, self.job.bounds.lease_s, deadline=deadline)
+        session.leases.renew(self.job.role, self.tenure.term, self.job.bounds.lease_s, deadline=deadline)
 
 
 def _no_answer_text(outcome: Outcome) -> str:

@@ -30,6 +30,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.drains import DrainWatch
 from polity_cli.client.explain import paused, shell_word
 from polity_cli.client.gate import Caller
+from polity_cli.client.own_voter import note_on_case
 from polity_cli.client.rescue_wait import RescueUnderWay, RescueWatch, check_has_joined, recognising_rescues
 from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
@@ -489,7 +490,7 @@ class Run:
         self.was_released = False
         # Write after setting `held`, so that `execute` releases the role if the disk is full.
         lock.write(self.job.role, tenure.term)
-        if note := session.note_on_case(self.job.role, tenure):
+        if note := note_on_case(session, self.job.role, tenure):
             self._frontend.log().warning("%s", note)
         self._waiter.leave_queue(session)
         # Only the winner records the role's use. It must finish before other runs give up on its first lease.

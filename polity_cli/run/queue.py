@@ -125,7 +125,7 @@ class OwnPlace:
 
     def renew(self, session: Session, queue: RoleQueue | None, deadline: Deadline) -> None:
         """Record the entry with a quorum. It keeps its ticket even if it had expired. Raises PolityError."""
-        session.renew_place(self._role, self.place, QUEUE_ENTRY_TTL_S, deadline=deadline)
+        session.leases.renew_place(self._role, self.place, QUEUE_ENTRY_TTL_S, deadline=deadline)
         self._renewed_s = monotonic()
         if queue is not None:
             self._answered_request = queue.question
@@ -142,7 +142,7 @@ class OwnPlace:
         """
         earlier = self.place._replace(ticket=self.place.ticket - 2)
         with suppress(PolityError):
-            session.renew_place(self._role, earlier, 0, deadline=Deadline(ANSWER_S))
+            session.leases.renew_place(self._role, earlier, 0, deadline=Deadline(ANSWER_S))
 
     def is_asked(self, queue: RoleQueue | None) -> bool:
         """Return whether a drain is waiting for this entry to be renewed (`maintenance/confirmation.py`)."""
@@ -167,7 +167,7 @@ class OwnPlace:
     def leave(self, session: Session) -> None:
         """Remove the entry from the queue. If that fails, it expires by itself."""
         with suppress(PolityError):
-            session.renew_place(self._role, self.place, 0, deadline=Deadline(ANSWER_S))
+            session.leases.renew_place(self._role, self.place, 0, deadline=Deadline(ANSWER_S))
 
     def close(self) -> None:
         """Free the place's number for the next waiter on this node."""

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from math import inf
 
+from polity_cli.client import own_voter
 from polity_cli.client.reports import alive_nodes
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
@@ -130,7 +131,7 @@ class Renewer:
 
     def _check_polity(self, session: Session, limit_s: float) -> None:
         """Raise PolityReplaced, or another error, if this node has left the cluster that granted the role."""
-        electorate = session.electorate_of_ledger()
+        electorate = own_voter.electorate(session)
         if electorate is None or electorate.polity == self._held.electorate.polity:
             return
         with self._held._replace(electorate=electorate).session(limit_s, self._stopped) as other:

@@ -103,7 +103,7 @@ class HolderWatch:
         `tenure` must have just been reported by a quorum. Raises NoQuorum, SerfError.
         """
         asked_s = boottime_s()
-        leases = session.leases(role, deadline=deadline)
+        leases = session.leases.latest(role, deadline=deadline)
         holders_leases = [lease for lease in leases if lease.term == tenure.term]
         if _may_be_running(tenure, leases):
             return self._evaluate_renewals(

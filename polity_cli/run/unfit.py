@@ -63,7 +63,7 @@ class UnfitStandby:
             self._vacate_transferred_seats(session, job, why)
             if is_service(job) and monotonic() >= self._renew_at_s:
                 note = self._new_note(session, job.role, why)
-                session.renew_place(job.role, note, QUEUE_ENTRY_TTL_S, deadline=Deadline(ANSWER_S))
+                session.leases.renew_place(job.role, note, QUEUE_ENTRY_TTL_S, deadline=Deadline(ANSWER_S))
                 self._renew_at_s = monotonic() + _RENEW_S
 
     def withdraw(self, session: Session) -> None:
@@ -73,7 +73,7 @@ class UnfitStandby:
         self._make_due()
         if note is not None:
             with suppress(PolityError):
-                session.renew_place(self._role, note, 0, deadline=Deadline(ANSWER_S))
+                session.leases.renew_place(self._role, note, 0, deadline=Deadline(ANSWER_S))
 
     def withdraw_earlier(self, session: Session, role: str) -> None:
         """Withdraw a note that a process on this node may have left when it died."""

@@ -147,7 +147,7 @@ class WorkLock:
                 name, term=term, released=True, reason=reason, deadline=_query_deadline()
             )
             if outcome.verdict is not Verdict.RECALLED:
-                session.note_end(name, term, held.electorate.polity)
+                session.leases.note_end(name, term, held.electorate.polity)
             check_released(session, name, outcome)
             if outcome.tenure is not None and outcome.tenure.holder == held.node:
                 free(session, name, reason)  # The service was pinned too late to keep it running.
@@ -238,7 +238,7 @@ def free(session: Session, name: str, reason: str) -> None:
         logger.debug(
             "%s: released the lock, because this node held it without running the service: %s", name, reason
         )
-        session.note_end(name, outcome.tenure.term - 1, session.electorate().polity)
+        session.leases.note_end(name, outcome.tenure.term - 1, session.electorate().polity)
 
 
 def is_in_use(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bool:
@@ -246,7 +246,7 @@ def is_in_use(session: Session, name: str, lock: Tenure, deadline: Deadline) -> 
 
     Pinning and unpinning start new terms while the service runs, so the lease may be from an earlier term.
     """
-    leases = session.leases(name, deadline=deadline)
+    leases = session.leases.latest(name, deadline=deadline)
     latest = max(leases, key=lambda lease: lease.term)
     if latest.term == lock.term:
         return True
@@ -279,7 +279,7 @@ def blocking(session: Session, seat: str, deadline: Deadline) -> Tenure | None:
     if lock.is_vacant or not node_with_work(session, name, lock, deadline):
         return None
     role = session.tenure_of(session.name_of(seat, deadline=deadline), deadline=deadline)
-    leases = session.leases(seat, deadline=deadline)
+    leases = session.leases.latest(seat, deadline=deadline)
     is_renewed = any(lease.left_s and lease.term == role.term for lease in leases)
     if role.holder == lock.holder and is_renewed:
         return None

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Collection
 
+from polity_cli.client import own_voter
 from polity_cli.client.client import Client
 from polity_cli.client.electorate import answering_voters
 from polity_cli.client.reports import alive_nodes
@@ -100,7 +101,7 @@ class ShutdownCoordinator:
             return "other nodes" if hold.is_vote_needed(None, monotonic()) else ""
 
     def _awaited_nodes(self, session: Session, hold: QuorumHold) -> list[str]:
-        electorate = session.electorate_of_ledger()
+        electorate = own_voter.electorate(session)
         if electorate is None or all(voter.node != session.node for voter in electorate.voters):
             return []
         alive = set(alive_nodes(session))

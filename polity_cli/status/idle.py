@@ -145,7 +145,7 @@ class IdleRoles:
             return None
         if not tenure.is_of_a_run and not self._origin(session, role_tenure, deadline).is_from_run:
             return None
-        leases = session.leases(role, deadline=deadline)
+        leases = session.leases.latest(role, deadline=deadline)
         may_run = any(lease.left_s or lease.older_s for lease in leases)
         has_had_a_lease = any(lease.term >= tenure.term for lease in leases)
         if has_had_a_lease:

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from polity_cli.client.broadcast import SystemRandomness
+from polity_cli.client.leases import Leases
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.electorate import Enrolled
@@ -36,42 +37,18 @@ class ObservingSession(FakeSession):
         super().__init__(blocks.voters, node, stop)
         self._blocks = blocks
         self.voters = cast(Any, _FakeBroadcaster(blocks))
+        self.leases = _FakeLeases(self, blocks)
         self.records = cast(Any, SimpleNamespace(adopt=_ignore, follow=_ignore))
         self.connections = cast(Any, SimpleNamespace(network=SimpleNamespace()))
 
     def has_own_voter(self, deadline: Deadline) -> bool:
         return False
 
-    def leases(self, role: str, *, deadline: Deadline) -> list[m.Lease]:
-        """Return the lease of the oldest running block, or else one that never proves a holder dead."""
-        log = self.tenures(role)
-        for lease in self._running_leases():
-            if lease.role == role:
-                return [_lease(lease.node, lease.term, _LEASE_S)]
-        last_term = max((entry.term for entry in log if entry.claim.startswith(LEASED)), default=0)
-        return [_lease(None, last_term, 0)]
-
-    def list_leases(self, deadline: Deadline) -> list[tuple[m.RunningLease, ...]]:
-        leases = self._running_leases()
-        for role in self.holders():
-            for place in _queue(self._blocks, role).places:
-                leases.append(m.RunningLease(place.name(role), place.node, place.ticket, 1000 * _LEASE_S))
-        return [tuple(leases)]
-
-    def ended(self, role: str, node: str, *, deadline: Deadline) -> int:
-        return 0  # A block that has ended has no lease left to ask about.
-
-    def place_leases(self, role: str, place: Place, *, deadline: Deadline) -> list[m.Lease]:
-        return [_lease(place.node, place.ticket, next(_place_times_s))]
-
-    def renew_place(self, role: str, place: Place | UnfitNote, lasts_s: int, *, deadline: Deadline) -> None:
-        pass
-
     def ask_agents(
         self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
     ) -> Iterator[tuple[str, Body]]:
         """Yield each node's report. A block in memory counts as stable as soon as it holds its role."""
-        leases = self._running_leases()
+        leases = _running_leases(self._blocks)
         for node in nodes:
             work = tuple(
                 WorkReport(lease.role, phase=Phase.UP, phase_s=STEADY_S, seat=lease.role, term=lease.term)
@@ -85,13 +62,47 @@ class ObservingSession(FakeSession):
             )
             yield node, NodeReport(clock_at=time(), work=work + waits).data()
 
-    def _running_leases(self) -> list[m.RunningLease]:
-        with self._blocks.voters.lock:
-            return [
-                m.RunningLease(run.held.job.role, run.node, run.held.tenure.term, 1000 * _LEASE_S)
-                for run in self._blocks.working
-                if run.held is not None
-            ]
+
+class _FakeLeases(Leases):
+    """Derives the leases from the blocks that run or wait."""
+
+    def __init__(self, session: FakeSession, blocks: Blocks) -> None:
+        self._session = session
+        self._blocks = blocks
+
+    def latest(self, role: str, *, deadline: Deadline) -> list[m.Lease]:
+        """Return the lease of the oldest running block, or else one that never proves a holder dead."""
+        log = self._session.tenures(role)
+        for lease in _running_leases(self._blocks):
+            if lease.role == role:
+                return [_lease(lease.node, lease.term, _LEASE_S)]
+        last_term = max((entry.term for entry in log if entry.claim.startswith(LEASED)), default=0)
+        return [_lease(None, last_term, 0)]
+
+    def running(self, deadline: Deadline) -> list[tuple[m.RunningLease, ...]]:
+        leases = _running_leases(self._blocks)
+        for role in self._session.holders():
+            for place in _queue(self._blocks, role).places:
+                leases.append(m.RunningLease(place.name(role), place.node, place.ticket, 1000 * _LEASE_S))
+        return [tuple(leases)]
+
+    def ended(self, role: str, node: str, *, deadline: Deadline) -> int:
+        return 0  # A block that has ended has no lease left to ask about.
+
+    def latest_of_place(self, role: str, place: Place, *, deadline: Deadline) -> list[m.Lease]:
+        return [_lease(place.node, place.ticket, next(_place_times_s))]
+
+    def renew_place(self, role: str, place: Place | UnfitNote, lasts_s: int, *, deadline: Deadline) -> None:
+        pass
+
+
+def _running_leases(blocks: Blocks) -> list[m.RunningLease]:
+    with blocks.voters.lock:
+        return [
+            m.RunningLease(run.held.job.role, run.node, run.held.tenure.term, 1000 * _LEASE_S)
+            for run in blocks.working
+            if run.held is not None
+        ]
 
 
 class _FakeBroadcaster:

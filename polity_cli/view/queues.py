@@ -126,7 +126,7 @@ def _list_leases(
     if is_few or not session.has_agent or has_voting_ledger(session, deadline):
         return []
     try:
-        return session.list_leases(deadline)
+        return session.leases.running(deadline)
     except NoQuorum:
         return []
 

@@ -53,7 +53,7 @@ def measure_status(report, size, rounds):
 def _start_service(session, role, lease_s):
     deadline = Deadline(LIMIT_S)
     won = session.elect(role, leased=True, deadline=deadline).tenure
-    session.renew(role, won.term, lease_s, deadline=deadline)
+    session.leases.renew(role, won.term, lease_s, deadline=deadline)
     uses.record(session, role, RoleUse(Kind.SERVICE), won, deadline)
 
 
@@ -62,7 +62,7 @@ def _fill(session, standbys):
     for role in (f"service-{number}" for number in range(_SERVICES)):
         _start_service(session, role, _LEASE_S)
         for node in standbys:
-            session.renew_place(role, Place(node, 1, 2, 0), _LEASE_S, deadline=deadline)
+            session.leases.renew_place(role, Place(node, 1, 2, 0), _LEASE_S, deadline=deadline)
     for role in (f"job-{number}" for number in range(_JOBS)):
         won = session.elect(role, leased=True, slot=slot, deadline=deadline).tenure
         uses.record(session, role, RoleUse(Kind.JOB, line=_LINE), won, deadline)

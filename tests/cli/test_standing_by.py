@@ -19,7 +19,7 @@ def hold(nodes, role, *waiters):
     with session_on(nodes["n1"]) as session:
         session.elect(role, leased=True)
         for number, node in enumerate(waiters, start=1):
-            session.renew_place(role, Place(node, 0, 2 * number, 0), 600, deadline=Deadline(15))
+            session.leases.renew_place(role, Place(node, 0, 2 * number, 0), 600, deadline=Deadline(15))
 
 
 def test_who_lists_the_standbys_except_in_a_pipe(nodes):

@@ -76,7 +76,7 @@ def test_only_a_waiter_is_notified_of_queue_changes(cluster):
     holder, waiter = follow(cluster, ["job"]), follow(cluster, ["job"], with_queue=True)
     assert holder.wait(1) == waiter.wait(1) == {"job": 0}
     deadline = Deadline(10)
-    cluster.session("n2").renew_place("job", Place("n2", 0, 8, 0), 1000, deadline=deadline)
+    cluster.session("n2").leases.renew_place("job", Place("n2", 0, 8, 0), 1000, deadline=deadline)
     assert (holder.wait(1), waiter.wait(1)) == ({}, {"job": 0})
 
 

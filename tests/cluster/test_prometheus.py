@@ -33,7 +33,7 @@ def test_each_panel_of_the_dashboard_has_data(cluster, tmp_path):
     assert n1.polity("elect", "web").returncode == OK
     assert n1.polity("run", "backup", "--slot-id", "7", "--", "true").returncode == OK
     with session_on(n1) as session:
-        session.renew_place("web", Place("n3", 0, 2, 0), 600, deadline=Deadline(10))
+        session.leases.renew_place("web", Place("n3", 0, 2, 0), 600, deadline=Deadline(10))
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = "{}:{}".format(*free.getsockname())
     jobs = [{"job_name": "polity", "static_configs": [{"targets": [f"{host_of(n)}:{PORT}" for n in nodes]}]}]

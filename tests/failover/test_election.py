@@ -109,7 +109,7 @@ def record_service(session):
         (pin, "pinned"),
         (record_service, "a job or a service"),
         (lambda session: session.transfer("report", "n1", anew=True, leased=True), "their lease expires"),
-        (lambda session: session.renew("report", 1, 60, deadline=Deadline(5)), "has not expired"),
+        (lambda session: session.leases.renew("report", 1, 60, deadline=Deadline(5)), "has not expired"),
         (lambda session: session.elect(mark_of("n1")), "n1 is drained"),
         (lambda session: session.transfer("report", PAUSED, anew=True), ""),
     ],

@@ -20,7 +20,7 @@ def session(monkeypatch):
     made = Mock(now_s=0.0)
     made.held = {"db": Tenure(3, "n2", b"claim"), lock_of("db"): Tenure(1, "n1", b"claim")}
     made.tenures.return_value = []
-    made.leases.return_value = [SimpleNamespace(term=3, left_s=10, older_s=0)]
+    made.leases.latest.return_value = [SimpleNamespace(term=3, left_s=10, older_s=0)]
     made.status = {"n1": "alive", "n2": "alive"}
 
     def deadline(limit_s):
@@ -69,7 +69,7 @@ def test_a_role_returned_to_a_node_that_does_not_run_it_is_left_to_the_standbys(
     assert back.look(session)
     assert session.transfer.call_args.args == ("db", "n1")
     assert session.transfer.call_args.kwargs["leased"], "so that the move expires"
-    session.held["db"], session.leases.return_value = Tenure(5, "n1", b"claim"), []
+    session.held["db"], session.leases.latest.return_value = Tenure(5, "n1", b"claim"), []
     assert back.look(session)
     session.now_s += 60
     assert back.look(session) is None

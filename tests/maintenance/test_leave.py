@@ -15,7 +15,8 @@ from polity_cli.transport.serf_queries import node_of
 
 def session_with(tags):
     serf = SimpleNamespace(members_filtered=lambda name: [SimpleNamespace(tags=tags)])
-    return SimpleNamespace(node="n1", namespace="polity", serf=serf, change_tags=tags.update)
+    serf.tags = lambda values, delete: tags.update(values, **dict.fromkeys(delete, ""))
+    return SimpleNamespace(node="n1", namespace="polity", serf=serf)
 
 
 def full_tags(label):

@@ -31,7 +31,7 @@ def session(simulated, monkeypatch):
     n1.elect("dump", leased=True)
     with n1.changing_work_locks():
         n1.elect(lock_of("db"), leased=True)
-    n1.renew(lock_of("db"), 1, 60, deadline=operation_deadline())
+    n1.leases.renew(lock_of("db"), 1, 60, deadline=operation_deadline())
 
     def read_reports(*_, roles, **__):
         return {"n1": NodeReport(work=(SERVICE,) if roles else (SERVICE, JOB))}

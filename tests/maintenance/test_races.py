@@ -108,7 +108,7 @@ def test_a_repeated_forget_frees_the_name(cluster):
 def test_a_pause_records_that_a_job_has_died_whatever_its_reason(cluster, reason):
     n1 = cluster.session("n1")
     n1.elect("backup", leased=True, slot="1")
-    n1.renew("backup", 1, 2, deadline=operation_deadline())
+    n1.leases.renew("backup", 1, 2, deadline=operation_deadline())
     cluster.sleep(5)
     Pause("backup", 1, reason, force=False).run(
         RetryLoop(cluster.client("n2").session, Deadline(60), Stop(), print)

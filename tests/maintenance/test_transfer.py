@@ -38,7 +38,7 @@ def cluster(simulated, reports):
     made = simulated(3)
     n1 = made.session("n1")
     uses.record(n1, "db", RoleUse(Kind.SERVICE), n1.elect("db", leased=True).tenure, operation_deadline())
-    made.session("n2").renew_place("db", Place("n2", 0, 2, 0), 600, deadline=operation_deadline())
+    made.session("n2").leases.renew_place("db", Place("n2", 0, 2, 0), 600, deadline=operation_deadline())
     return made
 
 
@@ -110,14 +110,16 @@ def test_an_unresponsive_holder_may_be_running_a_job(cluster, reports):
 
 def test_a_target_that_stops_responding_is_not_up_although_it_has_a_lease(cluster, reports):
     cluster.before("transfer", reports.clear)
-    cluster.at(cluster.now_s + 2, cluster.session("n2").renew, "db", 3, 60, deadline=operation_deadline())
+    cluster.at(
+        cluster.now_s + 2, cluster.session("n2").leases.renew, "db", 3, 60, deadline=operation_deadline()
+    )
     with pytest.raises(StillWorking, match="db is not up yet on n2"):
         transfer(cluster, until_up=True)
 
 
 def test_a_holder_that_has_just_died_is_not_up_although_it_has_a_lease(cluster, reports, monkeypatch):
     reports.clear()
-    cluster.session("n1").renew("db", 1, 60, deadline=operation_deadline())
+    cluster.session("n1").leases.renew("db", 1, 60, deadline=operation_deadline())
     transfer(cluster, to="n1", until_up=True)
     monkeypatch.setattr(SimSerf, "query", lambda *_, **__: [])
     with pytest.raises(StillWorking, match="db is not up yet on n1"):

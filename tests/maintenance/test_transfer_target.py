@@ -3,6 +3,7 @@
 import pytest
 
 from polity_cli.client.broadcast import SystemRandomness
+from polity_cli.client.leases import Leases
 from polity_cli.client.session import Session
 from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.messages import Lease
@@ -36,7 +37,7 @@ def standby(cluster, node):
 
 
 def enter(cluster, node):
-    cluster.session(node).renew_place("web", Place(node, 0, 2, 0), 30, deadline=Deadline(5))
+    cluster.session(node).leases.renew_place("web", Place(node, 0, 2, 0), 30, deadline=Deadline(5))
 
 
 def test_only_a_queue_entry_of_the_target_node_counts(cluster):
@@ -73,7 +74,7 @@ def test_the_standby_is_unknown_if_the_targets_voter_does_not_answer(cluster):
 
 
 def test_queue_entries_may_be_missing_just_after_a_voter_change(cluster, monkeypatch):
-    monkeypatch.setattr(Session, "leases", lambda *_, **__: [Lease(b"", b"", b"", 3, None, 0, 0, older_s=9)])
+    monkeypatch.setattr(Leases, "latest", lambda *_, **__: [Lease(b"", b"", b"", 3, None, 0, 0, older_s=9)])
     assert standby(cluster, "n2") == "unknown"
 
 
@@ -82,9 +83,9 @@ def test_a_queue_entry_counts_even_if_a_voter_change_had_no_room_for_it(simulate
     cluster = simulated(3, 4)
     n1 = cluster.session("n1")
     tenure = n1.elect(seat, leased=True).tenure
-    n1.renew(seat, tenure.term, 10, deadline=Deadline(5))
+    n1.leases.renew(seat, tenure.term, 10, deadline=Deadline(5))
     for number in range(20):
-        n1.renew_place("other", Place("n1", 0, 2, number), 60, deadline=Deadline(5))
+        n1.leases.renew_place("other", Place("n1", 0, 2, number), 60, deadline=Deadline(5))
     enter(cluster, "n4")
     alter(cluster, n1.electorate(), voter_set(1, 2, 3, 4))
     assert not cluster.ledger("n4").queue("web").places

@@ -2,7 +2,7 @@
 
 from math import inf
 
-from polity_cli.client.session import Session
+from polity_cli.client.leases import Leases
 from polity_cli.maintenance import pin, pin_cases
 from polity_cli.run import disk_pins, pins, work_lock
 from polity_cli.run.handover import Wait
@@ -142,7 +142,7 @@ def a_pin_releases_the_earlier_tenure(patch):
     shipped = pins.pin
 
     def releasing(session, name, lock, *more):
-        patch.setattr(Session, "ended", lambda *_, **__: lock.term)
+        patch.setattr(Leases, "ended", lambda *_, **__: lock.term)
         return shipped(session, name, lock, *more)
 
     patch.setattr(pins, "pin", releasing)

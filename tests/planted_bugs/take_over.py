@@ -6,6 +6,7 @@ from math import inf
 from typing import ClassVar
 
 from polity_cli.client import eligibility, own_voter
+from polity_cli.client.leases import Leases
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import is_mark
 from polity_cli.failover import absences, election
@@ -81,7 +82,7 @@ def an_election_checks_for_a_drain_only_before_it_takes_over(patch):
 
 @bug(SimultaneousTakeOvers("E3"))
 def an_election_takes_silence_for_an_answer(patch):
-    patch.setattr(Session, "ended", lambda *_, **__: 0)
+    patch.setattr(Leases, "ended", lambda *_, **__: 0)
 
 
 @bug(SimultaneousTakeOvers("E3", take_over.SERF_OUTAGES))
@@ -154,7 +155,7 @@ def a_candidate_queries_the_holder_of_a_term_that_has_ended(patch):
 
 
 def _skip_objections(patch, *, after_query):
-    shipped, ended = TakeOverElection._objection, Session.ended
+    shipped, ended = TakeOverElection._objection, Leases.ended
     has_asked = set()
 
     def objection(failover, *arguments):
@@ -162,7 +163,7 @@ def _skip_objections(patch, *, after_query):
         return None if is_skipped else shipped(failover, *arguments)
 
     patch.setattr(TakeOverElection, "_objection", objection)
-    patch.setattr(Session, "ended", lambda it, *call, **rest: has_asked.add(it) or ended(it, *call, **rest))
+    patch.setattr(Leases, "ended", lambda it, *call, **rest: has_asked.add(it) or ended(it, *call, **rest))
 
 
 @bug(Turns("E10", turns.the_holder_is_drained))
@@ -173,7 +174,7 @@ def a_candidate_queries_the_holder_before_the_voters(patch):
 @bug(Turns("E10", turns.no_candidate_is_eligible))
 def a_candidate_queries_the_holder_before_only_if(patch):
     def run_only_if(session, policy, deadline):
-        session.ended(take_over.ROLE, turns.HOLDER, deadline=deadline)
+        session.leases.ended(take_over.ROLE, turns.HOLDER, deadline=deadline)
         eligibility.run_only_if(session, policy, deadline)
 
     patch.setattr(election, "run_only_if", run_only_if)

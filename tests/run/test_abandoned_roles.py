@@ -115,7 +115,7 @@ def test_a_process_delays_the_next_run_only_if_it_may_hold_the_role(
     role = tmp_path.name
     session = simulated(3).session("n1")
     session.elect(role)
-    session.renew(role, leased_term, 60, deadline=Deadline(5.0))
+    session.leases.renew(role, leased_term, 60, deadline=Deadline(5.0))
     lock.write(role, 7)
     variables = {"POLITY_ROLE": role, "POLITY_NODE": "n1", "POLITY_TERM": str(process_term)}
     with subprocess.Popen(

@@ -51,7 +51,7 @@ def after_a_run_on_n2(cluster, lease_s):
     """n2 has lost the role, but its command may run for so long."""
     n2 = cluster.session("n2")
     n2.elect("job")
-    n2.renew("job", 1, lease_s, deadline=Deadline(5))
+    n2.leases.renew("job", 1, lease_s, deadline=Deadline(5))
     n2.recall("job")
 
 
@@ -99,7 +99,7 @@ def test_failures_do_not_lose_the_role_during_the_wait(cluster):
 
 def test_a_lease_renewed_after_the_loss_of_the_role_does_not_extend_the_wait(cluster):
     after_a_run_on_n2(cluster, 2)
-    cluster.at(0.5, cluster.session("n2").renew, "job", 1, 9, deadline=Deadline(5))
+    cluster.at(0.5, cluster.session("n2").leases.renew, "job", 1, 9, deadline=Deadline(5))
     assert 2.0 < acquire(cluster).held.confirmed_s < 2.5
 
 
@@ -108,7 +108,7 @@ def test_a_role_lost_before_the_start_is_not_released(cluster):
     run = acquire(cluster, LostElection)
     assert (run.held, run.noted) == (None, None), "there is nothing to give back"
     assert cluster.now_s < 1.0, "a run without a slot does not wait for the holder"
-    assert cluster.session("n2").ended("job", "n1", deadline=Deadline(5)) == 1, (
+    assert cluster.session("n2").leases.ended("job", "n1", deadline=Deadline(5)) == 1, (
         "others need not wait for its lease"
     )
 
@@ -127,7 +127,7 @@ def test_a_run_leaves_the_role_to_another_one_on_its_node(cluster):
     other.elect("job")
     cluster.before("transfer", lambda: other.transfer("job", "n1", anew=True))
     assert acquire(cluster, Busy, match).held is None, "the other one was the first to begin a new term"
-    other.renew("job", 3, 9, deadline=Deadline(5))
+    other.leases.renew("job", 3, 9, deadline=Deadline(5))
     assert acquire(cluster, Busy, match).held is None, "the other one has a lease"
     other.recall("job", released=True)
     cluster.before("renew", other.transfer, "job", "n1", anew=True)
@@ -198,7 +198,7 @@ def test_the_end_of_a_command_on_one_seat_says_nothing_about_another_seat(cluste
     """Otherwise a run that is stopped gives the seat back as released, and its next holder does not wait."""
     second, n2 = seat_name("job", 2), cluster.session("n2")
     n2.elect(second)
-    n2.renew(second, 1, 30, deadline=Deadline(5))
+    n2.leases.renew(second, 1, 30, deadline=Deadline(5))
     n2.recall(second)
     for _ in range(2):
         n2.elect("job")

@@ -67,17 +67,17 @@ def n2_holds(cluster, *, leased=True, slot="", lease_s=0, renews_until_s=0):
     n2 = cluster.session("n2")
     tenure = n2.elect("job", leased=leased).tenure
     if lease_s:
-        n2.renew("job", 1, lease_s, deadline=Deadline(5))
+        n2.leases.renew("job", 1, lease_s, deadline=Deadline(5))
     if slot:
         n2.use_slot("job", tenure, slot)
     for at_s in range(1, renews_until_s + 1):
-        cluster.at(at_s, lambda: n2.renew("job", 1, lease_s, deadline=Deadline(5)))
+        cluster.at(at_s, lambda: n2.leases.renew("job", 1, lease_s, deadline=Deadline(5)))
     return n2
 
 
 def take_place(cluster, node, *, priority=0, ticket=2, lasts_s=300):
     place = Place(node, priority, ticket, 0)
-    cluster.session(node).renew_place("job", place, lasts_s, deadline=Deadline(5))
+    cluster.session(node).leases.renew_place("job", place, lasts_s, deadline=Deadline(5))
     return place
 
 
@@ -189,7 +189,7 @@ def test_a_takeover_fails_if_the_holder_uses_the_slot_just_before_the_transfer(c
 
 def test_a_renewal_that_races_with_the_failover_is_waited_for(cluster):
     n2 = n2_holds(cluster, lease_s=2)
-    cluster.before("transfer", lambda: n2.renew("job", 1, 9, deadline=Deadline(5)))
+    cluster.before("transfer", lambda: n2.leases.renew("job", 1, 9, deadline=Deadline(5)))
     assert acquire(cluster, SERVICE).confirmed_s > 11.0
 
 
@@ -229,7 +229,7 @@ def test_a_newcomer_gives_each_waiter_before_it_a_turn(cluster):
 
 def test_a_waiter_moves_up_when_the_one_before_it_leaves(cluster):
     place = take_place(cluster, "n2")
-    cluster.at(0.2, lambda: cluster.session("n2").renew_place("job", place, 0, deadline=Deadline(5)))
+    cluster.at(0.2, lambda: cluster.session("n2").leases.renew_place("job", place, 0, deadline=Deadline(5)))
     assert acquire(cluster, WAITER).confirmed_s < 0.95
 
 
@@ -303,7 +303,7 @@ def test_the_table_of_the_role_applies_to_each_seat(cluster, tmp_path):
     (tmp_path / "fit").touch()
     n2 = n2_holds(cluster)
     n2.elect("job#2")
-    n2.renew("job#2", 1, 12, deadline=Deadline(5))
+    n2.leases.renew("job#2", 1, 12, deadline=Deadline(5))
     n2.recall("job#2")
     cluster.at(3.0, (tmp_path / "fit").unlink)
     with pytest.raises(NotFit):

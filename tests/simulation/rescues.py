@@ -384,9 +384,9 @@ def inheritance(group):
     group.do("n3", partial(group.win, "report"))
     group.win_unseen("n2", *(f"padding-{number}" for number in range(8)), "report")
     with group.without(*SPARES, NON_VOTER):
-        group.do("n2", lambda s: s.renew("report", group.terms["report"], 500, deadline=Deadline(5)))
+        group.do("n2", lambda s: s.leases.renew("report", group.terms["report"], 500, deadline=Deadline(5)))
     expiry_s = group.now_s + 499
-    group.do("n6", lambda s: s.renew("known", 1, 100, deadline=Deadline(5)))
+    group.do("n6", lambda s: s.leases.renew("known", 1, 100, deadline=Deadline(5)))
     group.kill("n2", "n3")
     group.old_agents = group.chance.choice([set(), {"n1"}])
     group.working = {"n6"}
@@ -601,7 +601,7 @@ def _lose_voters_under_lease(group, bounds):
     with group.without(*group.chance.choice([(), (*SPARES, NON_VOTER)])):
         group.do("n1", lambda s: s.elect("n5", leased=True))
     with group.without(*SPARES, NON_VOTER):
-        group.do("n1", lambda s: s.renew("n5", 1, bounds.lease_s, deadline=Deadline(5)))
+        group.do("n1", lambda s: s.leases.renew("n5", 1, bounds.lease_s, deadline=Deadline(5)))
     group.kill(*VOTERS)
     return group.now_s + bounds.lease_s
 

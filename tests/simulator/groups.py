@@ -2,8 +2,8 @@
 
 import pytest
 
-from polity_cli.client import session as session_module
 from polity_cli.client.client import Client
+from polity_cli.client.connections import Connections
 from polity_cli.client.session import Session
 from polity_cli.transport.spares import cluster_label
 from polity_cli.voter import handler
@@ -37,7 +37,7 @@ class ScriptedGroup(SessionCluster):
     def __init__(self, nodes, patch, folder):
         self.tags, self.answers, self.closed_ports, self.contacted = {}, {}, set(), set()
         super().__init__(nodes, patch, folder)
-        patch.setattr(session_module, "_ask_agents", lambda _, *arguments: self.ask_agents(*arguments))
+        patch.setattr(Connections, "ask_question", lambda _, *arguments: self.ask_agents(*arguments))
         patch.setattr(
             Client.dialer, "send_to_agents", lambda *arguments: self.send_to_agents(*arguments[-3:])
         )

@@ -21,6 +21,7 @@ import pytest
 
 from polity_cli.client import session as session_module
 from polity_cli.client.client import Client
+from polity_cli.client.leases import Leases
 from polity_cli.client.operations import run_operation
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
@@ -112,14 +113,15 @@ class SessionCluster(Cluster):
 
     def before(self, method, act, *args, **options):
         """Call `act` with these arguments before the next call of this method of any session."""
-        shipped = getattr(Session, method)
+        owner, name = session_method(method)
+        shipped = getattr(owner, name)
 
         def once(*call, **call_options):
-            self._patch.setattr(Session, method, shipped)
+            self._patch.setattr(owner, name, shipped)
             act(*args, **options)
             return shipped(*call, **call_options)
 
-        self._patch.setattr(Session, method, once)
+        self._patch.setattr(owner, name, once)
 
     def _run_operation(self, voters, order, electorate, *, deadline, **options):
         begun_s, timeout_s = self.now_s, deadline.left_s()
@@ -168,3 +170,9 @@ class _Agent(SimSerf):
     def _call(self):
         if self._cluster.serf_errors:
             raise self._cluster.serf_errors.pop(0)
+
+
+def session_method(method):
+    """Return the class that implements a request of a session, and the request's name in that class."""
+    name = "latest" if method == "leases" else method
+    return (Leases if hasattr(Leases, name) else Session), name

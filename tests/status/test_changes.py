@@ -185,7 +185,7 @@ def fates(found):
 
 def test_a_command_whose_lease_expired_counts_as_interrupted_without_a_new_tenure(cluster):
     History(cluster, "job").fill("n2", -90, slot="1")
-    cluster.session("n2").renew("job", 1, 5, deadline=Deadline(5))
+    cluster.session("n2").leases.renew("job", 1, 5, deadline=Deadline(5))
     update(cluster, found := RecentChanges())
     assert (update(cluster, found), fates(found)) == ([], [("1", "is running")])
     cluster.sleep(6)
@@ -219,7 +219,7 @@ def test_a_node_that_was_off_knows_each_run_since_the_last_success(
     def steps():
         for slot, code in enumerate([*codes, None]):
             won = n2.elect("job", slot=str(slot), spares_slot=True, leased=True, reason="due").tenure
-            n2.renew("job", won.term, 600, deadline=Deadline(5))
+            n2.leases.renew("job", won.term, 600, deadline=Deadline(5))
             yield
             n2.use_slot("job", won, str(slot))
             yield

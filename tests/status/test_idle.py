@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.client.session import Session
+from polity_cli.client.leases import Leases
 from polity_cli.doctor.holders import check_holders
 from polity_cli.status.idle import IdleCause, IdleRoles
 from polity_cli.system.clock import Deadline
@@ -24,7 +24,7 @@ def run(cluster, lease_s=5, *, leased=True, slot=""):
 
 
 def renew(cluster, node, term, lease_s=5):
-    cluster.session(node).renew("web", term, lease_s, deadline=Deadline(5))
+    cluster.session(node).leases.renew("web", term, lease_s, deadline=Deadline(5))
 
 
 def after(cluster, seconds, node="n2", roles=None):
@@ -45,7 +45,7 @@ def test_a_role_is_idle_while_its_lease_is_expired(cluster, node, how):
 
 def test_a_running_lease_in_the_ledger_costs_no_query(cluster, monkeypatch):
     run(cluster)
-    monkeypatch.delattr(Session, "leases")
+    monkeypatch.delattr(Leases, "latest")
     assert after(cluster, 1) is None
 
 

@@ -29,11 +29,11 @@ def start_web(cluster):
     session = cluster.session("n1")
     won = session.elect("web", leased=True).tenure
     uses.record(session, "web", RoleUse(Kind.SERVICE), won, Deadline(5))
-    session.renew("web", 1, 600, deadline=Deadline(5))
+    session.leases.renew("web", 1, 600, deadline=Deadline(5))
 
 
 def stand_by(cluster, node, ticket=2):
-    cluster.session(node).renew_place("web", Place(node, 0, ticket, 0), 600, deadline=Deadline(5))
+    cluster.session(node).leases.renew_place("web", Place(node, 0, ticket, 0), 600, deadline=Deadline(5))
 
 
 def report(cluster, monkeypatch, standbys=(), clocks=None):

@@ -5,6 +5,7 @@ from itertools import count
 
 import pytest
 
+from polity_cli.client.leases import Leases
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place
 from polity_cli.status import status
@@ -41,9 +42,9 @@ def test_rows_follow_tenures_and_serf(cluster):
 def test_a_row_shows_live_waiters_and_an_expired_lease(cluster, node):
     session = cluster.session("n1")
     session.elect("web", leased=True)
-    session.renew("web", 1, 20, deadline=Deadline(5))
+    session.leases.renew("web", 1, 20, deadline=Deadline(5))
     for ticket, waiter in enumerate(("n4", "n3", "n2"), start=1):
-        session.renew_place("web", Place(waiter, 0, 2 * ticket, 0), 600, deadline=Deadline(5))
+        session.leases.renew_place("web", Place(waiter, 0, 2 * ticket, 0), 600, deadline=Deadline(5))
     reader = status.Status(cluster.settings(node))
     (row,) = reader.read().data["roles"]
     assert (row["waiting"], row["idle"]) == (["n4", "n3", "n2"], None)
@@ -84,13 +85,13 @@ def test_a_non_voter_reads_leases_and_queues_from_one_list(cluster, monkeypatch,
     session, roles = cluster.session("n1"), [f"r{number}" for number in range(9 if is_cut else 2)]
     for role in ("dead", *roles):
         session.elect(role, leased=True)
-        session.renew(role, 1, 1 if role == "dead" else 600, deadline=Deadline(5))
+        session.leases.renew(role, 1, 1 if role == "dead" else 600, deadline=Deadline(5))
     for role in roles:
-        session.renew_place(role, Place("n2", 0, 2, 0), 600, deadline=Deadline(5))
+        session.leases.renew_place(role, Place("n2", 0, 2, 0), 600, deadline=Deadline(5))
     cluster.sleep(10)
-    asked, shipped = [], Session.leases
+    asked, shipped = [], Leases.latest
     monkeypatch.setattr(
-        Session, "leases", lambda it, role, **options: asked.append(role) or shipped(it, role, **options)
+        Leases, "latest", lambda it, role, **options: asked.append(role) or shipped(it, role, **options)
     )
     if not is_cut:
         monkeypatch.delattr(queues, "places_by_role")

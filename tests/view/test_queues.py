@@ -34,7 +34,7 @@ def cluster(simulated):
 
 
 def renew(cluster, place, lasts_s=90):
-    cluster.session(place.node).renew_place("web", place, lasts_s, deadline=operation_deadline())
+    cluster.session(place.node).leases.renew_place("web", place, lasts_s, deadline=operation_deadline())
     cluster.sleep(1)
 
 

@@ -13,6 +13,7 @@ from polity_cli.cli.common.results import holder_and_term
 from polity_cli.cli.roles.decision import RoleOutcome, decide
 from polity_cli.cli.roles.seats import OnSeats, as_json
 from polity_cli.client.eligibility import NotEligible
+from polity_cli.client.own_voter import note_on_case
 from polity_cli.client.seat_choice import Operation
 from polity_cli.client.seats import check_seats, note_on_quorum
 from polity_cli.client.session import Session
@@ -123,7 +124,7 @@ def _answer(session: Session, decision: RoleOutcome) -> Answer:
         if previous_holder:
             text += f"; it took over from {previous_holder}"
         elif has_won:
-            note = session.note_on_case(decision.role, tenure)
+            note = note_on_case(session, decision.role, tenure)
     if session.founded is not None:
         note = f"{founded(session.founded)}. {advice(session.founded)}".strip()
     data = {

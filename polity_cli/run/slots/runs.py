@@ -213,7 +213,7 @@ def with_lease_expiry(
         return list(runs)
     if own_voter.running_lease(session, role):
         return list(runs)  # This avoids querying the other voters about every healthy command.
-    leases = session.leases(role, deadline=deadline)
+    leases = session.leases.latest(role, deadline=deadline)
     # A run records its lease before it uses its slot, so a lease that no voter has must have expired.
     # `lease_is_over` alone would miss a lease that a voter change did not copy individually.
     has_no_running_lease = current.is_leased and not any(lease.left_s or lease.older_s for lease in leases)

@@ -93,7 +93,7 @@ def _other_active_node(session: Session, name: str, lock: LeaseFacts | None) -> 
     This uses the leases, because a node that wins the lock records a lease only when it starts.
     """
     deadline = Deadline(QUERY_TIMEOUT_S)
-    latest = max(session.leases(name, deadline=deadline), key=lambda lease: lease.term)
+    latest = max(session.leases.latest(name, deadline=deadline), key=lambda lease: lease.term)
     if latest.node == session.node:
         return None
     if lock is not None:

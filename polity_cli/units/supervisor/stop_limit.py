@@ -39,7 +39,7 @@ class StopLimit:
         asked_s = boottime_s()
         deadline = Deadline(QUERY_TIMEOUT_S)
         with held.client.session(stop, QUERY_TIMEOUT_S) as session:
-            session.renew(role, held.tenure.term, held.job.bounds.lease_s, deadline=deadline)
+            session.leases.renew(role, held.tenure.term, held.job.bounds.lease_s, deadline=deadline)
             unknown = pins.contenders(session, role, deadline) - self._compatible_nodes
             ignorers = pins.nodes_ignoring_work_lock(session, role, unknown, deadline)
         self._compatible_nodes |= unknown.difference(ignorers)

@@ -148,7 +148,7 @@ def test_a_command_counts_as_running_while_its_lease_is_valid(cluster, has_lease
     cluster.session("n1").elect("repo", slot="1")
     if has_lease:
         with cluster.without("n3"):
-            cluster.session("n1").renew("repo", 1, 50, deadline=Deadline(5))
+            cluster.session("n1").leases.renew("repo", 1, 50, deadline=Deadline(5))
     cluster.kill("n1")
     assert fates(cluster) == ["is running"]
     cluster.sleep(51)

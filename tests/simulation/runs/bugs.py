@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from polity_cli.client.leases import Leases
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, OutcomeUnknown
@@ -63,7 +64,7 @@ def new_voters_do_not_learn_of_leases(patch: Patch) -> None:
 
 @bug
 def voters_learn_of_no_lease(patch: Patch) -> None:
-    patch.setattr(Session, "renew", lambda *_, **__: None)
+    patch.setattr(Leases, "renew", lambda *_, **__: None)
 
 
 @bug

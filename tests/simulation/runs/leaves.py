@@ -20,7 +20,6 @@ from types import SimpleNamespace
 
 from polity_cli.client import leave_tags
 from polity_cli.client.local import entered_record
-from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in
 from polity_cli.maintenance.leave import NodeRetirement
 from polity_cli.maintenance.retry_loop import RetryLoop
@@ -95,8 +94,14 @@ class Leaves(Maintenance):
             )
 
         patch.setattr(self.environment, "members", members)
-        patch.setattr(leave_tags, "tags_of", lambda _, node: self._tags[node])
-        patch.setattr(Session, "change_tags", lambda session, changes: self._tag(session.node, changes))
+        node_by_serf = {}
+
+        def tags_of(serf, node):
+            node_by_serf[serf] = node
+            return self._tags[node]
+
+        patch.setattr(leave_tags, "tags_of", tags_of)
+        patch.setattr(leave_tags, "change_tags", lambda serf, changes: self._tag(node_by_serf[serf], changes))
         patch.setattr(VoterTags, "_electorate", lambda _: founding_record(FIXED[self.schedule.shape]))
         self._gossip()
 

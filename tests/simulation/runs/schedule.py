@@ -46,6 +46,7 @@ from tests.simulation.runs.takeovers import TakeoverChecker
 from tests.simulation.runs.versions import TODAY
 from tests.simulator.electorates import FIXED, ROLE
 from tests.simulator.faults import Drop, Only, Parcel, Way
+from tests.simulator.sessions import session_method
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -95,7 +96,7 @@ class Simulation:
             patch.setattr(runner, "Runner", lambda *args: self._call_named(current().name).make_runner(*args))
             self._takeover_checker.set_up(patch)
             for method in self.stalled:
-                patch.setattr(Session, method, self._with_stalls(method))
+                patch.setattr(*session_method(method), self._with_stalls(method))
             play_old_runs(patch, lambda: (plan := self._plan_of(current().name)) is not None and plan.is_old)
             self._set_faults()
             for node in self.environment.nodes:
@@ -123,7 +124,7 @@ class Simulation:
         return [call.watchdog.command() for call in self.calls if call.watchdog and call.watchdog.is_running]
 
     def _with_stalls(self, method: str) -> Callable[..., object]:
-        shipped = getattr(Session, method)
+        shipped = getattr(*session_method(method))
 
         def stalling(*arguments, **options):
             call = self._call_of(current().name.rpartition(" in ")[2])

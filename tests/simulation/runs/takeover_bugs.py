@@ -5,6 +5,7 @@ Each has a schedule with little more than it takes to catch it. The shipped code
 
 from __future__ import annotations
 
+from copy import copy
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -76,8 +77,11 @@ class _Misled(NamedTuple):
     session: Session
     change: Callable[[list], list]
 
-    def leases(self, *arguments, **options):
-        return self.change(self.session.leases(*arguments, **options))
+    @property
+    def leases(self):
+        leases = copy(self.session.leases)
+        leases.latest = lambda *call, **options: self.change(self.session.leases.latest(*call, **options))
+        return leases
 
     def __getattr__(self, name: str):
         return getattr(self.session, name)

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from polity_cli.client import session as session_module
-from polity_cli.client.session import Session
+from polity_cli.client.leases import Leases
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.operation import Order, Purpose
 from polity_cli.consensus.tenure import VACANT, Tenure
@@ -49,7 +49,7 @@ class TakeoverChecker:
         self._polls: dict[str, tuple[float, float]] = {}
 
     def set_up(self, patch: pytest.MonkeyPatch) -> None:
-        run_operation, leases = session_module.run_operation, Session.leases
+        run_operation, leases = session_module.run_operation, Leases.latest
 
         def watch_operation(voters, order: Order, *arguments, **options):
             who, now_s = current().name, self._clock()
@@ -68,7 +68,7 @@ class TakeoverChecker:
             return found
 
         patch.setattr(session_module, "run_operation", watch_operation)
-        patch.setattr(Session, "leases", watch_leases)
+        patch.setattr(Leases, "latest", watch_leases)
 
     def newest(self, role: str) -> Tenure:
         """The newest tenure that any operation has seen."""

@@ -6,7 +6,7 @@ from math import inf
 
 import pytest
 
-from polity_cli.client.session import Session
+from polity_cli.client.leases import Leases
 from polity_cli.consensus import lease_list
 from polity_cli.errors import NoQuorum, StillWorking
 from polity_cli.run import nesting
@@ -149,7 +149,7 @@ def test_a_drain_finds_a_recalled_command_that_is_in_no_lease_list(fault: str, m
     if fault == "cut":
         monkeypatch.setattr(lease_list, "_MAX_LEASES", 0)
     else:
-        monkeypatch.setattr(Session, "list_leases", list_nothing)
+        monkeypatch.setattr(Leases, "running", list_nothing)
     script = script_of(service("n0", obeys_s=10.0), Incident(3.0, "n1", Kind.RECALL), drain_of("n0", 3.5))
     simulation = simulate(script)
     assert 6.0 < spans(simulation.events)[0].ended < simulation.successes(Verb.DRAIN)[0].ended_s
