@@ -270,7 +270,7 @@ class Session:
         retry: bool = False,
         quorum_func: Callable[[int], int] | None = None,
         slot: str = NO_SLOT,
-        spares_slot: bool = False,
+        leaves_slot_free: bool = False,
         leased: bool = False,
         reason: str = "",
         as_node: str = "",
@@ -284,9 +284,9 @@ class Session:
         the cluster's quorum rule. `reason` is shown in the log of the role.
 
         With a `slot`, the role is won only if that slot is later than every slot used so far. HELD says
-        nothing about the slot. Winning marks the slot as used; with `spares_slot`, the slot stays free until
-        the caller calls `use_slot`. `polity run` may take over a `leased` tenure once its lease has expired.
-        The claim begins with `mark`, as for a pin.
+        nothing about the slot. Winning marks the slot as used; with `leaves_slot_free`, the slot stays free
+        until the caller calls `use_slot`. `polity run` may take over a `leased` tenure once its lease has
+        expired. The claim begins with `mark`, as for a pin.
 
         Without `fills_vacancy`, the verdict is VACANT in place of WON, and `probe` keeps that vacancy. A
         later election with the same `probe` need not read the role again.
@@ -300,7 +300,7 @@ class Session:
             marked_claim(self._claim(leased), mark),
             retry=retry,
             slot=slot,
-            spares_slot=spares_slot,
+            leaves_slot_free=leaves_slot_free,
             reason=reason,
             fills_vacancy=fills_vacancy,
         )
@@ -323,7 +323,7 @@ class Session:
         deadline: Deadline | None = None,
         retry: bool = False,
         released: bool = False,
-        spares_slot: bool = False,
+        leaves_slot_free: bool = False,
         final: bool = False,
         exit_code: int | None = None,
         if_slot: str | None = None,
@@ -332,7 +332,7 @@ class Session:
         """Make `role` vacant. If `holder` or `term` is given, the current tenure must match.
 
         The holder sets `released` if its commands for the role have exited. The process that won the term
-        sets `spares_slot` if no command has started, which keeps the slot free. With `final`, earlier
+        sets `leaves_slot_free` if no command has started, which keeps the slot free. With `final`, earlier
         operations of this node whose outcome is unknown can no longer take effect. The verdict is RECALLED,
         VACANT, GUARD, NO_QUORUM or UNKNOWN. For `exit_code` see `Tenure.exit_code`, and for `if_slot` see
         `transfer`.
@@ -347,7 +347,7 @@ class Session:
             term=term,
             retry=retry,
             released=released,
-            spares_slot=spares_slot,
+            leaves_slot_free=leaves_slot_free,
             final=final,
             if_slot=if_slot,
             reason=reason,

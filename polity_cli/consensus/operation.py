@@ -110,8 +110,9 @@ class Order(NamedTuple):
     - Without `fills_vacancy`, an election proposes no new term, and ends as VACANT where it could have.
 
     An election with a `slot` is won only if that slot comes after all used slots. The election then uses the
-    slot, unless `spares_slot` is set. A recall with `spares_slot` frees the slot that the tenure has used.
-    Only the process that won that term may free the slot, and only if no command has started or ever will.
+    slot, unless `leaves_slot_free` is set. A recall with `leaves_slot_free` frees the slot that the tenure
+    has used. Only the process that won that term may free the slot, and only if no command has started or
+    ever will.
     """
 
     purpose: Purpose
@@ -128,7 +129,7 @@ class Order(NamedTuple):
     released: bool = False
     final: bool = False
     reason: str = ""
-    spares_slot: bool = False
+    leaves_slot_free: bool = False
     if_slot: str | None = None
     fills_vacancy: bool = True
 

@@ -133,12 +133,12 @@ def applied(order: Order, current: Tenure) -> Tenure:
     """Return the tenure that the operation proposes to follow the current tenure."""
     match order.purpose:
         case Purpose.ELECT:
-            slot = NO_SLOT if order.spares_slot else order.slot
+            slot = NO_SLOT if order.leaves_slot_free else order.slot
             return current.filled_by(order.node, order.claim, slot)
         case Purpose.USE:
             return current._replace(slot=order.slot)
         case Purpose.RECALL:
-            return current.emptied(order.claim, released=order.released, spares_slot=order.spares_slot)
+            return current.emptied(order.claim, released=order.released, spares_slot=order.leaves_slot_free)
         case Purpose.FORGET:
             return current.forgotten(order.claim)
         case _:

@@ -26,7 +26,7 @@ def elect_or_found(
     retry: bool = False,
     quorum_func: Callable[[int], int] | None = None,
     slot: str = NO_SLOT,
-    spares_slot: bool = False,
+    leaves_slot_free: bool = False,
     leased: bool = False,
     reason: str = "",
     default_rule: QuorumRule | None = None,
@@ -34,8 +34,8 @@ def elect_or_found(
     """Run `Session.elect`. If this bootstraps the cluster, `session.founded` is set to its voter list.
 
     `default_rule` is as for `found`; the library passes `SimpleMajority`, the default of the Go package.
-    Raises Drained and NotEligible, except with `spares_slot`: that is set by runs, which make both checks
-    themselves (`run/lifecycle.py`).
+    Raises Drained and NotEligible, except with `leaves_slot_free`: that is set by runs, which make both
+    checks themselves (`run/lifecycle.py`).
     """
     check_unreserved(role)
     elect = partial(
@@ -45,11 +45,11 @@ def elect_or_found(
         retry=retry,
         quorum_func=quorum_func,
         slot=slot,
-        spares_slot=spares_slot,
+        leaves_slot_free=leaves_slot_free,
         leased=leased,
         reason=reason,
     )
-    if not spares_slot:
+    if not leaves_slot_free:
         elect = partial(
             elect_if_eligible, session, role, elect, deadline, retry=retry, quorum_func=quorum_func
         )

@@ -95,7 +95,7 @@ class Candidacy:
                     job.role,
                     deadline=deadline,
                     slot=slot_name(job.slot),
-                    spares_slot=True,
+                    leaves_slot_free=True,
                     leased=not job.keep,
                     reason=noted(job, job.reason),
                     default_rule=SimpleMajority if isinstance(job.work, BlockSpec) else None,

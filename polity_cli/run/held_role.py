@@ -126,13 +126,13 @@ class HeldRole(NamedTuple):
         *,
         released: bool,
         reason: str,
-        spares_slot: bool = False,
+        leaves_slot_free: bool = False,
         exit_code: int | None = None,
         stop: Stop | None = None,
     ) -> bool:
         """Release the role. Return False if this node no longer held it in this term.
 
-        `released` records that the command has exited, as `note_end` does. `spares_slot` records that no
+        `released` records that the command has exited, as `note_end` does. `leaves_slot_free` records that no
         command has started or will start in this term, so the slot stays free. Raises PolityError if the role
         could not be released. The role then stays in the run file, and this node's voter retries.
         """
@@ -149,7 +149,7 @@ class HeldRole(NamedTuple):
                         term=self.tenure.term,
                         deadline=Deadline(timeout_s),
                         released=released,
-                        spares_slot=spares_slot,
+                        leaves_slot_free=leaves_slot_free,
                         exit_code=exit_code,
                         reason=reason,
                     )

@@ -222,7 +222,7 @@ class Run:
             held,
             ended.reason,
             released=not ended.may_run_on,
-            spares_slot=bool(ended.unstarted),
+            leaves_slot_free=bool(ended.unstarted),
             exit_code=self._code_to_record(ended),
         )
 
@@ -512,7 +512,7 @@ class Run:
             # Only the slot history needs the exact text NOT_STARTED. For a service it would count as a
             # failure.
             reason = NOT_STARTED if self.job.slot else f"{NOT_STARTED}: {error}"
-            self._release(held, reason, released=self.is_free or held.tenure.released, spares_slot=True)
+            self._release(held, reason, released=self.is_free or held.tenure.released, leaves_slot_free=True)
             self.held = None
             raise
         self._catch_up.after_winning(session, self._role, held.tenure)
@@ -603,7 +603,7 @@ class Run:
             self._work.check_eligible(session, self.job)
             self._check_no_shutdown(ask_systemd=True)
         except NotFit:
-            self._release(held, NOT_STARTED, released=True, spares_slot=True)
+            self._release(held, NOT_STARTED, released=True, leaves_slot_free=True)
             self.held = None
             raise
 
@@ -653,10 +653,16 @@ class Run:
 
     def _release_unused(self) -> None:
         if self.held is not None:
-            self._release(self.held, NOT_STARTED, released=self.is_free, spares_slot=True)
+            self._release(self.held, NOT_STARTED, released=self.is_free, leaves_slot_free=True)
 
     def _release(
-        self, held: HeldRole, reason: str, *, released: bool, spares_slot: bool, exit_code: int | None = None
+        self,
+        held: HeldRole,
+        reason: str,
+        *,
+        released: bool,
+        leaves_slot_free: bool,
+        exit_code: int | None = None,
     ) -> None:
         """Release the role. Errors are only reported, because the agent or the hook retries."""
         work = "has stopped" if released else "may still be running, here or on another node"
@@ -667,7 +673,7 @@ class Run:
             with self._frontend.releasing_role(held) as stop:
                 self.was_released = held.release(
                     released=released,
-                    spares_slot=spares_slot,
+                    leaves_slot_free=leaves_slot_free,
                     exit_code=exit_code,
                     reason=reason,
                     stop=stop,

@@ -143,7 +143,7 @@ def _evaluate_slots(history: Sequence[Entry], chosen: Mapping[Ballot, Tenure]) -
             continue
         slot, before = number(outcome.tenure.slot), number(outcome.tenure.after_slot)
         verdict = outcome.verdict
-        is_won = before < wanted and slot == (before if entry.order.spares_slot else wanted)
+        is_won = before < wanted and slot == (before if entry.order.leaves_slot_free else wanted)
         if (verdict is Verdict.TAKEN and slot < wanted) or (verdict is Verdict.WON and not is_won):
             raise Violation(
                 f"S6: {entry.name} for {wanted} {verdict.value}, the tenure has {slot} after {before}"

@@ -177,7 +177,7 @@ def test_the_metrics_count_each_election_once(three):
 
 
 def test_a_run_is_left_to_make_its_own_checks(three, only_if):
-    elect(three, spares_slot=True)
+    elect(three, leaves_slot_free=True)
     assert (sent(three), only_if.runs) == ([PROPOSAL], [])
 
 

@@ -94,14 +94,14 @@ class Candidate:
         to: str = "",
         anew: bool = False,
         reason: str = "",
-        spares_slot: bool = False,
+        leaves_slot_free: bool = False,
     ) -> None:
         self.rng = Randomness(floor)
         self.now_s = 100.0
         self.sent: list[Any] = []
         self.electorate = electorate or first_record(POLITY, voters(*range(n)), QuorumPercentage(share, 1))
         order = Order(purpose, ROLE, "n0", MINE, holder, term, at_least, retry, slot, to)
-        order = order._replace(anew=anew, reason=reason, spares_slot=spares_slot)
+        order = order._replace(anew=anew, reason=reason, leaves_slot_free=leaves_slot_free)
         self._take(
             proposer.start(
                 order,

@@ -206,9 +206,9 @@ def test_a_slot_is_reported_as_taken_only_if_the_winner_is_known(vacancy: Tenure
 
 
 def test_an_election_can_check_its_slot_without_using_it_yet() -> None:
-    c = Candidate(slot="8", spares_slot=True, local=accepted(B1, HAD_7))
+    c = Candidate(slot="8", leaves_slot_free=True, local=accepted(B1, HAD_7))
     assert c.c.stood == IDLE
-    taken = Candidate(slot="7", spares_slot=True, local=accepted(B1, HAD_7))
+    taken = Candidate(slot="7", leaves_slot_free=True, local=accepted(B1, HAD_7))
     taken.settle(B1, HAD_7)
     assert taken.verdict is Verdict.TAKEN
 
@@ -246,7 +246,7 @@ def test_a_failed_slot_claim_leaves_the_tenure_unchanged(
 
 
 def test_a_recall_can_free_the_slot_of_a_command_that_never_began() -> None:
-    c = Candidate(Purpose.RECALL, spares_slot=True)
+    c = Candidate(Purpose.RECALL, leaves_slot_free=True)
     used = IDLE._replace(claim=b"claim-e9", slot="8")
     c.hear_all(*[accepted(B1, used, c.ballot)] * 2)
     assert c.last.tenure.slot == "7"

@@ -25,10 +25,10 @@ def test_a_role_expires_only_if_it_was_requested_with_a_lease(simulated, options
     assert elect(simulated(3), **options).tenure.is_leased is expires
 
 
-@pytest.mark.parametrize(("spares_slot", "second"), [(False, Verdict.TAKEN), (True, Verdict.WON)])
-def test_a_slot_is_won_only_once_unless_it_was_spared(simulated, spares_slot, second):
+@pytest.mark.parametrize(("leaves_slot_free", "second"), [(False, Verdict.TAKEN), (True, Verdict.WON)])
+def test_a_slot_is_won_only_once_unless_it_was_left_free(simulated, leaves_slot_free, second):
     cluster = simulated(3)
-    elect(cluster, slot="7", spares_slot=spares_slot)
+    elect(cluster, slot="7", leaves_slot_free=leaves_slot_free)
     cluster.session("n1").recall("job")
     assert elect(cluster, slot="7").verdict is second
 
@@ -38,7 +38,7 @@ def test_an_election_needs_the_demanded_votes_and_waits_for_them_only_if_it_shou
     cluster = simulated(3)
     cluster.kill("n3")
     cluster.at(30, cluster.heal)
-    options = {"quorum_func": lambda voters: voters, "spares_slot": is_run}
+    options = {"quorum_func": lambda voters: voters, "leaves_slot_free": is_run}
     assert elect(cluster, **options).verdict is Verdict.NO_QUORUM
     assert elect(cluster, retry=True, **options).verdict is Verdict.WON
 

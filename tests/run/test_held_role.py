@@ -19,7 +19,7 @@ from tests.run.jobs import held_role
 @pytest.mark.parametrize(("lost_at", "error"), [(Prepare, NoQuorum), (Accept, OutcomeUnknown)])
 def test_no_command_starts_for_a_slot_that_no_quorum_has_confirmed(simulated, tmp_path, lost_at, error):
     cluster = simulated(3)
-    won = cluster.session("n1").elect("job", slot="2026-W10", spares_slot=True).tenure
+    won = cluster.session("n1").elect("job", slot="2026-W10", leaves_slot_free=True).tenure
     held = held_role(tmp_path, slot="2026-W10")._replace(tenure=won)
     cluster.sent.clear()
     cluster.on_ask = lambda message: isinstance(message, lost_at) and cluster.kill("n2", "n3")

@@ -57,7 +57,7 @@ class PlannedOperation(NamedTuple):
     A `failover` does what `polity agent` does for a role with automatic failover: it waits until its own
     voter knows of a holder, recalls the role from that holder in that term, and stands for it.
 
-    With `spares_slot` an election does what `polity run` does: it uses its slot only after it was won.
+    With `leaves_slot_free` an election does what `polity run` does: it uses its slot only after it was won.
     """
 
     number: int
@@ -78,7 +78,7 @@ class PlannedOperation(NamedTuple):
     slot: str = ""
     to: str = ""
     failover: bool = False
-    spares_slot: bool = False
+    leaves_slot_free: bool = False
 
     @property
     def name(self) -> str:
@@ -209,7 +209,7 @@ def draw_plan(seed: int, shape: str, callers: Callable[[], Sequence[Caller]]) ->
         events = (*events, PlannedEvent(SPAN_S * rng.random(), unaware, NodeEvent.ENTER))
     if rng.random() < 0.3:
         operations = tuple(
-            it._replace(slot=str(rng.randrange(1, 4)), spares_slot=it.number % 2 == 0)
+            it._replace(slot=str(rng.randrange(1, 4)), leaves_slot_free=it.number % 2 == 0)
             if it.purpose is Purpose.ELECT
             else it
             for it in operations
@@ -223,7 +223,7 @@ def draw_plan(seed: int, shape: str, callers: Callable[[], Sequence[Caller]]) ->
         )
     if rng.random() < 0.3:
         operations = tuple(
-            it._replace(purpose=Purpose.RECALL, slot="", to="", failover=True, spares_slot=False)
+            it._replace(purpose=Purpose.RECALL, slot="", to="", failover=True, leaves_slot_free=False)
             if it.number and it.home < n and rng.random() < 0.5
             else it
             for it in operations

@@ -173,7 +173,7 @@ class RandomSchedule:
                 planned.at_least,
                 slot=planned.slot,
                 to=planned.to,
-                spares_slot=planned.spares_slot and planned.purpose is Purpose.ELECT,
+                leaves_slot_free=planned.leaves_slot_free and planned.purpose is Purpose.ELECT,
             ),
             self._first if planned.stale else self.record_known_to(planned.home),
             name=planned.name,
@@ -186,7 +186,7 @@ class RandomSchedule:
         )
         self.checker.began(op)
         op.begin(local=local, alive=alive, pace=planned.pace)
-        if planned.failover or (planned.spares_slot and planned.purpose is Purpose.ELECT):
+        if planned.failover or (planned.leaves_slot_free and planned.purpose is Purpose.ELECT):
             self._go_on((op, planned))
 
     def _go_on(self, first: tuple[SimOperation, PlannedOperation]) -> None:

@@ -218,7 +218,7 @@ def test_a_node_that_was_off_knows_each_run_since_the_last_success(
 
     def steps():
         for slot, code in enumerate([*codes, None]):
-            won = n2.elect("job", slot=str(slot), spares_slot=True, leased=True, reason="due").tenure
+            won = n2.elect("job", slot=str(slot), leaves_slot_free=True, leased=True, reason="due").tenure
             n2.leases.renew("job", won.term, 600, deadline=Deadline(5))
             yield
             n2.use_slot("job", won, str(slot))

@@ -134,8 +134,8 @@ def voters_do_not_learn_of_the_slot(patch: Patch) -> None:
 def a_slot_is_freed_although_its_command_began(patch: Patch) -> None:
     shipped = HeldRole.release
 
-    def release(self: HeldRole, *, spares_slot: bool, **rest: Any) -> bool:
-        return shipped(self, spares_slot=True, **rest)
+    def release(self: HeldRole, *, leaves_slot_free: bool, **rest: Any) -> bool:
+        return shipped(self, leaves_slot_free=True, **rest)
 
     patch.setattr(HeldRole, "release", release)
 
