@@ -18,7 +18,6 @@ from weakref import WeakSet, WeakValueDictionary
 
 from polity_cli.client.client import Client
 from polity_cli.client.explain import error_of
-from polity_cli.client.holder_notes import add_holder_note
 from polity_cli.client.library_errors import library_errors, rewords_errors
 from polity_cli.client.seats import check_seats
 from polity_cli.client.session import TENURES, Session
@@ -28,14 +27,15 @@ from polity_cli.config.table_warnings import table_warning
 from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.slot import check_slot
 from polity_cli.consensus.tenure import Tenure, check_role
+from polity_cli.election.request import ElectionRequest
 from polity_cli.errors import (
     BadInput,
     ElectionAborted,
     FoundingRefused,
-    LostElection,
     NoQuorum,
     OutcomeUnknown,
     SerfUnreachable,
@@ -415,14 +415,18 @@ class Polity:
         if take_over and slot:
             raise BadInput("an election cannot have both slot and take_over", hint="use hold(role, slot=...)")
         self._check_table(role)
-        elect = partial(
-            elect_node,
+        request = ElectionRequest(
+            role,
+            user_reason(reason),
             retry=wait,
             quorum_func=self.quorum_func,
+            default_rule=SimpleMajority,
             slot=slot,
-            reason=user_reason(reason),
-            take_over=take_over,
         )
+
+        def elect(session: Session, name: str, *, deadline: Deadline) -> Outcome:
+            return elect_node(session, request._replace(role=name), deadline, take_over=take_over)
+
         return self._start(Purpose.ELECT, elect, role, timeout_s)
 
     def run_recall_election(
@@ -733,9 +737,6 @@ class Polity:
                     if other := session.meant_instead(role, outcome, deadline):
                         outcome = operation(session, other, deadline=deadline)
                     error = error_of((purpose, role), outcome, session.electorate(), session.last_members)
-                    if isinstance(error, LostElection):
-                        session.needs_reasons = True
-                        add_holder_note(error, session, role, outcome.tenure)
                     if error is not None:
                         raise error
             except (NoQuorum, OutcomeUnknown, FoundingRefused) as undecided:

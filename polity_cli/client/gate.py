@@ -65,6 +65,12 @@ def is_crowded(session: Session) -> bool:
     return session.voters.backlog is not None and session.voters.backlog.is_seen
 
 
+def leave_gate(session: Session) -> None:
+    """Let the next command of this node pass, if this session is keeping it waiting."""
+    if session.voters.backlog is not None:
+        session.voters.backlog.leave_gate()
+
+
 @contextmanager
 def admitted(
     session: Session,

@@ -16,6 +16,11 @@ from polity_cli.consensus.tenure import MAX_TERM, VACANT, Tenure
 from polity_cli.errors import LedgerError
 
 
+def has_ledger(session: Session) -> bool:
+    """Return whether this process can open the voter's ledger. Another user's usually cannot."""
+    return session.ledger is not None
+
+
 def is_unreadable(session: Session) -> bool:
     """Return whether the empty results so far may be due to a fault of the ledger."""
     return session.ledger_reader.fault is not None

@@ -1,32 +1,28 @@
 """Lets the first election wait for agents that were started just before it, on this node or on others."""
 
-from collections.abc import Callable
-from typing import TypeVar
-
 from polity_cli.client.agent_count import agents_so_far
 from polity_cli.client.session import Session
-from polity_cli.errors import FoundingRefused, NoQuorum
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.waits import waiting_for
 from polity_cli.transport.port import ANSWER_S, GOSSIP_TICK_S
 
-T = TypeVar("T")
-
+RETRY_S = 2 * GOSSIP_TICK_S
+"""The retry delay after too few voters have replied. It lets gossip announce a newly started voter."""
 MIN_VOTERS = 3
 """polity never bootstraps a smaller cluster by itself."""
 
 
-def retry_while_agents_start(session: Session, operation: Callable[[], T], deadline: Deadline) -> T:
-    """Call `operation`. If it finds no cluster and cannot bootstrap one, repeat it when the voters change."""
-    while session.records.stored() is None:
-        voters = _live_voters(session)
-        try:
-            return operation()
-        except (NoQuorum, FoundingRefused):
-            if not _await_change(session, voters, deadline):
-                raise
-    return operation()
+class StartingAgents:
+    """Decides whether a failed election is worth repeating. Create one just before each attempt."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._voters = _live_voters(session) if session.records.stored() is None else None
+
+    def await_change(self, deadline: Deadline) -> bool:
+        """If the attempt began without a cluster, wait for more voters. Returns whether to try again."""
+        return self._voters is not None and _await_change(self._session, self._voters, deadline)
 
 
 def _await_change(session: Session, voters: set[str], deadline: Deadline) -> bool:

@@ -1,4 +1,4 @@
-"""Saves round trips for an election that first *probes* whether its role is vacant (`eligibility.py`)."""
+"""Saves round trips for an election that first *probes* whether its role is vacant (`election/`)."""
 
 from polity_cli.consensus import proposer, tally
 from polity_cli.consensus.ballot import Ballot
@@ -22,6 +22,11 @@ class VacancyProbe:
         self._also_reads = also_reads
         self._extra_read: Proposer | None = None
         self._probe: Proposer | None = None
+
+    @property
+    def round_trips(self) -> int:
+        """The number of round trips that the probe has taken."""
+        return self._probe.round_trips if self._probe else 0
 
     def add_extra_read(self, first: Step[Proposer], rng: Randomness) -> Step[Proposer]:
         """Return the probe's first step, with the message of the extra read."""

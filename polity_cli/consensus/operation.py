@@ -140,7 +140,7 @@ class Outcome(NamedTuple):
     `tenure` is None if no tenure is known. `yes` and `no` are voter ids. `required` is the number of votes
     that the decision needed. If the operation is undecided, `silent` are the nodes whose voters did not reply
     to the last message. `chosen` is a decision that should be announced, because some voters do not know of
-    it. `may_take_effect` is True only for UNKNOWN. `refusal` is set only by `failover/election.py`, and says
+    it. `may_take_effect` is True only for UNKNOWN. `refusal` is set only by `election/take_over.py`, and says
     why a holder that is gone was not replaced.
     """
 

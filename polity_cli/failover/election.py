@@ -1,336 +1,65 @@
-"""An election that replaces a holder whose node is gone: `polity elect --take-over`.
+"""Carries out a failover that the agent has decided on, with the proposals of any election (`election/`).
 
-The replacement is a transfer guarded by the holder and the term that were observed, so of several
-simultaneous candidates only one succeeds. The other checks keep a candidate from acting on a short outage,
-or on a role that something else protects. They cannot tell a dead holder from a partitioned one.
-
-One check is a Serf query to the holder, and Serf carries only about 20 queries a second in the whole cluster.
-Candidates therefore take turns, and send that query only if nothing else has settled the matter.
+The other steps of an election are the manager's own, because it must not block: it polls `only_if`, times a
+holder's absence across all its roles, and leaves the bootstrap to `membership/bootstrapper.py`.
 """
 
-import hashlib
-import math
-from collections.abc import Callable, Collection
-from typing import NamedTuple
+from contextlib import suppress
 
-from polity_cli.client import own_voter, uses
-from polity_cli.client.drains import drained, is_drained
-from polity_cli.client.eligibility import only_if_of, run_only_if
-from polity_cli.client.explain import gone_word
-from polity_cli.client.seats import split_seat
+from polity_cli.client.drains import is_drained
+from polity_cli.client.explain import error_of
 from polity_cli.client.session import Session
-from polity_cli.client.sightings import has_won_within
-from polity_cli.consensus.history import HOLDER_GONE
-from polity_cli.consensus.operation import Outcome, Verdict
+from polity_cli.config.failover import FailoverPolicy
+from polity_cli.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE
+from polity_cli.consensus.operation import Outcome, Purpose
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.consensus.work_locks import lock_of
-from polity_cli.errors import NoQuorum, OutcomeUnknown
-from polity_cli.failover.absences import PRESENT, AbsenceTimer
-from polity_cli.failover.policy import SETTLE_S
-from polity_cli.hints import WAIT_LONGER
-from polity_cli.system.clock import Deadline, boottime_s
-from polity_cli.transport.port import ANSWER_S
-from polity_cli.transport.questions import Body
-from polity_cli.wire.report import REPORT, NodeReport
+from polity_cli.election.proposals import propose, release_for_drain, replace_holder
+from polity_cli.election.request import ElectionRequest
+from polity_cli.errors import NoQuorum
+from polity_cli.failover.policy import Action
+from polity_cli.system.clock import Deadline
 
-SERF_DOWN_S = 45.0
-"""How long a holder's Serf agent must be down before the holder counts as gone.
-
-A holder cannot run an election without Serf. The time is longer than a restart of Serf, and shorter than the
-interval of a cron job.
-"""
-SAME_RUN_S = 10.0
-"""How long before this election a win of the holder counts as a sign of life.
-
-One run of a cron job starts on all nodes within this time. A win in the previous run does not count.
-"""
-EARLY_TURNS_S = 0.0, 0.75, 1.0
-"""When the first three turns start. They overlap, so that a small cluster does not wait for an idle node."""
-LATE_TURN_S = 2.5
-"""When the fourth turn starts. By then the first candidate has asked the holder and replaced it."""
-_DOUBLING_S = 0.5
-"""After that, the number of nodes whose turn has come doubles in this time."""
-LAST_TURN_S = 5.0
-"""No turn starts later than this, so that the checks fit into the default timeout."""
-OBSERVE_EVERY_S = 0.5
-"""The polling interval of a waiting candidate. Serf needs ten times as long to call a node failed."""
+OPERATION_S = 4.0
+"""An operation's time limit. It is below `MAX_BLIND_S`, so that other roles' timers do not restart."""
+_HOOKS_OPERATION_S = 10.0
+"""The time limit with hooks, where a query may queue behind other candidates. A retry would queue again."""
 
 
-class _Target(NamedTuple):
-    """The tenure that a candidate tries to end. `name` is its role or seat in the voters' spelling.
+def new_deadline(session: Session) -> Deadline:
+    """Return the deadline of one operation."""
+    return Deadline(OPERATION_S if session.has_agent else _HOOKS_OPERATION_S)
 
-    `ledger_term` is the term in the local ledger at the start. It is higher than the tenure's if that ledger
-    belongs to an earlier cluster.
+
+def fail_over(session: Session, policy: FailoverPolicy, action: Action, old: Tenure) -> Outcome:
+    """Fill the vacancy `old`, or replace its holder. Raises PolityError unless the voters have decided.
+
+    A node that is not a candidate only recalls the role, for those that are.
     """
+    role = policy.role
+    deadline = new_deadline(session)
+    gone = f"{HOLDER_GONE} for {policy.takeover_delay:g} s"
+    if action is Action.ELECT:
+        purpose = Purpose.ELECT
+        outcome = propose(session, ElectionRequest(role, ELECTED_BY_AGENT), deadline)
+    elif policy.candidate:
+        purpose = Purpose.TRANSFER
+        outcome = replace_holder(session, ElectionRequest(role, gone), old, deadline)
+    else:
+        purpose = Purpose.RECALL
+        outcome = session.recall(role, holder=old.holder, term=old.term, deadline=deadline, reason=gone)
+    if outcome.tenure is None:
+        error = error_of((purpose, role), outcome, session.electorate())
+        assert error is not None
+        raise error
+    return outcome
 
-    name: str
-    holder: str
-    tenure: Tenure
-    ledger_term: int
 
+def release_if_drained(session: Session, role: str, won: Tenure) -> Tenure:
+    """Check for a drain after winning, so that the drain either sees this win or is seen here.
 
-class _HolderReturned(Exception):
-    """Serf shows the holder again."""
-
-
-class _TermEnded(Exception):
-    """The role has a new term, usually because another candidate has had its turn first."""
-
-
-class TakeOverElection:
-    """Runs an election, and takes the role over if it is lost to a node that is gone.
-
-    `elect(role, deadline=..., retry=...)` is the plain election. `run` may be called for several seats,
-    which share only the observation of who is absent.
+    Returns the role's newest known tenure.
     """
-
-    def __init__(
-        self,
-        session: Session,
-        elect: Callable[..., Outcome],
-        *,
-        reason: str = "",
-        quorum_func: Callable[[int], int] | None = None,
-    ) -> None:
-        self._session = session
-        self._elect = elect
-        self._reason = f"{HOLDER_GONE} for {SETTLE_S:g} s" + (f": {reason}" if reason else "")
-        self._quorum_func = quorum_func
-        self._absences = AbsenceTimer(session)
-        self._started_s = boottime_s()
-
-    def run(
-        self, role: str, *, deadline: Deadline, retry: bool = False, holders: Collection[str] = ()
-    ) -> Outcome:
-        """Return the outcome of the election.
-
-        A failover is WON with a `previous_holder`. If a holder keeps the role although Serf shows it gone,
-        the outcome is LOST with a `refusal`. Raises the errors of an election, and NoQuorum if the holder's
-        absence cannot be confirmed in time.
-
-        `holders` are those of the role's other seats. They are observed too, so that a later call for one of
-        those seats does not have to wait for SETTLE_S again.
-        """
-        session = self._session
-        lost = self._elect(role, deadline=deadline, retry=retry)
-        old = lost.tenure
-        if lost.verdict is not Verdict.LOST or old is None or not gone_word(old, session.members()):
-            return lost
-        assert old.holder is not None
-        name = session.name_of(role, holder=old.holder, deadline=deadline)
-        target = _Target(name, old.holder, old, own_voter.confirmed(session, name).term)
-        self._absences.add([old.holder, *holders])
-        try:
-            self._await_turn(target, deadline)
-            if cause := self._why_holder_stays(role, target, deadline, retry):
-                return lost._replace(refusal=f"the role was not taken over, because {cause}")
-            outcome = self._replace(name, old, deadline, retry)
-            if outcome.verdict not in (Verdict.GUARD, Verdict.VACANT):
-                return outcome
-        except _HolderReturned:
-            session.members()  # the error for a lost election shows the holder's status from this list
-            return lost
-        except _TermEnded:
-            pass
-        # A plain election finds the new holder, or fills the vacancy.
-        return self._elect(role, deadline=deadline, retry=retry)
-
-    def _await_turn(self, target: _Target, deadline: Deadline) -> None:
-        """Wait until the holder has been gone for SETTLE_S, and then for this node's turn."""
-        session = self._session
-        present = {node.name for node in session.last_members if node.status in PRESENT}
-        delay_s = turn_s(session.node, present, target.name)
-        begun_s = boottime_s()
-        while True:
-            # The turns for a later seat start now, although its holder may have been gone for longer.
-            first_turn_s = max(begun_s, self._gone_since_s(target, deadline) + SETTLE_S)
-            wait_s = first_turn_s - boottime_s()
-            spare_s = max(0.0, deadline.left_s() - wait_s - 2 * ANSWER_S)
-            wait_s += min(delay_s, spare_s / 2)
-            if round(wait_s, 3) <= 0:
-                return
-            self._check_news(target, deadline)
-            self._pause(target, min(wait_s, OBSERVE_EVERY_S), deadline)
-
-    def _why_holder_stays(self, role: str, target: _Target, deadline: Deadline, retry: bool) -> str | None:
-        """Run the checks of this node's turn, and return why the holder keeps the role, if it does."""
-        session = self._session
-        policy = only_if_of(session, role)
-        self._check_term(target, deadline, retry)
-
-        # 1. The voters' objections save the steps below. Without an agent, they cost more queries than that.
-        if (session.has_agent or policy) and (objection := self._objection(target, deadline, retry)):
-            return objection
-
-        # 2. A direct connection reaches an agent whose Serf has stopped.
-        report = _report_of(session, target.holder, deadline)
-        if report is not None and report.serf_down_s < SERF_DOWN_S:
-            return _still_answers(target.holder, report.serf_down_s)
-
-        # 3. A node that is not eligible stops here.
-        if policy:
-            run_only_if(session, policy, deadline)
-
-        # 4. A query reaches a hook, or a running node that `serf force-leave -prune` has removed.
-        if report is None:
-            self._check_unchanged(target, deadline, retry)
-            if (
-                session.leases.ended(target.name, target.holder, deadline=deadline.within(ANSWER_S))
-                is not None
-            ):
-                return _still_answers(target.holder)
-
-        # 5. Those steps may have taken seconds, so the earlier answers are out of date.
-        self._check_unchanged(target, deadline, retry)
-        if objection := self._objection(target, deadline, retry):
-            return objection
-
-        # 6. This check must be the last one, because a later win goes unnoticed.
-        return self._recent_win(target.holder, deadline)
-
-    def _check_term(self, target: _Target, deadline: Deadline, retry: bool) -> None:
-        """Raise _TermEnded unless a quorum still shows the old term."""
-        if self._session.tenure_of(target.name, deadline=deadline, retry=retry).term != target.tenure.term:
-            raise _TermEnded
-
-    def _check_news(self, target: _Target, deadline: Deadline) -> None:
-        """Raise _TermEnded if this node can tell so cheaply. Decisions are announced to the local ledger."""
-        session = self._session
-        if own_voter.confirmed(session, target.name).term > max(target.ledger_term, target.tenure.term):
-            raise _TermEnded
-        if session.ledger is None and session.has_agent:  # another user runs the agent
-            tenure = session.query(target.name, deadline=deadline.within(ANSWER_S)).tenure
-            if tenure is not None and tenure.term != target.tenure.term:
-                raise _TermEnded
-
-    def _check_unchanged(self, target: _Target, deadline: Deadline, retry: bool) -> None:
-        """Raise _HolderReturned or _TermEnded. Without an agent, the term is not worth another Serf query."""
-        self._gone_since_s(target, deadline)
-        if self._session.has_agent:
-            self._check_term(target, deadline, retry)
-        else:
-            self._check_news(target, deadline)
-
-    def _gone_since_s(self, target: _Target, deadline: Deadline) -> float:
-        """Observe the holder until its absence counts, and return when that began. Raises _HolderReturned."""
-        while True:
-            self._absences.observe(deadline)
-            if self._absences.is_present(target.holder):
-                raise _HolderReturned
-            if (since_s := self._absences.gone_since_s(target.holder)) is not None:
-                return since_s
-            self._pause(target, OBSERVE_EVERY_S, deadline)
-
-    def _pause(self, target: _Target, seconds: float, deadline: Deadline) -> None:
-        """Sleep between two observations. Raises NoQuorum at the deadline, or if the election is stopped."""
-        if self._session.stop.wait(min(seconds, deadline.left_s())) or not deadline.left_s():
-            raise NoQuorum(
-                f"could not confirm in time that {target.holder} is gone, so it keeps its role",
-                hint=f"Serf must show it gone, and a quorum of the voters alive, for {SETTLE_S:g} s; "
-                + WAIT_LONGER,
-            )
-
-    def _objection(self, target: _Target, deadline: Deadline, retry: bool) -> str | None:
-        """Return why the voters' state protects the holder, if it does. Raises Drained for this node."""
-        session = self._session
-        if protection := _why_protected(session, target.name, target.tenure, deadline):
-            return f"{protection}; see `polity status`"
-        if is_drained(session, session.node, deadline, role=target.name, retry=retry):
-            raise drained(session.node)
-        return None
-
-    def _recent_win(self, holder: str, deadline: Deadline) -> str | None:
-        """Return a refusal if the holder has won an election in this run of a cron job."""
-        self._session.members()  # only the voters that this list shows as alive are asked
-        seconds = SAME_RUN_S + boottime_s() - self._started_s
-        if not has_won_within(self._session, holder, seconds, deadline.within(deadline.left_s() / 2)):
-            return None
-        return (
-            f"{holder} has just won an election. If it has returned with a new address, Serf shows it as "
-            "alive again within about a minute"
-        )
-
-    def _replace(self, role: str, old: Tenure, deadline: Deadline, retry: bool) -> Outcome:
-        session = self._session
-        outcome = session.transfer(
-            role,
-            session.node,
-            holder=old.holder,
-            term=old.term,
-            deadline=deadline,
-            retry=retry,
-            reason=self._reason,
-            quorum_func=self._quorum_func,
-        )
-        if outcome.verdict is not Verdict.TRANSFERRED:
-            return outcome
-        assert outcome.tenure is not None
-        _release_if_drained(session, role, outcome.tenure, deadline)
-        return outcome._replace(verdict=Verdict.WON, previous_holder=old.holder)
-
-
-def turn_s(node: str, present: Collection[str], role: str) -> float:
-    """Return how long after the first turn that of `node` starts.
-
-    A node does not know which others compete, so every node has a turn. The order is a shuffle that depends
-    on the role. In the order of their names, a group such as web1 to web50 could get only the late turns,
-    which are close together.
-    """
-    order = sorted({*present, node}, key=lambda name: _shuffle_key(role, name))
-    ahead = order.index(node)
-    if ahead < len(EARLY_TURNS_S):
-        return EARLY_TURNS_S[ahead]
-    return min(LATE_TURN_S + _DOUBLING_S * math.log2(ahead / len(EARLY_TURNS_S)), LAST_TURN_S)
-
-
-def _shuffle_key(role: str, node: str) -> bytes:
-    return hashlib.sha256(f"{role} {node}".encode(errors="surrogateescape")).digest()
-
-
-def _report_of(session: Session, node: str, deadline: Deadline) -> NodeReport | None:
-    """Return the report of a node's agent, or None if that does not answer over a direct connection."""
-    question: Body = {"fresh_s": None, "roles": []}
-    answers = dict(session.ask_agents([node], REPORT, question, deadline.within(ANSWER_S)))
-    return NodeReport.of(answers[node]) if node in answers else None
-
-
-def _still_answers(node: str, down_s: float = 0.0) -> str:
-    sign = f"polity still answers on {node}"
-    if down_s:
-        sign += f", whose Serf has been down for only {int(down_s)} of the required {SERF_DOWN_S:g} seconds"
-    return f"{sign}; run `polity doctor` there"
-
-
-def _why_protected(session: Session, seat: str, old: Tenure, deadline: Deadline) -> str | None:
-    """Return what forbids replacing the holder of a seat, if anything. Each answer comes from a quorum."""
-    assert old.holder is not None
-    role, _ = split_seat(seat)
-    # A pin is a tenure of the work lock, which only managed services have.
-    if not session.tenure_of(lock_of(seat), deadline=deadline).is_vacant:
-        return "its service is pinned or may still be running"
-    if old.is_leased or uses.needs_runs(session, role, deadline, trust_ledger=False):
-        return "it belongs to a lock, a job or a service, and those fail over when their lease expires"
-    if role != seat and session.tenure_of(role, deadline=deadline).is_paused:
-        return "it is paused"
-    # A node that is drained for a reboot may keep a role on purpose, such as the lock for reboots.
-    if is_drained(session, old.holder, deadline, role=seat):
-        return f"{old.holder} is drained for maintenance"
-    if any(lease.left_s or lease.older_s for lease in session.leases.latest(seat, deadline=deadline)):
-        return "a lease on it has not expired"
-    return None
-
-
-def _release_if_drained(session: Session, role: str, won: Tenure, deadline: Deadline) -> None:
-    """Check again after the win, so that a concurrent drain either sees this tenure or is seen here."""
-    try:
-        if not is_drained(session, session.node, deadline, role=role):
-            return
-        released = session.recall(role, term=won.term, deadline=deadline, reason="the node is drained")
-        if released.tenure is not None:
-            raise drained(session.node)
-    except NoQuorum:
-        pass  # reporting NoQuorum would suggest that nothing has changed
-    raise OutcomeUnknown(
-        f"{session.node} took {role} over, but could not confirm that it may keep the role",
-        hint="too few voters answered in time; repeat the election, unless this node is being drained",
-    )
+    with suppress(NoQuorum):
+        if is_drained(session, session.node, new_deadline(session)):
+            return release_for_drain(session, role, won, new_deadline(session)).tenure or won
+    return won

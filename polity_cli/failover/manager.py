@@ -21,7 +21,6 @@ from typing import NamedTuple
 from polity_cli.client import own_voter, uses
 from polity_cli.client.client import Client
 from polity_cli.client.drains import is_drained
-from polity_cli.client.explain import error_of
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
@@ -31,10 +30,12 @@ from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.names import composed
-from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.election.timing import SETTLE_S
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
 from polity_cli.failover import policy as rules
+from polity_cli.failover.election import OPERATION_S, fail_over, new_deadline, release_if_drained
 from polity_cli.failover.policy import Action, HolderState, Observation, RoleView
 from polity_cli.failover.schedule import DEFAULT_INTERVAL_S, RETRY_S, QuerySchedule
 from polity_cli.serf.member_status import MemberStatus
@@ -48,10 +49,6 @@ _POLL_S = 0.25
 """The polling interval, which is small compared with the seconds that Serf needs to detect a failure."""
 _CHECK_POLL_S = 0.05
 """The polling interval while `only_if` is running. It is short because a failover is waiting."""
-_OPERATION_S = 4.0
-"""An operation's time limit. It is below `MAX_BLIND_S`, so that other roles' timers do not restart."""
-_HOOKS_OPERATION_S = 10.0
-"""The time limit with hooks, where a query may queue behind other candidates. A retry would queue again."""
 _SOON_S = 3.0
 """A routine query is skipped if an action is due within this time, which exceeds `ANSWER_S`."""
 _HISTORY_LIMIT = 10
@@ -92,7 +89,7 @@ class FailoverManager:
         self._fetched_voters: Electorate | None = None
         self._next_fetch_s = float("-inf")
         self._members_read_s = self._nodes_counted_at_s = float("-inf")
-        self._quorum_since_s = boottime_s() - (rules.SETTLE_S if is_settled else 0.0)
+        self._quorum_since_s = boottime_s() - (SETTLE_S if is_settled else 0.0)
         self._observed_s = boottime_s()
 
     @property
@@ -202,7 +199,7 @@ class FailoverManager:
             return False
         needs_runs = False
         with suppress(NoQuorum):  # a role that this node takes by mistake is released
-            needs_runs = uses.needs_runs(session, own_voter.name_of(session, role), Deadline(_OPERATION_S))
+            needs_runs = uses.needs_runs(session, own_voter.name_of(session, role), Deadline(OPERATION_S))
         if needs_runs and not (known and known.needs_runs):
             logger.info(
                 "%s: is a job or a service, so its [roles] table does not make this node a candidate", role
@@ -214,7 +211,7 @@ class FailoverManager:
         """Release a job's or service's role if the manager, and not an operator, put it on this node."""
         if not self._uses[role].needs_runs:
             return
-        name, deadline = own_voter.name_of(session, role), Deadline(_OPERATION_S)
+        name, deadline = own_voter.name_of(session, role), Deadline(OPERATION_S)
         with suppress(NoQuorum):
             log = session.tenures(name, current=tenure, limit=1, deadline=deadline)
             if any(
@@ -331,27 +328,19 @@ class FailoverManager:
         policy, view = self._policy(role), self._views[role]
         logger.debug("%s: trying to %s (%s): %s", role, action.value, view.tenure, view.state.value)
         # If the role changes hands now, its new view starts without this backoff.
-        self._views[role] = rules.back_off(view, boottime_s() + _OPERATION_S)
+        self._views[role] = rules.back_off(view, boottime_s() + OPERATION_S)
         try:
-            if policy.candidate and is_drained(session, session.node, _deadline(session), role=role):
+            if policy.candidate and is_drained(session, session.node, new_deadline(session), role=role):
                 self._views[role] = rules.back_off(view, boottime_s())
                 level = logging.DEBUG if view.failures else logging.INFO
                 logger.log(level, "%s: this node is drained, so it does not take over", role)
                 return
-            if action is Action.ELECT:
-                purpose = Purpose.ELECT
-                outcome = session.elect(role, deadline=_deadline(session), reason=ELECTED_BY_AGENT)
-            else:
-                purpose = Purpose.TRANSFER if policy.candidate else Purpose.RECALL
-                outcome = self._replace_holder(session, policy, view.tenure)
-            if outcome.tenure is None:
-                error = error_of((purpose, role), outcome, session.electorate())
-                assert error is not None
-                raise error
+            outcome = fail_over(session, policy, action, view.tenure)
+            assert outcome.tenure is not None
             self._decided[role] = outcome.tenure
             self._log_outcome(session.node, role, outcome, view.tenure)
             if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED):
-                self._release_if_drained(session, role, outcome.tenure)
+                self._decided[role] = release_if_drained(session, role, outcome.tenure)
         except PolityError as error:
             self._views[role] = rules.back_off(view, boottime_s())
             failures = view.failures + 1
@@ -362,31 +351,6 @@ class FailoverManager:
                 error,
                 extra=occurrence(failures),
             )
-
-    def _release_if_drained(self, session: Session, role: str, won: Tenure) -> None:
-        """Check for a drain after winning, so that the drain either sees this win or is seen here."""
-        with suppress(NoQuorum):
-            if is_drained(session, session.node, _deadline(session)):
-                outcome = session.recall(
-                    role, term=won.term, deadline=_deadline(session), reason="the node is drained"
-                )
-                self._decided[role] = outcome.tenure or won
-
-    def _replace_holder(self, session: Session, policy: FailoverPolicy, old: Tenure) -> Outcome:
-        """Transfer the role to this node if it is a candidate; otherwise recall it for the candidates."""
-        reason = f"{HOLDER_GONE} for {policy.takeover_delay:g} s"
-        if policy.candidate:
-            return session.transfer(
-                policy.role,
-                session.node,
-                holder=old.holder,
-                term=old.term,
-                deadline=_deadline(session),
-                reason=reason,
-            )
-        return session.recall(
-            policy.role, holder=old.holder, term=old.term, deadline=_deadline(session), reason=reason
-        )
 
     def _log_outcome(self, node: str, role: str, outcome: Outcome, old: Tenure) -> None:
         assert outcome.tenure is not None
@@ -430,10 +394,6 @@ class FailoverManager:
             if rules.next_action(view, self._policy(role), stagger_s=0.0, quorum_since_s=0.0) is not None:
                 return False
         return True
-
-
-def _deadline(session: Session) -> Deadline:
-    return Deadline(_OPERATION_S if session.has_agent else _HOOKS_OPERATION_S)
 
 
 def _limiting_retransmissions(session: Session, *, is_fixed: bool = False) -> AbstractContextManager[None]:

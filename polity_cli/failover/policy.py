@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.election.timing import MAX_BLIND_S, SETTLE_S
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import backoff_s
 
@@ -36,18 +37,10 @@ UNLISTED_DELAY_S = 10.0
 
 A Serf agent that has just started may not have heard of the holder's node yet.
 """
-SETTLE_S = 5.0
-"""How long Serf must show a live quorum before its member list is trusted.
-
-A Serf agent that has just joined may report nodes as failed only because it has not heard from them yet.
-"""
 ATTEMPT_S = 3.0
 """How long to let another node's attempt run. An election among many or busy nodes takes seconds."""
 MAX_GAP_S = 15.0
 """After a longer gap between two observations, the earlier observation says nothing about the present."""
-MAX_BLIND_S = 4.5
-"""After a longer gap, the holder's node may have been back in between. In a shorter gap it cannot have come
-back and failed again, because Serf needs five seconds to call a node failed."""
 _STEP_S = 0.25
 """One poll of the manager, so that a candidate can see the attempt of the candidate before it."""
 _FIRST_STEPS = 3

@@ -1,17 +1,16 @@
 """Runs the library's elections, and defines the future that all changes of a role return."""
 
 import asyncio
-from collections.abc import Callable, Generator
+from collections.abc import Generator
 from concurrent.futures import Future
-from functools import partial
 from typing import Any
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome
-from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.failover.election import TakeOverElection
-from polity_cli.membership.first_election import elect_or_found
+from polity_cli.election.request import ElectionRequest
+from polity_cli.election.steps import run_election
+from polity_cli.election.take_over import TakeOver
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork
@@ -65,27 +64,10 @@ class Election(Future[Tenure]):
         return self._abort.is_set()
 
 
-def elect_node(
-    session: Session,
-    role: str,
-    *,
-    deadline: Deadline,
-    retry: bool,
-    quorum_func: Callable[[int], int] | None,
-    slot: str,
-    reason: str,
-    take_over: bool,
-) -> Outcome:
-    """Run the election of `Polity.run_election`, which describes the arguments."""
-    elect = partial(
-        elect_or_found,
-        session,
-        quorum_func=quorum_func,
-        slot=slot,
-        reason=reason,
-        default_rule=SimpleMajority,
-    )
-    if not take_over:
-        return elect(role, deadline=deadline, retry=retry)
-    failover = TakeOverElection(session, elect, reason=reason, quorum_func=quorum_func)
-    return failover.run(role, deadline=deadline, retry=retry)
+def elect_node(session: Session, request: ElectionRequest, deadline: Deadline, *, take_over: bool) -> Outcome:
+    """Run the election of `Polity.run_election`. Raises an error unless this node then holds the role."""
+    session.needs_reasons = True
+    result = run_election(session, request, deadline, TakeOver(session) if take_over else None)
+    if result.error is not None:
+        raise result.error
+    return result.outcome

@@ -5,16 +5,18 @@ from polity_cli.client.gate import is_crowded
 from polity_cli.client.holder_notes import add_holder_note
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
+from polity_cli.client.starting_agents import RETRY_S
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.election.request import ElectionRequest, ElectionResult
+from polity_cli.election.steps import run_election
 from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, SlotTaken
 from polity_cli.hints import ANOTHER_RUN, ITS_COMMAND, Hint
 
-# `elect_or_found` imports this lazily. Load it now, because an upgrade may replace the files while a run is
+# `run_election` imports this lazily. Load it now, because an upgrade may replace the files while a run is
 # waiting.
 from polity_cli.membership import auto_bootstrap  # noqa: F401
-from polity_cli.membership.first_election import RETRY_S, elect_or_found
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import has_other_local_run
 from polity_cli.run.job import BlockSpec, Job, slot_name
@@ -60,14 +62,13 @@ class Candidacy:
         """Hold an election. Return the tenure that was won, or None if the caller should try again."""
         lock.write(job.role, 0)  # the term is not known yet
         try:
-            outcome = self._elect(session, job, deadline)
+            outcome, error = self._elect(session, job, deadline)
         except NoQuorum:
             lock.clear()
             raise
         if _is_superseded(outcome):
             return None
         tenure = outcome.tenure
-        error = error_of((Purpose.ELECT, job.role), outcome, session.electorate(), session.last_members)
         # An election checks the slot only if the role is vacant, but waiting for a used slot is pointless.
         if outcome.verdict in (Verdict.LOST, Verdict.HELD) and tenure and tenure.has_had(slot_name(job.slot)):
             error = slot_taken(job.role, tenure)
@@ -85,21 +86,21 @@ class Candidacy:
         # HELD: the term predates this run, which needs a fencing token of its own.
         return self._start_term(session, job, lock, tenure, deadline)
 
-    def _elect(self, session: Session, job: Job, deadline: Deadline) -> Outcome:
+    def _elect(self, session: Session, job: Job, deadline: Deadline) -> ElectionResult:
         """Request the role. With --wait, retry quickly while the voters of a new cluster start."""
+        request = ElectionRequest(
+            job.role,
+            noted(job, job.reason),
+            default_rule=SimpleMajority if isinstance(job.work, BlockSpec) else None,
+            slot=slot_name(job.slot),
+            leaves_slot_free=True,  # it is marked as used just before the command starts
+            leased=not job.keep,
+            checks_eligibility=False,
+            notes_holder=False,
+        )
         while True:
             try:
-                # Leave the slot free for now. It is marked as used just before the command starts.
-                return elect_or_found(
-                    session,
-                    job.role,
-                    deadline=deadline,
-                    slot=slot_name(job.slot),
-                    leaves_slot_free=True,
-                    leased=not job.keep,
-                    reason=noted(job, job.reason),
-                    default_rule=SimpleMajority if isinstance(job.work, BlockSpec) else None,
-                )
+                return run_election(session, request, deadline)
             except (NoQuorum, FoundingRefused) as error:
                 # Quick retries would block the local commands that wait for their turn (`client/gate.py`).
                 # Leave the retry to the standby loop, which does not.

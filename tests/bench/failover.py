@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import Voters, wait_for
-from polity_cli.failover.policy import SETTLE_S
+from polity_cli.election.timing import SETTLE_S
 from polity_cli.serf.client import SerfClient
 from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.netns.cluster import NetCluster, NetNode

@@ -43,13 +43,14 @@ def test_an_election_does_not_import_bootstrap_voter_change_or_service_code(node
         "run.",
         "http.",
         "failover.",
+        "election.take_over",
         "wire.report",
         "statistics",
         "urllib",
         "asyncio",
         "ssl",
     )
-    allowed = {"membership.first_election", "membership.fault_tolerance"}
+    allowed = {"membership.fault_tolerance"}
     assert {name for name in loaded if name.startswith(unwanted)} == allowed
 
 

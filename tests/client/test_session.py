@@ -4,8 +4,8 @@ import pytest
 
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import BadInput, NotFounded
-from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
+from tests.simulator.elections import elect_role
 
 
 def test_only_an_election_bootstraps_a_cluster(simulated):
@@ -13,7 +13,7 @@ def test_only_an_election_bootstraps_a_cluster(simulated):
     for operation in (session.who, session.recall, session.forget, session.elect):
         with pytest.raises(NotFounded):
             operation("job")
-    assert elect_or_found(session, "job", deadline=Deadline(15)).verdict is Verdict.WON
+    assert elect_role(session, "job", deadline=Deadline(15)).verdict is Verdict.WON
     assert [voter.node for voter in session.founded.voters] == ["n1", "n2", "n3"]
 
 

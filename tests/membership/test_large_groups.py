@@ -13,11 +13,11 @@ from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.messages import Read
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import FoundingRefused
-from polity_cli.membership.first_election import elect_or_found
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.membership.voter_watch import VoterWatch
 from polity_cli.system.clock import Deadline
 from tests.simulation.group_start import NODES, new_group
+from tests.simulator.elections import elect_role
 from tests.simulator.electorates import MAJORITY
 
 FIRST, LAST = NODES[0], NODES[-1]
@@ -41,7 +41,7 @@ def elect(group, timeout_s=15):
     group.sleep(2)
     started_s = group.now_s
     (result,) = group.run_on(
-        [LAST], lambda session: elect_or_found(session, "a", deadline=Deadline(timeout_s)).verdict
+        [LAST], lambda session: elect_role(session, "a", deadline=Deadline(timeout_s)).verdict
     )
     return result, group.now_s - started_s
 

@@ -4,12 +4,12 @@ from contextlib import ExitStack
 
 import pytest
 
-from polity_cli.client.starting_agents import retry_while_agents_start
+from polity_cli.client.starting_agents import StartingAgents
 from polity_cli.consensus.operation import Verdict
-from polity_cli.errors import FoundingRefused
-from polity_cli.membership.first_election import elect_or_found
+from polity_cli.errors import FoundingRefused, NoQuorum
 from polity_cli.system.clock import Deadline
 from tests.cluster.commands import NO, OK
+from tests.simulator.elections import elect_role
 
 
 def starting(simulated, *times_s):
@@ -26,9 +26,13 @@ def starting(simulated, *times_s):
 
 def elect(session):
     deadline = Deadline(30)
-    return retry_while_agents_start(
-        session, lambda: elect_or_found(session, "a", deadline=deadline), deadline
-    )
+    while True:
+        starting_agents = StartingAgents(session)
+        try:
+            return elect_role(session, "a", deadline=deadline)
+        except (NoQuorum, FoundingRefused):
+            if not starting_agents.await_change(deadline):
+                raise
 
 
 @pytest.mark.parametrize("times_s", [(5, 7, 9), (0, 0, 25), (20, 20, 20)])

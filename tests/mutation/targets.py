@@ -15,13 +15,14 @@ _MODULES = {
         client/cluster_choice client/existing_cluster client/large_groups client/stale_nodes
         membership/auto_bootstrap
     """,
-    "the take-over": "client/sightings transport/sightings failover/election",
+    "the take-over": "client/sightings transport/sightings election/take_over",
     "drains": """
-        consensus/drain_marks client/drains client/eligibility client/vacancy_probe membership/first_election
+        consensus/drain_marks client/drains election/eligibility client/vacancy_probe
+        election/steps election/proposals
     """,
     "the bootstrap": "consensus/bootstrap client/founding client/unfinished_bootstrap membership/founding",
 }
 FILES = [f"polity_cli/{module}.py" for modules in _MODULES.values() for module in modules.split()]
 
-TESTED_PACKAGES = {"cli", "client", "consensus", "failover", "maintenance", "membership", "voter"}
+TESTED_PACKAGES = {"cli", "client", "consensus", "election", "failover", "maintenance", "membership", "voter"}
 """Their quick tests always run, together with the quick simulations and the tests of each mutated package."""

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from polity_cli.client import large_groups, records
-from polity_cli.membership import bootstrapper, first_election, reconcile
+from polity_cli.election import steps
+from polity_cli.membership import bootstrapper, reconcile
 from tests.checkers.operation import Violation
 from tests.planted_bugs import bootstraps
 from tests.planted_bugs.checks import Finding
@@ -62,7 +63,7 @@ def all_agents_trim_the_list_at_once(patch):
 
 @bug(GroupStart("GS2", simulation.cron_meanwhile))
 def elections_do_not_wait_for_the_agents(patch):
-    patch.setattr(first_election, "wait_for_group_start", lambda *_: None)
+    patch.setattr(steps, "wait_for_group_start", lambda *_: None)
 
 
 @bug(GroupStart("GS2", simulation.scale_out))

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
-from polity_cli.failover import election
+from polity_cli.election import take_over as election
 from polity_cli.membership import readiness
 from polity_cli.transport import sightings
 from polity_cli.transport.exchange.greetings import Greeter

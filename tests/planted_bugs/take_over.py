@@ -5,13 +5,14 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
-from polity_cli.client import eligibility, own_voter
+from polity_cli.client import own_voter
 from polity_cli.client.leases import Leases
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import is_mark
-from polity_cli.failover import absences, election
-from polity_cli.failover.absences import AbsenceTimer
-from polity_cli.failover.election import TakeOverElection
+from polity_cli.election import absences, eligibility
+from polity_cli.election import take_over as election
+from polity_cli.election.absences import AbsenceTimer
+from polity_cli.election.take_over import TakeOver
 from polity_cli.reports.store import ReportStore
 from polity_cli.wire.report import NodeReport
 from tests.checkers.operation import Violation
@@ -151,18 +152,18 @@ def turns_follow_the_order_of_the_names(patch):
 
 @bug(Turns("E10", turns.the_holders_host_is_silent))
 def a_candidate_queries_the_holder_of_a_term_that_has_ended(patch):
-    patch.setattr(TakeOverElection, "_check_unchanged", lambda *_: None)
+    patch.setattr(TakeOver, "_check_unchanged", lambda *_: None)
 
 
 def _skip_objections(patch, *, after_query):
-    shipped, ended = TakeOverElection._objection, Leases.ended
+    shipped, ended = TakeOver._objection, Leases.ended
     has_asked = set()
 
     def objection(failover, *arguments):
-        is_skipped = (failover._session in has_asked) == after_query
+        is_skipped = (failover._session.leases in has_asked) == after_query
         return None if is_skipped else shipped(failover, *arguments)
 
-    patch.setattr(TakeOverElection, "_objection", objection)
+    patch.setattr(TakeOver, "_objection", objection)
     patch.setattr(Leases, "ended", lambda it, *call, **rest: has_asked.add(it) or ended(it, *call, **rest))
 
 
@@ -209,13 +210,12 @@ def a_turn_starts_arbitrarily_late(patch):
 
 @bug(Turns("E13", turns.two_holders_die_together))
 def a_candidate_observes_only_the_current_seats_holder(patch):
-    shipped = TakeOverElection.run
-    patch.setattr(TakeOverElection, "run", lambda *call, holders=(), **options: shipped(*call, **options))
+    patch.setattr(TakeOver, "observe_also", lambda *_: None)
 
 
 @bug(Turns("E14", turns.all_compete))
 def a_candidate_waits_for_its_turn_although_the_term_has_ended(patch):
-    patch.setattr(TakeOverElection, "_check_news", lambda *_: None)
+    patch.setattr(TakeOver, "_check_news", lambda *_: None)
 
 
 @bug(Turns("E15", turns.all_compete))

@@ -27,7 +27,6 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import PolityError, TwoPolities
 from polity_cli.membership.bootstrapper import Bootstrapper
-from polity_cli.membership.first_election import elect_or_found
 from polity_cli.membership.maintainer import MembershipMaintainer
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
@@ -38,6 +37,7 @@ from tests.simulation.runs.process import Process, current
 from tests.simulation.take_over import ProcessPort, ProcessStop
 from tests.simulator.bootstraps import accept
 from tests.simulator.cluster import unreliable
+from tests.simulator.elections import elect_role
 from tests.simulator.electorates import MAJORITY
 from tests.simulator.sessions import SessionCluster
 
@@ -180,7 +180,7 @@ class _Group(SessionCluster):
 
 
 def _elect(session):
-    return elect_or_found(session, "report", deadline=Deadline(15)).verdict
+    return elect_role(session, "report", deadline=Deadline(15)).verdict
 
 
 def _check_one_winner(group):

@@ -31,7 +31,6 @@ from polity_cli.consensus.tenure import PINNED
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError, TwoPolities
 from polity_cli.membership.bootstrapper import Bootstrapper
-from polity_cli.membership.first_election import elect_or_found
 from polity_cli.membership.voters import answering_voters
 from polity_cli.reports.affiliation import AffiliationReporter
 from polity_cli.reports.store import ReportStore
@@ -46,6 +45,7 @@ from tests.checkers.operation import Violation
 from tests.simulation.runs.process import Process, current
 from tests.simulation.take_over import ProcessPort, ProcessStop
 from tests.simulator.cluster import unreliable
+from tests.simulator.elections import elect_role
 from tests.simulator.electorates import MAJORITY
 from tests.simulator.sessions import SessionCluster
 
@@ -144,7 +144,7 @@ def _require(condition, text):
 
 
 def _elect(session):
-    return elect_or_found(session, "report", deadline=Deadline(15)).verdict
+    return elect_role(session, "report", deadline=Deadline(15)).verdict
 
 
 def _has_one_winner(results):

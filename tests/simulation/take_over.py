@@ -24,8 +24,6 @@ from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PAUSED
 from polity_cli.errors import NoQuorum, NotFit, OutcomeUnknown
-from polity_cli.failover import election
-from polity_cli.membership.first_election import elect_or_found
 from polity_cli.reports import store
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -33,6 +31,7 @@ from polity_cli.wire.report import REPORT
 from tests.checkers.operation import Violation
 from tests.simulation.runs.process import Process, current
 from tests.simulator.cluster import unreliable
+from tests.simulator.elections import elect_role
 from tests.simulator.electorates import MAJORITY
 from tests.simulator.only_if import SimulatedOnlyIf
 from tests.simulator.ports import SimPort
@@ -101,8 +100,8 @@ class TakeOverRace:
             return transfer(*arguments, **options)
 
         session.transfer = stalled_transfer
-        failover = election.TakeOverElection(session, partial(elect_or_found, session))
-        if failover.run(ROLE, deadline=Deadline(30)).verdict in (Verdict.WON, Verdict.HELD):
+        outcome = elect_role(session, ROLE, deadline=Deadline(30), takes_over=True)
+        if outcome.verdict in (Verdict.WON, Verdict.HELD):
             self.winners.add(session.node)
 
     def start_new_term(self, holder, session):

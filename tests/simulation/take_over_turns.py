@@ -18,11 +18,13 @@ from functools import partial
 import pytest
 
 from polity_cli.client.client import Client
-from polity_cli.client.seat_choice import SeatChoice
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.messages import AskEnd
 from polity_cli.consensus.operation import Verdict
-from polity_cli.failover import election
+from polity_cli.election import take_over as election
+from polity_cli.election.request import ElectionRequest
+from polity_cli.election.seat_choice import SeatChoice
+from polity_cli.election.steps import run_election
 from polity_cli.system.clock import Deadline
 from tests.checkers.operation import Violation
 from tests.simulation.runs.process import current
@@ -89,10 +91,12 @@ class _Crowd(TakeOverRace):
         self.patch.setattr(
             session.serf, "members_filtered", partial(self._poll, session.serf.members_filtered)
         )
-        run = election.TakeOverElection(session, session.elect).run
+        request, take_over = ElectionRequest(ROLE, checks_eligibility=False), election.TakeOver(session)
         if seats > 1:
-            run = partial(SeatChoice(session, ROLE, seats, run).elect, take_over=True)
-        if run(ROLE, deadline=Deadline(30), retry=False).verdict is Verdict.WON:
+            result = SeatChoice(session, ROLE, seats).elect(request, Deadline(30), take_over)
+        else:
+            result = run_election(session, request, Deadline(30), take_over)
+        if result.outcome.verdict is Verdict.WON:
             self.won_s[session.node] = self.now_s
         self.exited_s[session.node] = self.now_s
 

@@ -3,9 +3,9 @@
 import pytest
 
 from polity_cli.errors import FoundingRefused
-from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
 from tests.simulation.group_start import NODES, SCENARIOS, SEEDS, simulate
+from tests.simulator.elections import elect_role
 
 
 @pytest.mark.parametrize("seeds", [SEEDS[:1], pytest.param(SEEDS[1:], marks=pytest.mark.slow)])
@@ -23,7 +23,7 @@ def test_an_election_that_has_waited_bootstraps_only_with_time_for_its_checks(ti
         group.down.clear()
         group.sleep(2)
         results = group.run_on(
-            NODES[:1], lambda session: elect_or_found(session, "report", deadline=Deadline(timeout_s))
+            NODES[:1], lambda session: elect_role(session, "report", deadline=Deadline(timeout_s))
         )
         group.run(group.now_s + timeout_s, done=lambda: results)
         assert any(map(group.record_on, NODES)) == bootstraps

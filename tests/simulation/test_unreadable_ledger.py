@@ -14,11 +14,11 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import Drained, Pinned
 from polity_cli.failover.manager import FailoverManager
 from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.membership.first_election import elect_or_found
 from polity_cli.membership.founding import found
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.voter.schema import UnreadableLedger
+from tests.simulator.elections import elect_role
 from tests.simulator.sessions import GivenLedger
 
 
@@ -55,8 +55,8 @@ def the_holder_wins(simulated):
     cluster = simulated(3)
     cluster.session("n1").elect("job")
     for number, session in enumerate(failing_sessions(cluster)):
-        assert elect_or_found(session, "job", deadline=Deadline(10)).verdict is Verdict.HELD
-        assert elect_or_found(session, f"new {number}", deadline=Deadline(10)).verdict is Verdict.WON
+        assert elect_role(session, "job", deadline=Deadline(10)).verdict is Verdict.HELD
+        assert elect_role(session, f"new {number}", deadline=Deadline(10)).verdict is Verdict.WON
 
 
 def with_drain(simulated):
@@ -68,7 +68,7 @@ def with_drain(simulated):
 def a_drained_node_does_not_win(simulated):
     for session in with_drain(simulated):
         with pytest.raises(Drained):
-            elect_or_found(session, "job", deadline=Deadline(10))
+            elect_role(session, "job", deadline=Deadline(10))
 
 
 def a_standby_notices_its_drain(simulated):
@@ -100,7 +100,7 @@ def no_cluster_is_bootstrapped(simulated):
         with pytest.raises(UnreadableLedger):
             found(session, deadline=Deadline(10))
         with pytest.raises(UnreadableLedger):
-            elect_or_found(session, "job", deadline=Deadline(10))
+            elect_role(session, "job", deadline=Deadline(10))
         with pytest.raises(UnreadableLedger):
             session.who("job")
 

@@ -28,6 +28,7 @@ from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.local import node_name, open_ledger
 from polity_cli.client.session import Session
 from polity_cli.client.silent_voter import explain_missing_votes, explain_stopped_agent
+from polity_cli.client.starting_agents import RETRY_S
 from polity_cli.config.settings import Settings
 from polity_cli.errors import (
     ElectionAborted,
@@ -37,7 +38,6 @@ from polity_cli.errors import (
     PolityError,
     SerfUnreachable,
 )
-from polity_cli.membership.first_election import RETRY_S
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.disks import HUNG_S, hung_disk
 from polity_cli.voter.ledger import Ledger
@@ -165,10 +165,16 @@ class Invocation:
             try:
                 return operation()
             except (NoQuorum, FoundingRefused) as error:
-                if not self.options.wait or self.deadline.left_s() <= RETRY_S or self.interruption.signal:
+                if not self.await_retry(error):
                     raise
-                self.progress.note(str(error))
-                self.interruption.wait(RETRY_S)
+
+    def await_retry(self, error: PolityError) -> bool:
+        """With --wait and enough time left, show the error, pause and return True."""
+        if not self.options.wait or self.deadline.left_s() <= RETRY_S or self.interruption.signal:
+            return False
+        self.progress.note(str(error))
+        self.interruption.wait(RETRY_S)
+        return True
 
     def report(self, answer: Answer, *, is_error_shown: bool = False) -> int:
         """End the session, print the answer with the key `command` added, and return the exit code."""

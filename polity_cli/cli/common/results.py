@@ -1,6 +1,6 @@
 """Formats tenures and times, as text and for the JSON of docs/reference/json.md."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from polity_cli.cli.common.terminal import printable
 from polity_cli.client.explain import gone_word, shell_word
@@ -38,3 +38,8 @@ def sentence(role: str, tenure: Tenure, members: Sequence[Node] = ()) -> str:
     gone = gone_word(tenure, members) if members else ""
     # Escape the name now: in the finished answer, a newline in a name looks like any other line break.
     return f"{printable(tenure.holder)} holds {role} (term {tenure.term}){gone}"
+
+
+def seats_as_json(seats: Iterable[tuple[int, str, Tenure]]) -> list[dict[str, object]]:
+    """Return the value of the JSON key `seats`, from the number, name and tenure of each seat."""
+    return [{"seat": number, "role": role, **holder_and_term(tenure)} for number, role, tenure in seats]

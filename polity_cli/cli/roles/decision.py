@@ -7,12 +7,8 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.client.explain import error_of
 from polity_cli.client.gate import Caller
-from polity_cli.client.holder_notes import add_holder_note
-from polity_cli.client.starting_agents import retry_while_agents_start
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.errors import LostElection, NoQuorum, OutcomeUnknown, PolityError
-
-_CALLERS = {Purpose.ELECT: Caller.CANDIDATE, Purpose.RECALL: Caller.HOLDER}
+from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
 
 
 class RoleOutcome(NamedTuple):
@@ -51,18 +47,17 @@ def decide(
     operation: Callable[..., Outcome],
     *,
     is_exact_name: bool = False,
-    suggests_take_over: bool = False,
 ) -> RoleOutcome:
     """Call `operation(role, deadline=..., retry=...)`, an operation of the session, with retries for --wait.
 
     If `role` was never used but another role's name looks the same, the user probably meant that role, so the
-    operation is repeated on it. `is_exact_name` turns this off. For `suggests_take_over` see `error_of`.
+    operation is repeated on it. `is_exact_name` turns this off.
     """
     session = invocation.session
     retry = invocation.options.wait
 
     def attempt() -> Outcome:
-        with invocation.admitted(_CALLERS.get(purpose, Caller.OTHER)):
+        with invocation.admitted(Caller.HOLDER if purpose is Purpose.RECALL else Caller.OTHER):
             deadline = invocation.deadline
             outcome = operation(role, deadline=deadline, retry=retry)
             if not is_exact_name and (look_alike := session.meant_instead(role, outcome, deadline)):
@@ -70,24 +65,19 @@ def decide(
             return outcome
 
     try:
-        if purpose is Purpose.ELECT and not retry:
-            outcome = retry_while_agents_start(session, attempt, invocation.deadline)
-        else:
-            outcome = invocation.with_retries(attempt)
+        outcome = invocation.with_retries(attempt)
     except (NoQuorum, OutcomeUnknown) as error:
-        # Either the voter list could not be read from a quorum, or bootstrapping had an unknown outcome.
-        # Scripts get the same keys as if the operation itself had ended that way.
-        is_unknown = isinstance(error, OutcomeUnknown)
-        verdict = Verdict.UNKNOWN if is_unknown else Verdict.NO_QUORUM
-        outcome = Outcome(verdict, None, None, frozenset(), frozenset(), 0, 0, 0, may_take_effect=is_unknown)
-        return RoleOutcome(role, outcome, error, invocation.seconds())
-    refusal = error_of(
-        (purpose, role),
-        outcome,
-        session.electorate(),
-        session.last_members,
-        suggests_take_over=suggests_take_over,
-    )
-    if isinstance(refusal, LostElection):
-        add_holder_note(refusal, session, role, outcome.tenure)
+        return undecided(invocation, role, error)
+    refusal = error_of((purpose, role), outcome, session.electorate(), session.last_members)
     return RoleOutcome(role, outcome, refusal, invocation.seconds())
+
+
+def undecided(invocation: Invocation, role: str, error: NoQuorum | OutcomeUnknown) -> RoleOutcome:
+    """Describe an error before the operation itself, such as a voter list that could not be read.
+
+    Scripts get the same keys as if the operation had ended that way.
+    """
+    is_unknown = isinstance(error, OutcomeUnknown)
+    verdict = Verdict.UNKNOWN if is_unknown else Verdict.NO_QUORUM
+    outcome = Outcome(verdict, None, None, frozenset(), frozenset(), 0, 0, 0, may_take_effect=is_unknown)
+    return RoleOutcome(role, outcome, error, invocation.seconds())

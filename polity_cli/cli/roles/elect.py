@@ -1,7 +1,5 @@
 """Implements `polity elect`, which runs a leader election with this node as the candidate."""
 
-from functools import partial
-
 import click
 
 from polity_cli.cli.common import terminal
@@ -9,21 +7,23 @@ from polity_cli.cli.common.answer import Answer, failure
 from polity_cli.cli.common.electorate_text import founded
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
-from polity_cli.cli.common.results import holder_and_term
-from polity_cli.cli.roles.decision import RoleOutcome, decide
-from polity_cli.cli.roles.seats import OnSeats, as_json
-from polity_cli.client.eligibility import NotEligible
+from polity_cli.cli.common.results import holder_and_term, seats_as_json
+from polity_cli.cli.roles.decision import RoleOutcome, undecided
+from polity_cli.client.gate import Caller
 from polity_cli.client.own_voter import note_on_case
-from polity_cli.client.seat_choice import Operation
 from polity_cli.client.seats import check_seats, note_on_quorum
 from polity_cli.client.session import Session
+from polity_cli.client.starting_agents import StartingAgents
 from polity_cli.config.duration import TAKE_OVER_TIMEOUT_S
 from polity_cli.config.table_warnings import table_warning
-from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.shell import shell_line, shell_word
-from polity_cli.errors import BadInput, Drained, RoleTaken
+from polity_cli.election.eligibility import NotEligible
+from polity_cli.election.request import ElectionRequest
+from polity_cli.election.seat_choice import SeatChoice
+from polity_cli.election.steps import run_election
+from polity_cli.errors import BadInput, Drained, FoundingRefused, NoQuorum, OutcomeUnknown, RoleTaken
 from polity_cli.membership.fault_tolerance import advice
-from polity_cli.membership.first_election import elect_or_found
 
 
 def _explain_extra_arguments(role: str, *command: str) -> BadInput:
@@ -76,7 +76,13 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
         if warning := table_warning(invocation.settings, role):
             terminal.say(f"polity: {warning}")
         invocation.connect().reads_start_times = not (quiet or options.as_json)
-        answer = _elect(invocation, role, seats, reason, take_over=take_over)
+        request = ElectionRequest(role, reason, retry=options.wait, suggests_take_over=not take_over)
+        choice = SeatChoice(invocation.session, role, seats) if seats > 1 else None
+        try:
+            decision = _elect(invocation, request, choice, takes_over=take_over)
+            answer = _answer(invocation.session, decision, choice)
+        except (Drained, NotEligible) as error:
+            answer = failure("elect", error)
         if not quiet:
             return invocation.report(answer)
         # Losing to another holder is routine under cron, which sends a mail for any output. After a failed
@@ -85,34 +91,48 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
         return invocation.report(answer._replace(text="", note=""), is_error_shown=is_loss)
 
 
-def _elect(invocation: Invocation, role: str, seats: int, reason: str, *, take_over: bool) -> Answer:
-    session = invocation.session
-    operation: Operation = partial(elect_or_found, session, reason=reason)
-    if take_over:
-        from polity_cli.failover.election import TakeOverElection  # noqa: PLC0415 - slows a plain election
+def _elect(
+    invocation: Invocation, request: ElectionRequest, choice: SeatChoice | None, *, takes_over: bool
+) -> RoleOutcome:
+    """Run the election, and repeat it while that may help: with --wait, or while the first agents start."""
+    session, deadline = invocation.session, invocation.deadline
+    take_over = None
+    if takes_over:
+        from polity_cli.election.take_over import TakeOver  # noqa: PLC0415 - slows a plain election
 
-        operation = TakeOverElection(session, operation, reason=reason).run
-    try:
-        if seats > 1:
-            return _elect_to_seat(session, OnSeats(invocation, role, seats, operation), take_over=take_over)
-        # A loss to a holder that is gone suggests --take-over, unless the user has already given it.
-        decision = decide(invocation, Purpose.ELECT, role, operation, suggests_take_over=not take_over)
-    except (Drained, NotEligible) as error:
-        return failure("elect", error)
-    return _answer(session, decision)
+        take_over = TakeOver(session)
+    while True:
+        starting_agents = None if request.retry else StartingAgents(session)
+        try:
+            with invocation.admitted(Caller.CANDIDATE):
+                if choice is None:
+                    result = run_election(session, request, deadline, take_over)
+                else:
+                    result = choice.elect(request, deadline, take_over)
+            return RoleOutcome(request.role, result.outcome, result.error, invocation.seconds())
+        except OutcomeUnknown as error:
+            return undecided(invocation, request.role, error)
+        except (NoQuorum, FoundingRefused) as error:
+            if invocation.await_retry(error) or (starting_agents and starting_agents.await_change(deadline)):
+                continue
+            if isinstance(error, FoundingRefused):
+                raise
+            return undecided(invocation, request.role, error)
 
 
-def _elect_to_seat(session: Session, on_seats: OnSeats, *, take_over: bool) -> Answer:
-    answer = _answer(session, on_seats.elect(take_over=take_over))
-    seating = on_seats.seating
+def _answer(session: Session, decision: RoleOutcome, choice: SeatChoice | None) -> Answer:
+    if choice is None:
+        return _answer_for_role(session, decision)
+    answer = _answer_for_role(session, decision._replace(role=choice.name))
+    seating = choice.seating
     notes = [answer.note, seating.note_on_others()]
     if answer.error is None:
         notes.append(note_on_quorum(session, seating.role, len(seating.seats)))
-    data = {**answer.data, "seats": as_json(on_seats.changed)}
+    data = {**answer.data, "seats": seats_as_json(choice.changed)}
     return answer._replace(data=data, note="\n".join(filter(None, notes)))
 
 
-def _answer(session: Session, decision: RoleOutcome) -> Answer:
+def _answer_for_role(session: Session, decision: RoleOutcome) -> Answer:
     tenure = decision.outcome.tenure
     has_won = decision.outcome.verdict is Verdict.WON
     # Only a successful --take-over replaces a holder. A plain win fills a vacancy.

@@ -6,15 +6,15 @@ from functools import partial
 import click
 
 from polity_cli.cli.common import terminal
-from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
-from polity_cli.cli.common.results import holder_and_term
-from polity_cli.cli.roles.decision import decide
-from polity_cli.cli.roles.seats import OnSeats, as_json
-from polity_cli.client.explain import shell_word
+from polity_cli.cli.common.results import holder_and_term, seats_as_json
+from polity_cli.cli.roles.decision import RoleOutcome, decide
+from polity_cli.client.explain import error_of, shell_word
 from polity_cli.client.seats import Seat, check_seats
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.election.seat_choice import SeatChoice
 from polity_cli.errors import BadInput, GuardFailed
 from polity_cli.maintenance.pin_checks import unless_pinned
 
@@ -61,14 +61,14 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
         )
         if not released:
             operation = unless_pinned(session, operation)
-        on_seats = OnSeats(invocation, role, seats, operation) if seats > 1 else None
+        on_seats = SeatChoice(session, role, seats) if seats > 1 else None
         if on_seats is None:
             decision = decide(invocation, Purpose.RECALL, role, operation, is_exact_name=released)
         else:
-            decision = on_seats.resign()
+            decision = _resign_seats(invocation, on_seats, operation)
         tenure = decision.outcome.tenure
         verdict = decision.outcome.verdict
-        data = {**holder_and_term(tenure), "seats": as_json(on_seats.changed) if on_seats else None}
+        data = {**holder_and_term(tenure), "seats": seats_as_json(on_seats.changed) if on_seats else None}
         text = ""
         if tenure is not None and verdict is Verdict.GUARD:
             error = _refusal(role, tenure, session.node, term)
@@ -89,6 +89,17 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
         return invocation.report(
             decision.answer(data, note=text) if released else decision.answer(data, text)
         )
+
+
+def _resign_seats(invocation: Invocation, choice: SeatChoice, recall: Callable[..., Outcome]) -> RoleOutcome:
+    session = invocation.session
+    resign_all = partial(choice.resign, recall)
+    decision = decide(invocation, Purpose.RECALL, choice.seating.role, resign_all, is_exact_name=True)
+    if decision.error is not None and decision.outcome.population:  # the error should name the seat
+        operation = Purpose.RECALL, choice.name
+        error = error_of(operation, decision.outcome, session.electorate(), session.last_members)
+        decision = decision._replace(error=error)
+    return decision._replace(role=choice.name)
 
 
 def _refusal(role: str, tenure: Tenure, node: str, term: int | None) -> GuardFailed:

@@ -12,11 +12,10 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, cached_option, max_option, with_options
-from polity_cli.cli.common.results import FROM_LEDGER, holder_and_term, holder_status, sentence
+from polity_cli.cli.common.results import FROM_LEDGER, holder_and_term, holder_status, seats_as_json, sentence
 from polity_cli.cli.common.terminal import printable
 from polity_cli.cli.roles.blocked import note_on_block
 from polity_cli.cli.roles.decision import decide
-from polity_cli.cli.roles.seats import as_json
 from polity_cli.client.addresses import contacts, no_contact
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.explain import never_held, paused, why_vacant
@@ -125,7 +124,12 @@ def _answer_for_seats(
         answers = [
             _with_contact(invocation, answer, cached=cached, is_required=address) for answer in answers
         ]
-    data = {"role": shown[0].role, **answers[0].data, "seats": as_json(seating.seats), "waiting": waiting}
+    data = {
+        "role": shown[0].role,
+        **answers[0].data,
+        "seats": seats_as_json(seating.seats),
+        "waiting": waiting,
+    }
     error = next((answer.error for answer in answers if answer.error), None)
     if not seating.held:
         error = RoleUnfilled(f"all {count} seats of {role} are vacant{FROM_LEDGER if cached else ''}")

@@ -1,10 +1,10 @@
-"""Measures for how long the holders of a role have been gone from Serf, for `election.py`."""
+"""Measures for how long the holders of a role have been gone from Serf, for `take_over.py`."""
 
 from collections.abc import Iterable
 from math import inf
 
 from polity_cli.client.session import Session
-from polity_cli.failover.policy import MAX_BLIND_S
+from polity_cli.election.timing import MAX_BLIND_S
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, boottime_s
 

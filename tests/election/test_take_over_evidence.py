@@ -7,13 +7,14 @@ import pytest
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
+from polity_cli.election import take_over as election
+from polity_cli.election.take_over import SAME_RUN_S, SERF_DOWN_S
+from polity_cli.election.timing import SETTLE_S
 from polity_cli.errors import Drained
-from polity_cli.failover import election
-from polity_cli.failover.election import SAME_RUN_S, SERF_DOWN_S, TakeOverElection
-from polity_cli.failover.policy import SETTLE_S
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.sightings import LAST_WIN
 from polity_cli.wire.report import REPORT
+from tests.simulator.elections import elect_role
 from tests.simulator.groups import scripted_group as scripted_group
 
 
@@ -28,7 +29,9 @@ def group(scripted_group):
 
 def take_over(group, node="n2", role="report", **options):
     session = group.session(node)
-    return TakeOverElection(session, session.elect).run(role, deadline=Deadline(30), **options)
+    return elect_role(
+        session, role, deadline=Deadline(30), takes_over=True, checks_eligibility=False, **options
+    )
 
 
 @pytest.mark.parametrize(("age_s", "verdict"), [(SAME_RUN_S + SETTLE_S, Verdict.LOST), (60.0, Verdict.WON)])

@@ -5,13 +5,13 @@ import pytest
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.errors import FoundingRefused
-from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
+from tests.simulator.elections import elect_role
 from tests.simulator.groups import scripted_group as scripted_group
 
 
 def elect(cluster, **options):
-    return elect_or_found(cluster.session("n1"), "job", deadline=Deadline(60), **options)
+    return elect_role(cluster.session("n1"), "job", deadline=Deadline(60), **options)
 
 
 def test_the_first_election_bootstraps_with_the_callers_default_rule(simulated):
@@ -38,7 +38,7 @@ def test_an_election_needs_the_demanded_votes_and_waits_for_them_only_if_it_shou
     cluster = simulated(3)
     cluster.kill("n3")
     cluster.at(30, cluster.heal)
-    options = {"quorum_func": lambda voters: voters, "leaves_slot_free": is_run}
+    options = {"quorum_func": lambda voters: voters, "checks_eligibility": not is_run}
     assert elect(cluster, **options).verdict is Verdict.NO_QUORUM
     assert elect(cluster, retry=True, **options).verdict is Verdict.WON
 
@@ -48,4 +48,4 @@ def test_an_election_leaves_the_bootstrap_to_a_large_group_whose_tags_arrive_lat
     group.tags = {node: {"auto": "", "expects": 0} for node in group.voters()}
     group.on_ask = lambda _: group.tags.clear()
     with pytest.raises(FoundingRefused, match="too little time is left"):
-        elect_or_found(group.session("n1"), "job", deadline=Deadline(15))
+        elect_role(group.session("n1"), "job", deadline=Deadline(15))

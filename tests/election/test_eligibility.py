@@ -6,7 +6,6 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli import Polity
-from polity_cli.client.eligibility import NotEligible, only_if_of, run_only_if
 from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.vacancy_probe import VacancyProbe
 from polity_cli.config.failover import FailoverPolicy
@@ -14,11 +13,12 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.election.eligibility import NotEligible, only_if_of, run_only_if
 from polity_cli.errors import Drained, NoQuorum, NotFit, RoleTaken
-from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from tests.cluster.commands import NO, ask, ok
+from tests.simulator.elections import elect_role
 from tests.simulator.only_if import SimulatedOnlyIf
 
 ROLE = "report"
@@ -56,7 +56,7 @@ def elect(cluster, kind="voter", role=ROLE, **options):
     session = session_as(cluster, kind)
     cluster.sent.clear()
     cluster.done.clear()
-    return elect_or_found(session, role, deadline=Deadline(15), **options)
+    return elect_role(session, role, deadline=Deadline(15), **options)
 
 
 def sent(cluster):
@@ -172,12 +172,12 @@ def test_the_metrics_count_each_election_once(three):
     counted = []
     session.voters.on_outcome = lambda purpose, verdict, _: counted.append((purpose, verdict))
     for _ in range(2):
-        elect_or_found(session, ROLE, deadline=Deadline(15))
+        elect_role(session, ROLE, deadline=Deadline(15))
     assert counted == [(Purpose.ELECT, Verdict.WON), (Purpose.ELECT, Verdict.HELD)]
 
 
 def test_a_run_is_left_to_make_its_own_checks(three, only_if):
-    elect(three, leaves_slot_free=True)
+    elect(three, checks_eligibility=False)
     assert (sent(three), only_if.runs) == ([PROPOSAL], [])
 
 
@@ -219,7 +219,7 @@ def test_only_if_can_run_another_command_on_a_node_without_an_agent(three, only_
     session = three.session("n1")
     assert not session.has_agent
     with admitted(session, Caller.CANDIDATE, 15):
-        assert elect_or_found(session, ROLE, deadline=Deadline(15)).verdict is Verdict.WON
+        assert elect_role(session, ROLE, deadline=Deadline(15)).verdict is Verdict.WON
 
 
 def test_a_seat_uses_the_command_of_its_role_unless_it_has_its_own():

@@ -1,57 +1,65 @@
-"""Chooses which seats to acquire or release when a role has several (`seats.py`)."""
+"""Chooses which seats to acquire or release when a role has several (`client/seats.py`)."""
 
 from collections.abc import Callable
-from functools import partial
+from typing import TYPE_CHECKING
 
-from polity_cli.client.explain import gone_word
-from polity_cli.client.seats import Seat, Seating, read_seats, seat_names, seats_to_request
+from polity_cli.client.explain import ADD_TAKE_OVER, gone_word
+from polity_cli.client.seats import Seat, Seating, all_held, read_seats, seat_names, seats_to_request
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Verdict
+from polity_cli.election.request import ElectionRequest, ElectionResult
+from polity_cli.election.steps import run_election
 from polity_cli.system.clock import Deadline
 
-Operation = Callable[..., Outcome]
-"""An operation of a session, called with the name of a seat, a `deadline` and `retry`."""
+if TYPE_CHECKING:
+    from polity_cli.election.take_over import TakeOver
 
 
 class SeatChoice:
-    """Runs an operation seat by seat. `seating` is the latest state, and `changed` lists the successes."""
+    """Requests or releases a role seat by seat. `seating` is the latest state; `changed` lists successes."""
 
-    def __init__(self, session: Session, role: str, seats: int, operation: Operation) -> None:
+    def __init__(self, session: Session, role: str, seats: int) -> None:
         self.seating = Seating(role, [])
         self.changed: list[Seat] = []
         self.name = role
         """The seat that the latest outcome is about."""
         self._session = session
         self._count = seats
-        self._operation = operation
 
-    def elect(self, role: str, *, deadline: Deadline, retry: bool, take_over: bool = False) -> Outcome:
-        """Win one seat, unless this node holds one.
-
-        `take_over` also tries seats whose holders are gone, and passes the `holders` of all seats to the
-        operation, which must then be `TakeOverElection.run`.
-        """
-        names = seat_names(self._session, role, self._count, deadline)
-        self.seating = seats_to_request(self._session, role, names, deadline)
-        operation = partial(self._operation, deadline=deadline, retry=retry)
-        if take_over:
-            operation = partial(operation, holders=[seat.tenure.holder for seat in self.seating.held])
+    def elect(
+        self, request: ElectionRequest, deadline: Deadline, take_over: "TakeOver | None" = None
+    ) -> ElectionResult:
+        """Win one seat, unless this node holds one. `take_over` also tries seats whose holders are gone."""
+        session = self._session
+        names = seat_names(session, request.role, self._count, deadline)
+        self.seating = seats_to_request(session, request.role, names, deadline)
+        if take_over is not None:
+            take_over.observe_also(seat.tenure.holder for seat in self.seating.held if seat.tenure.holder)
         refusal = None
-        for seat in self._seats_to_elect(take_over):
-            outcome = self._run(operation, seat, (Verdict.WON, Verdict.HELD))
+        for seat in self._seats_to_elect(take_over is not None):
+            self.name = seat.role
+            for_seat = request._replace(role=seat.role, notes_holder=False)
+            result = run_election(session, for_seat, deadline, take_over)
+            outcome = result.outcome
+            self._record(seat, outcome, (Verdict.WON, Verdict.HELD))
             if outcome.verdict is not Verdict.LOST:  # continuing after an unknown outcome could win two seats
-                return outcome
+                return result
             refusal = outcome.refusal or refusal
-        return outcome._replace(refusal=refusal)
+        alternative = ADD_TAKE_OVER if request.suggests_take_over else None
+        error = all_held(session, self.seating, refusal=refusal, alternative=alternative)
+        return ElectionResult(outcome._replace(refusal=refusal), error)
 
-    def resign(self, role: str, *, deadline: Deadline, retry: bool) -> Outcome:
-        """Release all seats that this node holds."""
+    def resign(
+        self, recall: Callable[..., Outcome], role: str, *, deadline: Deadline, retry: bool
+    ) -> Outcome:
+        """Release all seats that this node holds, with `recall(seat, deadline=..., retry=...)`."""
         names = seat_names(self._session, role, self._count, deadline)
         self.seating = read_seats(self._session, role, names, deadline)
-        operation = partial(self._operation, deadline=deadline, retry=retry)
         resigned = None
         for seat in self._seats_to_resign():
-            outcome = self._run(operation, seat, (Verdict.RECALLED,))
+            self.name = seat.role
+            outcome = recall(seat.role, deadline=deadline, retry=retry)
+            self._record(seat, outcome, (Verdict.RECALLED,))
             if outcome.verdict is Verdict.RECALLED:
                 resigned = seat.role, outcome
             elif outcome.verdict not in (Verdict.GUARD, Verdict.VACANT):
@@ -81,12 +89,9 @@ class SeatChoice:
     def _own_seats(self) -> list[Seat]:
         return [seat for seat in self.seating.seats if seat.tenure.holder == self._session.node]
 
-    def _run(self, operation: Operation, seat: Seat, success_verdicts: tuple[Verdict, ...]) -> Outcome:
-        self.name = seat.role
-        outcome = operation(seat.role)
+    def _record(self, seat: Seat, outcome: Outcome, success_verdicts: tuple[Verdict, ...]) -> None:
         if outcome.tenure is not None:
             seat = seat._replace(tenure=outcome.tenure)
             self.seating.seats[seat.number - 1] = seat
         if outcome.verdict in success_verdicts:
             self.changed.append(seat)
-        return outcome

@@ -10,22 +10,24 @@ import pytest
 from polity_cli import BadInput, LostElection, Polity
 from polity_cli.client import uses
 from polity_cli.client.client import Client
-from polity_cli.client.seat_choice import SeatChoice
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PAUSED, PINNED, VACANT
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.devcluster import wait_for
+from polity_cli.election import take_over as election
+from polity_cli.election.request import ElectionRequest
+from polity_cli.election.seat_choice import SeatChoice
+from polity_cli.election.take_over import TakeOver
 from polity_cli.errors import Drained, NoQuorum, NotFit, OutcomeUnknown
-from polity_cli.failover import election
 from polity_cli.failover.policy import stagger_s
-from polity_cli.membership.first_election import elect_or_found
 from polity_cli.system.clock import Deadline
 from polity_cli.testing import FakeCluster
 from tests.cluster.commands import NO, NO_QUORUM, OK, ask, ok
 from tests.cluster.cron_run import cron_run, serf_queries
 from tests.simulator.cluster import node_names
+from tests.simulator.elections import elect_role
 from tests.simulator.only_if import SimulatedOnlyIf
 from tests.support.releases import BEFORE_SPARES, exported, install
 
@@ -38,13 +40,10 @@ def five(simulated):
     return cluster
 
 
-def candidate(session, **options):
-    return election.TakeOverElection(session, partial(elect_or_found, session), **options)
-
-
 def take_over(cluster, timeout_s=15, role="report", **options):
-    failover = candidate(cluster.session("n2"), **options)
-    outcome = failover.run(role, deadline=Deadline(timeout_s))
+    outcome = elect_role(
+        cluster.session("n2"), role, deadline=Deadline(timeout_s), takes_over=True, **options
+    )
     return outcome.verdict, outcome.refusal or ""
 
 
@@ -197,8 +196,9 @@ def test_a_candidate_that_loses_one_abandoned_seat_takes_the_next(five):
     five.kill("n1", "n5")
     five.before("transfer", lambda: five.session("n3").transfer("report", "n3"))
     session = five.session("n2")
-    choice = SeatChoice(session, "report", 2, candidate(session).run)
-    assert choice.elect("report", deadline=Deadline(15), retry=False, take_over=True).verdict is Verdict.WON
+    choice = SeatChoice(session, "report", 2)
+    result = choice.elect(ElectionRequest("report"), Deadline(15), TakeOver(session))
+    assert result.outcome.verdict is Verdict.WON
     assert choice.name == "report#2"
 
 
