@@ -1,6 +1,5 @@
 """Defines the top-level `polity` command, its help page, and the lazy loading of subcommands."""
 
-from difflib import get_close_matches
 from importlib import import_module
 from inspect import cleandoc
 
@@ -69,6 +68,8 @@ class GuessingGroup(click.Group):
         """
         names = self.list_commands(ctx)
         if args[0] not in names and not ctx.resilient_parsing:
+            from difflib import get_close_matches  # noqa: PLC0415 - only this error needs it
+
             guess = "".join(f" Did you mean {name!r}?" for name in get_close_matches(args[0], names, 1))
             ctx.fail(f"No such command {args[0]!r}.{guess}")
         return super().resolve_command(ctx, args)

@@ -1,12 +1,14 @@
-"""Handles the command lines that people guess from other tools.
+"""Handles the command lines that people guess from other tools, or paste from a web page.
 
 Harmless guesses are rewritten. A guess that would change the cluster only gets a pointer, because the command
 that it resembles may not do quite what the user expects.
 """
 
+from collections.abc import Sequence
+
 import click
 
-from polity_cli.cli.runs.lock_habits import equivalent_run
+from polity_cli.consensus.names import TYPOGRAPHIC_QUOTES, invisible_in
 from polity_cli.errors import BadInput
 
 _COMMAND_HINTS = {
@@ -17,6 +19,7 @@ _COMMAND_HINTS = {
     ("start", "vote"): "to make this node a voter, start `polity agent --vote --detach`",
     ("bootstrap",): "the first `polity elect ROLE` bootstraps the cluster, as does `polity found`",
 }
+_DASHES = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")
 _SHARED_FLAGS = ("--json", "--verbose")
 _SHARED_OPTIONS = ("--rpc-addr", "--rpc-auth-file", "--state-dir", "--namespace", "--config", "--timeout")
 
@@ -51,6 +54,8 @@ def interpret(ctx: click.Context, args: list[str]) -> list[str]:
 
 def _run_line(ctx: click.Context, args: list[str]) -> str | None:
     """Translate the arguments of `polity lock`. Both flock and `consul lock` wait by default."""
+    from polity_cli.cli.runs.lock_habits import equivalent_run  # noqa: PLC0415 - only this error needs it
+
     assert isinstance(ctx.command, click.Group)
     run = ctx.command.get_command(ctx, "run")
     assert run is not None
@@ -77,3 +82,15 @@ def _count_command_words(ctx: click.Context, words: list[str]) -> int:
         if command is None:
             return count
     return len(words)
+
+
+def typography_hint(args: Sequence[str]) -> str:
+    """Return a hint about the first typographic dash or quote or invisible character, or "" for none."""
+    for arg in args:
+        if arg.startswith(_DASHES):
+            return f"{arg} begins with a typographic dash: write --{arg.lstrip(''.join(('-', *_DASHES)))}"
+        if invisible := invisible_in(arg):
+            return f"an argument has {invisible}, probably pasted from a web page: type it by hand"
+        if {arg[:1], arg[-1:]} & {*TYPOGRAPHIC_QUOTES}:  # in the middle of a word, it may be an apostrophe
+            return f"{arg} has typographic quotes, which the shell does not recognize: use straight quotes"
+    return ""

@@ -16,8 +16,8 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import failure, report
 from polity_cli.cli.common.interruption import reraise_dropped_interruptions, stop_timer
 from polity_cli.cli.group import COMMANDS, cli
+from polity_cli.cli.guesses import typography_hint
 from polity_cli.cli.platforms import LINUX_COMMANDS, platform_error
-from polity_cli.cli.typography import typography_hint
 from polity_cli.errors import BadInput, PolityError, Unfit
 from polity_cli.system.process_exit import process_exit
 from polity_cli.system.shortage import shortage

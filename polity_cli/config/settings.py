@@ -1,6 +1,7 @@
 """Combines options, environment variables and the configuration file, in that order of precedence."""
 
 import os
+import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
@@ -20,7 +21,6 @@ from polity_cli.config.http import HttpSettings, http_settings
 from polity_cli.config.notify import NotifySettings, notify_settings
 from polity_cli.config.paths import expanded
 from polity_cli.config.watch import WatchSettings, watch_settings
-from polity_cli.config.zone import check_zone
 from polity_cli.consensus.names import as_seen, composed
 from polity_cli.consensus.voter_change import MOST_VOTERS
 from polity_cli.errors import BadConfiguration, BadInput
@@ -29,6 +29,8 @@ DEFAULT_RPC_ADDR = "127.0.0.1:7373"
 DEFAULT_LOG_LEVEL = "info"
 FEWEST_VOTERS = 3
 """The size of the smallest voter list that tolerates a failure."""
+_MAX_ZONE_LENGTH = 63
+"""The limit of a Kubernetes label, from which the name of a zone is often taken."""
 _LOG_LEVELS = ("debug", "info", "warning", "error")
 """A copy of the levels in `system/log.py`, which the hook must not import for each event."""
 
@@ -140,6 +142,17 @@ def load(
         log_level=_log_level(from_file.get("log_level", DEFAULT_LOG_LEVEL), path),
         zone=check_zone(values["zone"] or ""),
     )
+
+
+def check_zone(name: str) -> str:
+    """Return `name`, or raise BadInput. An empty name means that the node is in no zone."""
+    if name and (len(name) > _MAX_ZONE_LENGTH or not re.fullmatch(r"[A-Za-z0-9_.:/-]+", name)):
+        shown = name if len(name) <= _MAX_ZONE_LENGTH else f"{name[:_MAX_ZONE_LENGTH]}..."
+        raise BadInput(
+            f"{shown!r} is not a valid zone name",
+            hint=f"use up to {_MAX_ZONE_LENGTH} letters, digits and -_.:/ as in POLITY_ZONE=eu-west-1a",
+        )
+    return name
 
 
 def has_roles(environ: Mapping[str, str] = os.environ) -> bool:

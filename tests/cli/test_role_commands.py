@@ -50,8 +50,7 @@ def test_an_election_does_not_import_bootstrap_voter_change_or_service_code(node
         "asyncio",
         "ssl",
     )
-    allowed = {"membership.fault_tolerance"}
-    assert {name for name in loaded if name.startswith(unwanted)} == allowed
+    assert {name for name in loaded if name.startswith(unwanted)} == set()
 
 
 def test_a_recall_is_refused_if_holder_or_term_do_not_match(nodes: DevCluster) -> None:

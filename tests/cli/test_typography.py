@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.cli.typography import typography_hint
+from polity_cli.cli.guesses import typography_hint
 
 
 @pytest.mark.parametrize(

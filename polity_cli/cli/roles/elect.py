@@ -4,7 +4,6 @@ import click
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer, failure
-from polity_cli.cli.common.electorate_text import founded
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.common.results import holder_and_term, seats_as_json
@@ -16,6 +15,7 @@ from polity_cli.client.session import Session
 from polity_cli.client.starting_agents import StartingAgents
 from polity_cli.config.duration import TAKE_OVER_TIMEOUT_S
 from polity_cli.config.table_warnings import table_warning
+from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.election.eligibility import NotEligible
@@ -23,7 +23,6 @@ from polity_cli.election.request import ElectionRequest
 from polity_cli.election.seat_choice import SeatChoice
 from polity_cli.election.steps import run_election
 from polity_cli.errors import BadInput, Drained, FoundingRefused, NoQuorum, OutcomeUnknown, RoleTaken
-from polity_cli.membership.fault_tolerance import advice
 
 
 def _explain_extra_arguments(role: str, *command: str) -> BadInput:
@@ -146,7 +145,7 @@ def _answer_for_role(session: Session, decision: RoleOutcome) -> Answer:
         elif has_won:
             note = note_on_case(session, decision.role, tenure)
     if session.founded is not None:
-        note = f"{founded(session.founded)}. {advice(session.founded)}".strip()
+        note = _bootstrap_note(session.founded)
     data = {
         **holder_and_term(tenure),
         "candidate": session.node,
@@ -154,3 +153,11 @@ def _answer_for_role(session: Session, decision: RoleOutcome) -> Answer:
         "seats": None,
     }
     return decision.answer(data, text, note)
+
+
+def _bootstrap_note(electorate: Electorate) -> str:
+    # Imported here, because this is needed once per cluster.
+    from polity_cli.cli.common.electorate_text import founded  # noqa: PLC0415
+    from polity_cli.membership.fault_tolerance import advice  # noqa: PLC0415
+
+    return f"{founded(electorate)}. {advice(electorate)}".strip()
