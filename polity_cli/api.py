@@ -18,10 +18,7 @@ from weakref import WeakSet, WeakValueDictionary
 
 from polity_cli.client.client import Client
 from polity_cli.client.explain import error_of
-from polity_cli.client.library_errors import library_errors, rewords_errors
-from polity_cli.client.seats import check_seats
 from polity_cli.client.session import TENURES, Session
-from polity_cli.client.user_reasons import user_reason
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S, TAKE_OVER_TIMEOUT_S
 from polity_cli.config.table_warnings import table_warning
 from polity_cli.consensus.drain_marks import roles_in
@@ -50,6 +47,9 @@ from polity_cli.maintenance.pause import Pause, resume
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.retry_loop import TIMEOUT_S, RetryLoop
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
+from polity_cli.operations.library_errors import library_errors, rewords_errors
+from polity_cli.operations.seats import check_seats
+from polity_cli.operations.user_reasons import user_reason
 from polity_cli.run.job import BlockSpec, Bounds, Job, Slot
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event

@@ -29,8 +29,8 @@ from tests.support.clusters import (  # noqa: F401
 )
 from tests.support.privileges import sudo as sudo
 
-# On a starved machine, commands wait at a gate and stretch their limits (`client/gate.py`). So that the load
-# does not choose which code a test runs, the tests and all programs that they start see an idle machine.
+# On a starved machine, commands wait at a gate and stretch their limits (`operations/gate.py`). So that the
+# load does not choose which code a test runs, the tests and all programs that they start see an idle machine.
 os.environ["HOST_PROC"] = str(Path(__file__).with_name("support") / "idle_proc")
 # By default, the search for garbage takes a fifth of the time of collecting and of simulations.
 gc.set_threshold(50_000)

@@ -23,6 +23,7 @@ LAYERS = [
     ["failover", "fencing", "run", "watch"],
     ["election"],
     ["membership"],
+    ["operations"],
     ["client"],
     ["transport", "voter"],
     ["config", "wire"],
@@ -67,7 +68,7 @@ PURE = {
     "unicodedata",
 }
 
-# Above `client/`, code uses the operations of a session, and not the parts that the session is made of.
+# Above `operations/`, code uses the operations of a session, and not the parts that the session is made of.
 SESSION_PARTS = {"connections", "ledger", "ledger_reader", "names", "records", "serf", "voters"}
 CLIENT_INTERNALS = {"Broadcaster", "Connections", "ignores_other_polities", "new_serials", "remember"}
 
@@ -94,7 +95,7 @@ def violations(package, source, folder):
             found.append(f"{module} is not below {package}")
         if top != "polity_cli" and package == "consensus" and module not in PURE:
             found.append(f"{module} is not pure")
-    if LAYER_OF[package] > LAYER_OF["client"]:
+    if LAYER_OF[package] > LAYER_OF["operations"]:
         found += [f"{name} belongs to client/" for name in client_parts(ast.parse(source))]
     return found
 
@@ -190,7 +191,7 @@ def test_the_functions_over_a_view_have_no_clock_and_no_input_or_output(name):
     modules = set(imports_of(PACKAGE / "view" / f"{name}.py"))
     records = ("polity_cli.consensus.", "polity_cli.wire.", "polity_cli.view.")
     others = {module for module in modules - PURE if not module.startswith(records)}
-    assert others <= {"polity_cli.client.seats", "polity_cli.serf.member_status"}, "only for names"
+    assert others <= {"polity_cli.operations.seats", "polity_cli.serf.member_status"}, "only for names"
     assert not modules & {"polity_cli.view.reader", "polity_cli.view.queues"}
 
 

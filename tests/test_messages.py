@@ -30,9 +30,9 @@ EXCEPTIONS = {
     ],
     "reads a reason in a role's log, which is a stored format": [
         "cli/roles/log.py:_reason_text",
-        "client/holder_notes.py:_note_from",
-        "client/holder_notes.py:given_reason",
-        "client/user_reasons.py:user_reason",
+        "operations/holder_notes.py:_note_from",
+        "operations/holder_notes.py:given_reason",
+        "operations/user_reasons.py:user_reason",
         "consensus/history.py:unhealthy_streak",
         "failover/manager.py:_release_to_runs",
         "maintenance/moved_services.py:_was_released_unstarted",

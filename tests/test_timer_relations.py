@@ -9,7 +9,7 @@ import pytest
 GUIDE = (Path(__file__).parents[1] / "docs/internals/developing.md").read_text()
 MODULES = (
     "client.affiliations",
-    "client.group_start",
+    "operations.group_start",
     "config.duration",
     "election.absences",
     "election.take_over",

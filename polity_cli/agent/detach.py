@@ -21,11 +21,11 @@ from typing import NamedTuple
 from polity_cli.agent.launch import AgentLaunch
 from polity_cli.agent.log_file import keep_refreshing_log, open_log, refresh_log
 from polity_cli.agent.stop import STOP_WAIT_S, wait_for_exit
-from polity_cli.client.agent_search import find_lock_holder
 from polity_cli.config.agent_units import AgentUnit, enabled_unit
 from polity_cli.config.paths import unwritable
 from polity_cli.config.settings import Settings
 from polity_cli.errors import PolityError
+from polity_cli.operations.agent_search import find_lock_holder
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.process_exit import process_exit

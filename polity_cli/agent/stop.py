@@ -5,10 +5,10 @@ import signal
 from contextlib import suppress
 from pathlib import Path
 
-from polity_cli.client.agent_search import find_running_agent
 from polity_cli.config.agent_units import enabled_unit
 from polity_cli.config.settings import Settings
 from polity_cli.errors import Unfit
+from polity_cli.operations.agent_search import find_running_agent
 from polity_cli.serf.process import user_of
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.processes import is_running

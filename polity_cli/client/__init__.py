@@ -1,4 +1,4 @@
-"""Sends requests to the voters: elections, transfers, queries and lease renewals.
+"""Forms a session, through which a process sends requests to the voters. `operations/` builds on it.
 
 A process has one `Client` (`client.py`), and borrows a `Session` (`session.py`) from it for each task. In
 identifiers, `polity` is a cluster's ID, the `electorate` is its voter list, an `epoch` is a version of that

@@ -47,7 +47,7 @@ class Backlog:
         self._on_wait = on_wait
         self._has_new_agent = has_new_agent
         self.leave_gate = leave_gate
-        """Stops keeping other local commands waiting (`gate.py`)."""
+        """Stops keeping other local commands waiting (`operations/gate.py`)."""
         self._is_likely = is_likely
         self._is_fixed = is_fixed
         self.is_seen = has_other_senders()

@@ -32,7 +32,8 @@ Watch = Callable[["Sent | Replied | Waiting"], None]
 _TICK_S = 0.2
 """How often a waiting operation wakes up, to check for a stop request.
 
-It also updates the heartbeat that shows other local commands that this one has not stalled (`gate.py`).
+It also updates the heartbeat that shows other local commands that this one has not stalled
+(`operations/gate.py`).
 """
 _COLLECT_REPLIES_S = 0.3
 """How long to keep collecting replies after one from another cluster, so the error can list its nodes."""

@@ -14,9 +14,9 @@ from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.explain import error_of, shell_word
 from polity_cli.client.ledger_reader import LedgerReader
-from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.resolver import Resolver, current_form
+from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.names import is_quoted, look_alikes, starts_of
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict

@@ -16,9 +16,9 @@ from polity_cli.client.explain import leaving_error
 from polity_cli.client.leases import Leases
 from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.list_or_query import should_list_once
-from polity_cli.client.operations import run_operation
 from polity_cli.client.records import ElectorateRecords
 from polity_cli.client.role_names import RoleNames, answered
+from polity_cli.client.run_operation import run_operation
 from polity_cli.client.vacancy_probe import VacancyProbe
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy

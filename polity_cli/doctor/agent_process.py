@@ -3,12 +3,12 @@
 import os
 from collections.abc import Iterator
 
-from polity_cli.client.agent_search import find_running_agent
 from polity_cli.client.session import Session
 from polity_cli.config.agent_units import enabled_unit
 from polity_cli.config.settings import Settings, namespace_option
 from polity_cli.doctor.agent_version import check_agent_version
 from polity_cli.doctor.finding import OK, WARN, Finding
+from polity_cli.operations.agent_search import find_running_agent
 from polity_cli.system import systemd
 from polity_cli.system.sudo import sudo_for
 from polity_cli.transport.presence import log_path

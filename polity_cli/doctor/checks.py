@@ -8,7 +8,6 @@ from contextlib import closing, suppress
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.founding import known_record
 from polity_cli.client.local import known_roles, node_name, tenure_in, voter_nodes
 from polity_cli.client.session import Session
 from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_option
@@ -41,6 +40,7 @@ from polity_cli.doctor.tables import check_roles, check_tables, check_voters_tab
 from polity_cli.doctor.units import check_units
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
 from polity_cli.membership.unused_ledgers import find_unused_ledgers
+from polity_cli.operations.founding import known_record
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.member_status import MemberStatus

@@ -2,9 +2,6 @@
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from polity_cli.client.electorate import ask_for_electorate, cluster_conflict, roll_call
-from polity_cli.client.existing_cluster import find_existing_cluster
-from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.client.sightings import is_quorum_heard
@@ -19,6 +16,9 @@ from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.membership.auto_bootstrap import second_cluster_error
 from polity_cli.membership.fault_tolerance import fault_tolerance_hint
 from polity_cli.membership.founding import blocked_bootstrap, error_of_founding
+from polity_cli.operations.electorate import ask_for_electorate, cluster_conflict, roll_call
+from polity_cli.operations.existing_cluster import find_existing_cluster
+from polity_cli.operations.reports import read_reports
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page

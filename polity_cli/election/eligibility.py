@@ -6,10 +6,6 @@ other users cannot read that ledger at all. Here it only predicts which reads wi
 
 from typing import NamedTuple
 
-from polity_cli.client import own_voter
-from polity_cli.client.drains import drained, is_drained, seems_drained
-from polity_cli.client.gate import leave_gate
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.vacancy_probe import VacancyProbe
 from polity_cli.config.failover import FailoverPolicy
@@ -19,6 +15,10 @@ from polity_cli.election.proposals import propose
 from polity_cli.election.request import ElectionRequest
 from polity_cli.errors import NoQuorum, NotFit, RoleTaken
 from polity_cli.hints import WAIT_LONGER
+from polity_cli.operations import own_voter
+from polity_cli.operations.drains import drained, is_drained, seems_drained
+from polity_cli.operations.gate import leave_gate
+from polity_cli.operations.seats import split_seat
 from polity_cli.system.clock import Deadline
 
 

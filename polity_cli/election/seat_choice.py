@@ -1,14 +1,14 @@
-"""Chooses which seats to acquire or release when a role has several (`client/seats.py`)."""
+"""Chooses which seats to acquire or release when a role has several (`operations/seats.py`)."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from polity_cli.client.explain import ADD_TAKE_OVER, gone_word
-from polity_cli.client.seats import Seat, Seating, all_held, read_seats, seat_names, seats_to_request
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.election.request import ElectionRequest, ElectionResult
 from polity_cli.election.steps import run_election
+from polity_cli.operations.seats import Seat, Seating, all_held, read_seats, seat_names, seats_to_request
 from polity_cli.system.clock import Deadline
 
 if TYPE_CHECKING:

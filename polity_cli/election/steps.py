@@ -6,16 +6,16 @@ whether this node asks at all, and explain the answer.
 
 from typing import TYPE_CHECKING
 
-from polity_cli.client.drains import check_unreserved
 from polity_cli.client.explain import error_of
-from polity_cli.client.group_start import check_time_for_bootstrap, wait_for_group_start, waiting_limit
-from polity_cli.client.holder_notes import add_holder_note
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Purpose
 from polity_cli.election.eligibility import check_eligibility
 from polity_cli.election.proposals import propose
 from polity_cli.election.request import ElectionRequest, ElectionResult
 from polity_cli.errors import LostElection, NotFounded
+from polity_cli.operations.drains import check_unreserved
+from polity_cli.operations.group_start import check_time_for_bootstrap, wait_for_group_start, waiting_limit
+from polity_cli.operations.holder_notes import add_holder_note
 from polity_cli.system.clock import Deadline
 
 if TYPE_CHECKING:

@@ -13,10 +13,7 @@ import math
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from polity_cli.client import own_voter, uses
-from polity_cli.client.drains import drained, is_drained
 from polity_cli.client.explain import gone_word
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import has_won_within
 from polity_cli.consensus.history import HOLDER_GONE
@@ -30,6 +27,9 @@ from polity_cli.election.request import ElectionRequest
 from polity_cli.election.timing import SETTLE_S
 from polity_cli.errors import NoQuorum, OutcomeUnknown
 from polity_cli.hints import WAIT_LONGER
+from polity_cli.operations import own_voter, uses
+from polity_cli.operations.drains import drained, is_drained
+from polity_cli.operations.seats import split_seat
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.questions import Body

@@ -6,7 +6,6 @@ holder's absence across all its roles, and leaves the bootstrap to `membership/b
 
 from contextlib import suppress
 
-from polity_cli.client.drains import is_drained
 from polity_cli.client.explain import error_of
 from polity_cli.client.session import Session
 from polity_cli.config.failover import FailoverPolicy
@@ -17,6 +16,7 @@ from polity_cli.election.proposals import propose, release_for_drain, replace_ho
 from polity_cli.election.request import ElectionRequest
 from polity_cli.errors import NoQuorum
 from polity_cli.failover.policy import Action
+from polity_cli.operations.drains import is_drained
 from polity_cli.system.clock import Deadline
 
 OPERATION_S = 4.0

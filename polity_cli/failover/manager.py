@@ -18,10 +18,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing, suppress
 from typing import NamedTuple
 
-from polity_cli.client import own_voter, uses
 from polity_cli.client.client import Client
-from polity_cli.client.drains import is_drained
-from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
@@ -38,6 +35,9 @@ from polity_cli.failover import policy as rules
 from polity_cli.failover.election import OPERATION_S, fail_over, new_deadline, release_if_drained
 from polity_cli.failover.policy import Action, HolderState, Observation, RoleView
 from polity_cli.failover.schedule import DEFAULT_INTERVAL_S, RETRY_S, QuerySchedule
+from polity_cli.operations import own_voter, uses
+from polity_cli.operations.drains import is_drained
+from polity_cli.operations.gate import Caller, admitted
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger, occurrence

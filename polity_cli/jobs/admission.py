@@ -6,8 +6,6 @@ import subprocess
 from collections.abc import Callable, Container
 from datetime import UTC
 
-from polity_cli.client import uses
-from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import composed
@@ -20,6 +18,8 @@ from polity_cli.jobs.inventory import belongs_to
 from polity_cli.jobs.on_calendar import on_calendar
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.operations import uses
+from polity_cli.operations.reports import read_reports
 from polity_cli.run.slots.cron import current_datetime, slot_at
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline

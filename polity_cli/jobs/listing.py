@@ -5,7 +5,6 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from polity_cli.client.reports import read_reports, remaining_members
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.uses import Kind
@@ -13,6 +12,7 @@ from polity_cli.errors import BadInput
 from polity_cli.jobs.inventory import added_jobs, catches_up
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.operations.reports import read_reports, remaining_members
 from polity_cli.run.slots.cron import current_datetime
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.wire.report import Origin, WorkReport

@@ -3,11 +3,11 @@
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from polity_cli.client.reports import alive_nodes
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.jobs.output import KEPT_ATTEMPTS, Output, OutputState, fetch
 from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.operations.reports import alive_nodes
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.slots.runs import SlotRun, read_runs
 from polity_cli.system.clock import Deadline

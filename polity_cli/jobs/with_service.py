@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
 from polity_cli.client.client import Client
-from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.config.only_if import check_failed
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
+from polity_cli.operations.reports import read_reports
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.log import logger

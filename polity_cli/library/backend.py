@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import NamedTuple
 
-from polity_cli.client import uses
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.config import environment, settings
@@ -15,6 +14,7 @@ from polity_cli.library.hold import Hold
 from polity_cli.library.voting import start_voting
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S
+from polity_cli.operations import uses
 from polity_cli.run.job import Job
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event

@@ -20,8 +20,6 @@ from types import TracebackType
 from typing import Self, TypeVar
 
 from polity_cli.client.client import Client
-from polity_cli.client.holder_notes import given_reason
-from polity_cli.client.library_errors import library_errors
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import composed
 from polity_cli.errors import (
@@ -35,6 +33,8 @@ from polity_cli.errors import (
 from polity_cli.library.decorator import F, decorate
 from polity_cli.library.validity import Validity, kill_timer
 from polity_cli.library.wait_list import WaitList
+from polity_cli.operations.holder_notes import given_reason
+from polity_cli.operations.library_errors import library_errors
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole

@@ -6,7 +6,6 @@ checks after writing its mark. If they now fail, it *steps back*: it removes the
 
 from collections.abc import Mapping
 
-from polity_cli.client.drains import is_drained
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
@@ -14,6 +13,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.maintenance.node_checks import NodeChecks, check_no_pin_on
 from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline, tenure_or_raise
 from polity_cli.maintenance.rollback import remove_mark
+from polity_cli.operations.drains import is_drained
 
 
 class DrainAdmission:

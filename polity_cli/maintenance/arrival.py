@@ -9,13 +9,13 @@ from contextlib import suppress
 from itertools import pairwise
 from math import inf
 
-from polity_cli.client.ping import is_unreachable
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import BadInput, StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.move import move_service
 from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, operation_deadline
+from polity_cli.operations.ping import is_unreachable
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline, monotonic

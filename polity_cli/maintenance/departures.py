@@ -5,7 +5,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import has_local_queues, queue_of
 from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.places import is_place
 from polity_cli.consensus.tenure import ELECTORATE, Tenure
@@ -14,6 +13,7 @@ from polity_cli.errors import NoQuorum, StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline
+from polity_cli.operations.waiters import has_local_queues, queue_of
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S

@@ -11,10 +11,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import NoReturn
 
-from polity_cli.client import leave_tags
-from polity_cli.client.active_roles import ActiveRoleReader
-from polity_cli.client.electorate import reread_electorate
-from polity_cli.client.log_copy import wait_for_log_copies
 from polity_cli.client.session import Session
 from polity_cli.config.settings import FEWEST_VOTERS, Settings
 from polity_cli.consensus.drain_marks import roles_in
@@ -33,6 +29,10 @@ from polity_cli.maintenance.rollback import move_back
 from polity_cli.membership.policy import can_shrink
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.membership.voters import answering_voters, carry_out
+from polity_cli.operations import leave_tags
+from polity_cli.operations.active_roles import ActiveRoleReader
+from polity_cli.operations.electorate import reread_electorate
+from polity_cli.operations.log_copy import wait_for_log_copies
 from polity_cli.run.spread import services_in
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.manual import manual_page

@@ -6,7 +6,6 @@ a node that is terminated halfway, and would also apply to a successor with the 
 
 from collections.abc import Mapping
 
-from polity_cli.client.active_roles import ActiveRoleReader
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind
@@ -16,6 +15,7 @@ from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.node_checks import NodeChecks, check_no_pin_on
 from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline
 from polity_cli.maintenance.wording import leave_wording
+from polity_cli.operations.active_roles import ActiveRoleReader
 from polity_cli.run.nesting import enclosing_run
 from polity_cli.run.spread import services_in
 from polity_cli.run.takeover import DeadRunDetector

@@ -5,7 +5,6 @@ A drained voter counts as unavailable even while it responds, because it may be 
 
 from collections.abc import Collection, Mapping
 
-from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, roles_in
 from polity_cli.consensus.tenure import Tenure
@@ -15,6 +14,7 @@ from polity_cli.maintenance.arrival import REJOIN_S
 from polity_cli.maintenance.refusals import enforce, refusal
 from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline
 from polity_cli.membership.voters import VoterStatus, voter_list
+from polity_cli.operations.seats import seat_name
 from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.system.clock import Deadline
 from polity_cli.view.objections import Concern, objections, pin_objections

@@ -5,10 +5,8 @@ version of polity takes it over. A pause takes seat 1 first, and a process that 
 seat 1 afterwards. The pause therefore also covers seats that have never been used.
 """
 
-from polity_cli.client.drains import check_unreserved
 from polity_cli.client.explain import never_held
 from polity_cli.client.role_names import answered
-from polity_cli.client.seats import check_seats, read_seats, seat_name
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, Tenure, check_role
@@ -26,6 +24,8 @@ from polity_cli.maintenance.retry_loop import (
     operation_deadline,
     tenure_or_raise,
 )
+from polity_cli.operations.drains import check_unreserved
+from polity_cli.operations.seats import check_seats, read_seats, seat_name
 from polity_cli.run import disk_pins, pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.takeover import DeadRunDetector

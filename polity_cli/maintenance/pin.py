@@ -8,9 +8,7 @@ from contextlib import suppress
 from functools import partial
 
 from polity_cli.client.explain import never_held
-from polity_cli.client.reports import read_reports
 from polity_cli.client.role_names import answered
-from polity_cli.client.seats import seat_name, split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.shell import shell_word
@@ -29,6 +27,8 @@ from polity_cli.maintenance.retry_loop import (
     operation_deadline,
     tenure_or_raise,
 )
+from polity_cli.operations.reports import read_reports
+from polity_cli.operations.seats import seat_name, split_seat
 from polity_cli.run import disk_pins, pins
 from polity_cli.run.work_lock import is_in_use, node_with_work
 from polity_cli.view.objections import Concern, objections

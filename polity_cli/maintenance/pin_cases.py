@@ -7,13 +7,13 @@ the disk without starting the service (`run/disk_pins.py`). These functions are 
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from polity_cli.client.seats import split_seat
 from polity_cli.consensus.history import HistoryEntry, unhealthy_streak
 from polity_cli.consensus.shell import shell_option, shell_word
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.retry_loop import Obstacle
+from polity_cli.operations.seats import split_seat
 from polity_cli.run import disk_pins
 from polity_cli.view.objections import Concern, Objection, target_objections
 from polity_cli.view.policy import Operation, ruling

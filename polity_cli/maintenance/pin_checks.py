@@ -6,12 +6,12 @@ These checks exist to give the user a clear error. It is the work lock that keep
 from collections.abc import Callable
 from contextlib import suppress
 
-from polity_cli.client import own_voter
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.tenure import Tenure, check_role
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum, OutcomeUnknown
+from polity_cli.operations import own_voter
 from polity_cli.run import pins
 from polity_cli.system.clock import Deadline
 from polity_cli.system.waits import waiting_for

@@ -1,11 +1,11 @@
 """Turns the objections of `view/objections.py` into the errors and warnings that commands report."""
 
-from polity_cli.client.drains import drained
 from polity_cli.client.explain import leaving_error
 from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.hints import Hint
 from polity_cli.maintenance.retry_loop import operation_deadline
+from polity_cli.operations.drains import drained
 from polity_cli.run import pins
 from polity_cli.view.objections import Concern, Objection
 from polity_cli.view.policy import Ruling

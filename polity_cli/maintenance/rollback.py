@@ -8,7 +8,6 @@ from contextlib import suppress
 from functools import partial
 from typing import NoReturn
 
-from polity_cli.client.drains import is_drained
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
@@ -17,6 +16,7 @@ from polity_cli.maintenance.arrival import MoveBack
 from polity_cli.maintenance.moved_services import Failure
 from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline, tenure_or_raise
 from polity_cli.maintenance.wording import drain_wording
+from polity_cli.operations.drains import is_drained
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 

@@ -6,8 +6,6 @@ A *guard* is a condition on the current holder or term.
 from functools import partial
 from typing import NamedTuple
 
-from polity_cli.client.drains import check_undrained, check_unreserved
-from polity_cli.client.ping import is_unreachable
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
@@ -20,6 +18,8 @@ from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.refusals import enforce
 from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, operation_deadline, tenure_or_raise
 from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_be_unqueued_standby, read_target
+from polity_cli.operations.drains import check_undrained, check_unreserved
+from polity_cli.operations.ping import is_unreachable
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.view.objections import Concern, Objection, objections

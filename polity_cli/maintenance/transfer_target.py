@@ -7,12 +7,12 @@ unless both its voter and the role's recent holders run a current version.
 from collections.abc import Sequence
 from itertools import zip_longest
 
-from polity_cli.client.reports import NOW_S
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import is_queued
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import LEASED, PAUSED
 from polity_cli.errors import NoQuorum
+from polity_cli.operations.reports import NOW_S
+from polity_cli.operations.waiters import is_queued
 from polity_cli.run.reasons import is_requested_move
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.waits import waiting_for

@@ -2,14 +2,14 @@
 
 from collections.abc import Callable, Collection
 
-from polity_cli.client.existing_cluster import ExistingCluster, find_existing_cluster, join_cluster
-from polity_cli.client.founding import known_record
 from polity_cli.client.session import Session
-from polity_cli.client.starting_agents import MIN_VOTERS
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.errors import FoundingRefused
 from polity_cli.membership.founding import expected_voters, found, future_voters, has_plan
+from polity_cli.operations.existing_cluster import ExistingCluster, find_existing_cluster, join_cluster
+from polity_cli.operations.founding import known_record
+from polity_cli.operations.starting_agents import MIN_VOTERS
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 

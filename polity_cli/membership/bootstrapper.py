@@ -19,14 +19,9 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
-from polity_cli.client.electorate import ask_for_electorate, fetch_electorate
-from polity_cli.client.existing_cluster import find_existing_cluster
-from polity_cli.client.founding import known_record
-from polity_cli.client.group_start import bootstrap_ballot
 from polity_cli.client.large_groups import all_await_cluster, is_large_group
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
-from polity_cli.client.starting_agents import MIN_VOTERS
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import namespace_option
 from polity_cli.consensus.ballot import Ballot
@@ -39,6 +34,11 @@ from polity_cli.membership.auto_bootstrap import (
 )
 from polity_cli.membership.founding import TAG_SPREAD_S, expected_voters
 from polity_cli.membership.unused_ledgers import find_unused_ledgers
+from polity_cli.operations.electorate import ask_for_electorate, fetch_electorate
+from polity_cli.operations.existing_cluster import find_existing_cluster
+from polity_cli.operations.founding import known_record
+from polity_cli.operations.group_start import bootstrap_ballot
+from polity_cli.operations.starting_agents import MIN_VOTERS
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger, occurrence

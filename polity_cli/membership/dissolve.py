@@ -11,10 +11,7 @@ import os
 from time import gmtime, strftime
 from typing import NamedTuple
 
-from polity_cli.client import own_voter
 from polity_cli.client.affiliations import read_affiliations
-from polity_cli.client.electorate import roll_call
-from polity_cli.client.reports import alive_nodes
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.drain_marks import is_reserved
@@ -24,6 +21,9 @@ from polity_cli.errors import LedgerError, NoQuorum, Unfit
 from polity_cli.membership.founding import blocked_bootstrap
 from polity_cli.membership.recovery.notes import NoteStore
 from polity_cli.membership.rescue import archive_before_following, reports_on
+from polity_cli.operations import own_voter
+from polity_cli.operations.electorate import roll_call
+from polity_cli.operations.reports import alive_nodes
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page

@@ -5,12 +5,8 @@ In identifiers, to `found` a cluster is to bootstrap it, as in the command `poli
 
 from collections.abc import Callable, Iterable, Mapping
 
-from polity_cli.client.agent_count import agents_so_far
-from polity_cli.client.founding import found_with, known_record, record_of_others
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
-from polity_cli.client.starting_agents import MIN_VOTERS
-from polity_cli.client.unfinished_bootstrap import predict_failure
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
@@ -22,6 +18,9 @@ from polity_cli.errors import (
     OutcomeUnknown,
     PolityError,
 )
+from polity_cli.operations.founding import found_with, known_record, record_of_others
+from polity_cli.operations.starting_agents import MIN_VOTERS, agents_so_far
+from polity_cli.operations.unfinished_bootstrap import predict_failure
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.waits import waiting_for

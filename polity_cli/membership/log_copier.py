@@ -5,10 +5,10 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
 from polity_cli.client.client import Client
-from polity_cli.client.log_copy import copy_logs
 from polity_cli.config.paths import file_of
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.errors import LedgerError, PolityError
+from polity_cli.operations.log_copy import copy_logs
 from polity_cli.system.clock import backoff_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop

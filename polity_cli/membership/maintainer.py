@@ -12,8 +12,6 @@ from math import inf
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import SERF_LIMIT_S
-from polity_cli.client.electorate import fetch_electorate, is_voter, reread_electorate
-from polity_cli.client.founding import known_record
 from polity_cli.client.large_groups import all_await_cluster
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
@@ -25,6 +23,8 @@ from polity_cli.membership.policy import REPLACE_AFTER_S, failures_tolerated, no
 from polity_cli.membership.reconcile import is_due, reconcile, try_lock
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
 from polity_cli.membership.voter_watch import VoterWatch
+from polity_cli.operations.electorate import fetch_electorate, is_voter, reread_electorate
+from polity_cli.operations.founding import known_record
 from polity_cli.system.clock import Deadline, backoff_s, time, uniform
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop, Wakeup

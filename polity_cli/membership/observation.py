@@ -8,12 +8,7 @@ A voter is *replaceable* (`Node.auto`) if a spare may take its place, and otherw
 
 from collections.abc import Collection
 
-from polity_cli.client import own_voter
-from polity_cli.client.departures import has_left
-from polity_cli.client.drains import is_drained, list_drained, seemingly_drained
-from polity_cli.client.electorate import identify
 from polity_cli.client.first_list import awaits_trim, is_automatic
-from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import heard_by_voters
 from polity_cli.config.settings import ReconcileSettings
@@ -27,6 +22,11 @@ from polity_cli.membership.placement import positions_of
 from polity_cli.membership.policy import ROLLING_REBOOT, Absence, VoterFacts, next_change, nodes_of
 from polity_cli.membership.voter_health import NO_FINDINGS, ObservedHealth
 from polity_cli.membership.voters import VoterList
+from polity_cli.operations import own_voter
+from polity_cli.operations.departures import has_left
+from polity_cli.operations.drains import is_drained, list_drained, seemingly_drained
+from polity_cli.operations.electorate import identify
+from polity_cli.operations.reports import alive_nodes, read_reports
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node

@@ -11,11 +11,11 @@ from functools import partial
 from polity_cli.client.affiliations import PROBE_S
 from polity_cli.client.agent_records import SendToAgents, first_pages, whole_record
 from polity_cli.client.client import Client
-from polity_cli.client.electorate import roll_call
 from polity_cli.client.queries import is_quorum, listed_voters_in
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Page
 from polity_cli.errors import SerfError
+from polity_cli.operations.electorate import roll_call
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import questions

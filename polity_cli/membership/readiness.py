@@ -2,12 +2,12 @@
 
 from collections.abc import Collection, Mapping
 
-from polity_cli.client.drains import list_drained
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import unreachable_voters
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.membership.policy import failures_tolerated
 from polity_cli.membership.voters import VoterList
+from polity_cli.operations.drains import list_drained
 from polity_cli.system.clock import Deadline
 
 _CHANGING = "the voter list is changing"

@@ -13,11 +13,7 @@ from contextlib import suppress
 from functools import partial
 from math import ceil
 
-from polity_cli.client import own_voter
-from polity_cli.client.drains import is_drained
-from polity_cli.client.electorate import reread_electorate
 from polity_cli.client.first_list import awaits_trim
-from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.session import Session
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import ReconcileSettings
@@ -34,6 +30,10 @@ from polity_cli.membership.observation import is_departure_confirmed, observe, v
 from polity_cli.membership.policy import VoterFacts, next_change, nodes_of
 from polity_cli.membership.voter_health import NO_FINDINGS, ObservedHealth
 from polity_cli.membership.voters import VoterList, voter_list
+from polity_cli.operations import own_voter
+from polity_cli.operations.drains import is_drained
+from polity_cli.operations.electorate import reread_electorate
+from polity_cli.operations.reconfigure import reconfigure
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system import locks
 from polity_cli.system.clock import Deadline, time

@@ -2,17 +2,17 @@
 
 Voters receive each new list from the node that makes the change. A non-voter fetches it when its agent
 starts, when it receives a message from a later epoch, and when a voter rejoins, because a partition may have
-hidden that message. Each change ends with such a message (`client/electorate.py`), and each announcement is
-one too. At other times a non-voter sends nothing.
+hidden that message. Each change ends with such a message (`operations/electorate.py`), and each announcement
+is one too. At other times a non-voter sends nothing.
 """
 
 import threading
 from collections.abc import Callable
 
 from polity_cli.client.client import Client
-from polity_cli.client.electorate import fetch_electorate
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.errors import PolityError, TwoPolities
+from polity_cli.operations.electorate import fetch_electorate
 from polity_cli.system.clock import Deadline, backoff_s, uniform
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop

@@ -8,17 +8,17 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
-from polity_cli.client.electorate import identify
 from polity_cli.client.first_list import awaits_trim
-from polity_cli.client.founding import known_record
 from polity_cli.client.lost_majority import replaceable_in
-from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.session import Session
-from polity_cli.client.voter_probes import answering_directly, using_only_serf
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.errors import PolityError
 from polity_cli.membership.policy import UNABLE_GRACE_S
 from polity_cli.membership.voter_health import CHECK_EVERY_S, NO_FINDINGS, ObservedHealth
+from polity_cli.operations.electorate import identify
+from polity_cli.operations.founding import known_record
+from polity_cli.operations.reports import alive_nodes, read_reports
+from polity_cli.operations.voter_probes import answering_directly, using_only_serf
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop

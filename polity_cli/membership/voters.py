@@ -9,10 +9,7 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.client.electorate import identify, newest_electorate, rolled_back_voters
 from polity_cli.client.lost_majority import MANUAL_RESCUE, rescue_advice
-from polity_cli.client.reconfigure import reconfigure
-from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import is_quorum_heard
 from polity_cli.client.stale_nodes import describe_stale, in_other_clusters
@@ -28,6 +25,9 @@ from polity_cli.errors import BadInput, Unfit
 from polity_cli.membership.change import blocked, change_in_doubt, error_of_change
 from polity_cli.membership.placement import VoterPlacement, positions_of
 from polity_cli.membership.policy import nodes_of, size_with_spares
+from polity_cli.operations.electorate import identify, newest_electorate, rolled_back_voters
+from polity_cli.operations.reconfigure import reconfigure
+from polity_cli.operations.reports import read_reports
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import NodeReport

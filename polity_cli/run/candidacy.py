@@ -1,11 +1,8 @@
 """Runs the election for a role, and ensures that each run gets a term of its own."""
 
 from polity_cli.client.explain import error_of, slot_taken
-from polity_cli.client.gate import is_crowded
-from polity_cli.client.holder_notes import add_holder_note
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
-from polity_cli.client.starting_agents import RETRY_S
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import Tenure
@@ -17,6 +14,9 @@ from polity_cli.hints import ANOTHER_RUN, ITS_COMMAND, Hint
 # `run_election` imports this lazily. Load it now, because an upgrade may replace the files while a run is
 # waiting.
 from polity_cli.membership import auto_bootstrap  # noqa: F401
+from polity_cli.operations.gate import is_crowded
+from polity_cli.operations.holder_notes import add_holder_note
+from polity_cli.operations.starting_agents import RETRY_S
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import has_other_local_run
 from polity_cli.run.job import BlockSpec, Job, slot_name
@@ -102,8 +102,8 @@ class Candidacy:
             try:
                 return run_election(session, request, deadline)
             except (NoQuorum, FoundingRefused) as error:
-                # Quick retries would block the local commands that wait for their turn (`client/gate.py`).
-                # Leave the retry to the standby loop, which does not.
+                # Quick retries would block the local commands that wait for their turn
+                # (`operations/gate.py`). Leave the retry to the standby loop, which does not.
                 if is_crowded(session):
                     raise
                 if not job.wait or deadline.left_s() <= RETRY_S or self._frontend.stop.is_set():

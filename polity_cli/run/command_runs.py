@@ -5,9 +5,9 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
-from polity_cli.client.rescue_wait import RescueWatch
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadConfiguration, LostElection, PolityError, SlotTaken
+from polity_cli.operations.rescue_wait import RescueWatch
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Job, Slot
 from polity_cli.run.lifecycle import Run

@@ -7,13 +7,13 @@ from typing import NamedTuple
 from polity_cli.client.client import Client
 from polity_cli.client.connections import HolderTerms
 from polity_cli.client.explain import error_of
-from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Outcome, Purpose, RetryTiming, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown
 from polity_cli.hints import Hint
+from polity_cli.operations.gate import Caller, admitted
 from polity_cli.run.holder import Holder
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job, slot_name
 from polity_cli.run.run_locks import RunLock

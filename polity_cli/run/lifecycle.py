@@ -10,7 +10,7 @@
 
 A run that loses the role before step 5 starts over. With `--wait`, it also retries after a lost election or a
 loss of quorum, once it is next in the queue (`waiter.py`). If the role has several seats, each attempt goes
-through these steps for one seat, which is an ordinary role (`client/seats.py`).
+through these steps for one seat, which is an ordinary role (`operations/seats.py`).
 
 Whenever this process might hold the role, the role is recorded in the run file (`run_locks.py`). This lets
 `polity agent` or the next run release it if the process is killed.
@@ -27,12 +27,7 @@ from functools import partial
 from math import ceil
 
 from polity_cli.client.client import Client
-from polity_cli.client.drains import DrainWatch
 from polity_cli.client.explain import paused, shell_word
-from polity_cli.client.gate import Caller
-from polity_cli.client.own_voter import note_on_case
-from polity_cli.client.rescue_wait import RescueUnderWay, RescueWatch, check_has_joined, recognising_rescues
-from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
@@ -58,6 +53,16 @@ from polity_cli.errors import (
     Unfit,
 )
 from polity_cli.hints import Hint
+from polity_cli.operations.drains import DrainWatch
+from polity_cli.operations.gate import Caller
+from polity_cli.operations.own_voter import note_on_case
+from polity_cli.operations.rescue_wait import (
+    RescueUnderWay,
+    RescueWatch,
+    check_has_joined,
+    recognising_rescues,
+)
+from polity_cli.operations.seats import seat_name
 from polity_cli.run import abandoned_roles, reasons
 from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term
 from polity_cli.run.frontend import Frontend, not_started
@@ -276,8 +281,8 @@ class Run:
                     return None
                 self._release_if_drained_or_paused(session, held)
                 if not self._is_earlier_running(session, held):
-                    # Confirm before leaving the local gate (`client/gate.py`), because the runs that lost are
-                    # waiting for the slot to be marked as used.
+                    # Confirm before leaving the local gate (`operations/gate.py`), because the runs that lost
+                    # are waiting for the slot to be marked as used.
                     return self._confirm(session, held)
             return self._complete_handover(session, settings, held)
 

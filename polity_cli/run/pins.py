@@ -18,15 +18,15 @@ is down.
 from collections.abc import Collection
 from typing import NamedTuple
 
-from polity_cli.client.merged_queues import has_left, merged_places
-from polity_cli.client.reports import alive_nodes, read_reports
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Outcome
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import PINNED, Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import Pinned
+from polity_cli.operations.merged_queues import has_left, merged_places
+from polity_cli.operations.reports import alive_nodes, read_reports
+from polity_cli.operations.seats import split_seat
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import NodeReport, Origin
 

@@ -7,10 +7,10 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import excerpt_of, queue_of
 from polity_cli.consensus.places import NEAREST, Place, RoleQueue
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import PolityError
+from polity_cli.operations.waiters import excerpt_of, queue_of
 from polity_cli.run.run_locks import has_waiter, lock_number
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, monotonic, time

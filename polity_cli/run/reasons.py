@@ -2,7 +2,7 @@
 
 These texts are stored in ledgers and parsed by other versions of polity, so they must never change. Older
 versions understand `ended_with` and NOT_STARTED. They display any other reason verbatim, as the cause of an
-interruption. Add a new text to `client/user_reasons.py` too, so that a user's comment cannot imitate it.
+interruption. Add a new text to `operations/user_reasons.py` too, so that a user's comment cannot imitate it.
 """
 
 import re

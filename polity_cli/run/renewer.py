@@ -7,12 +7,12 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from math import inf
 
-from polity_cli.client import own_voter
-from polity_cli.client.reports import alive_nodes
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, PolityError
+from polity_cli.operations import own_voter
+from polity_cli.operations.reports import alive_nodes
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, boottime_s

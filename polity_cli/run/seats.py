@@ -16,11 +16,11 @@ therefore independent of the queue length.
 from collections.abc import Mapping, Sequence
 from math import inf
 
-from polity_cli.client.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import has_heartbeats_here, has_local_queues, queue_of
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
+from polity_cli.operations.seats import Seat, Seating, read_seats, seat_names
+from polity_cli.operations.waiters import has_heartbeats_here, has_local_queues, queue_of
 from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job, slot_name
 from polity_cli.run.queue import UNANSWERED_QUEUE_RETRY_S, Position, QueueView, own_address
 from polity_cli.run.run_locks import has_runner

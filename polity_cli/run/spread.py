@@ -15,9 +15,7 @@ from contextlib import suppress
 from math import inf
 from typing import NamedTuple
 
-from polity_cli.client.seats import role_of_seat
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import queue_of, tenures_in_ledger
 from polity_cli.config.failover import MAX_PRIORITY
 from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.names import known_as
@@ -26,6 +24,8 @@ from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum
+from polity_cli.operations.seats import role_of_seat
+from polity_cli.operations.waiters import queue_of, tenures_in_ledger
 from polity_cli.run.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s, monotonic

@@ -38,7 +38,7 @@ from polity_cli.system.clock import Deadline, boottime_s
 FIRST_LEASE_S = 15.0
 """The upper limit for `first_lease_s`.
 
-It allows a winner to wait twice at the local gate (`client/gate.py`), and then for busy hooks.
+It allows a winner to wait twice at the local gate (`operations/gate.py`), and then for busy hooks.
 """
 _UNMARKED_FIRST_LEASE_S = 5.0
 """The same wait for a holder without the mark. It is never replaced, but may be an older version's run."""

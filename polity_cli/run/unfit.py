@@ -3,15 +3,15 @@
 from contextlib import suppress
 from math import inf
 
-from polity_cli.client.seats import seat_names
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import has_local_queues, queue_of
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.places import RoleQueue, UnfitNote
 from polity_cli.consensus.tenure import LEASED, Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError
+from polity_cli.operations.seats import seat_names
+from polity_cli.operations.waiters import has_local_queues, queue_of
 from polity_cli.run import disk_pins
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import has_other_local_run

@@ -2,11 +2,11 @@
 
 from math import inf
 
-from polity_cli.client import uses
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.errors import PolityError
+from polity_cli.operations import uses
 from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job
 from polity_cli.run.slots.time_zone import zone_name
 from polity_cli.system.clock import Deadline

@@ -12,9 +12,7 @@ from math import inf
 
 from polity_cli.client.client import Client
 from polity_cli.client.follow import Follower
-from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.role_names import answered
-from polity_cli.client.seats import all_held, note_on_quorum, seats_to_request
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import Tenure
@@ -29,6 +27,8 @@ from polity_cli.errors import (
     Paused,
     PolityError,
 )
+from polity_cli.operations.gate import Caller, admitted
+from polity_cli.operations.seats import all_held, note_on_quorum, seats_to_request
 from polity_cli.run.ancestor_lock import AncestorCheck
 from polity_cli.run.candidacy import HolderInDoubt, already_running_error, lost_election_error
 from polity_cli.run.frontend import Frontend
@@ -139,7 +139,7 @@ class Waiter:
         return min(timeout_s, max(self._deadline_s - monotonic(), _LAST_TRY_S))
 
     def admitted(self, session: Session, caller: Caller) -> AbstractContextManager[None]:
-        """Queue at the local gate (`client/gate.py`) until admitted, or until the wait times out."""
+        """Queue at the local gate (`operations/gate.py`) until admitted, or until the wait times out."""
         if session.has_agent and self._job.wait:
             caller = Caller.BYPASS  # a failover must not wait
         return admitted(

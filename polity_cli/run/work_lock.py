@@ -9,14 +9,14 @@ from contextlib import contextmanager
 from typing import NamedTuple, cast
 
 from polity_cli.client.client import Client
-from polity_cli.client.merged_queues import merged_notes
-from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.consensus.history import entry_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
+from polity_cli.operations.merged_queues import merged_notes
+from polity_cli.operations.seats import seat_name
 from polity_cli.run import disk_pins, pins
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.held_role import HeldRole, check_released

@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 from polity_cli.client.client import open_session
 from polity_cli.client.connect import is_agent_up
-from polity_cli.client.reports import read_reports
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import PolityError, Unfit
+from polity_cli.operations.reports import read_reports
 from polity_cli.serf.config import COMMAND_LINE
 from polity_cli.serf.listener import account_name
 from polity_cli.setup.files import NewFile, SetupChanges, is_public

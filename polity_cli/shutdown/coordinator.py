@@ -2,13 +2,13 @@
 
 from collections.abc import Callable, Collection
 
-from polity_cli.client import own_voter
 from polity_cli.client.client import Client
-from polity_cli.client.electorate import answering_voters
-from polity_cli.client.reports import alive_nodes
 from polity_cli.client.session import Session
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.errors import PolityError
+from polity_cli.operations import own_voter
+from polity_cli.operations.electorate import answering_voters
+from polity_cli.operations.reports import alive_nodes
 from polity_cli.reports.store import ReportStore
 from polity_cli.shutdown.rules import LIMIT_S, QuorumHold, VoterCensus
 from polity_cli.system.clock import Deadline, monotonic

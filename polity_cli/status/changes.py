@@ -14,14 +14,14 @@ from heapq import nlargest
 from itertools import islice
 from typing import NamedTuple
 
-from polity_cli.client import own_voter
-from polity_cli.client.log_copy import own_log_store
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import is_mark
 from polity_cli.consensus.history import HistoryEntry, merged, missing
 from polity_cli.consensus.slot import is_after, order_of
 from polity_cli.consensus.tenure import LEASED, PAUSED, Tenure
 from polity_cli.errors import NoQuorum
+from polity_cli.operations import own_voter
+from polity_cli.operations.log_copy import own_log_store
 from polity_cli.run.reasons import RUN_STARTS, Cause, ending_of
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun, read_log, slot_runs, with_lease_expiry
 from polity_cli.run.slots.slot_user import split_note

@@ -10,12 +10,12 @@ from enum import StrEnum
 from itertools import zip_longest
 from typing import NamedTuple
 
-from polity_cli.client import own_voter
 from polity_cli.client.session import TENURES, Session
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.history import HistoryEntry, entry_of, merged
 from polity_cli.consensus.tenure import LEASED, Tenure
 from polity_cli.errors import NoQuorum
+from polity_cli.operations import own_voter
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, sleep

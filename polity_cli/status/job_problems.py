@@ -9,9 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile
 
 from polity_cli.client.explain import recall_command
-from polity_cli.client.reports import clear_command
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.slot import is_after
+from polity_cli.operations.reports import clear_command
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.run.slots.cron import time_of

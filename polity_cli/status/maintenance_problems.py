@@ -5,8 +5,8 @@ A drain is stored as a reserved role, so both are passed as `SeatFacts`, keyed b
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from polity_cli.client.seats import split_seat
 from polity_cli.consensus.shell import shell_option, shell_word
+from polity_cli.operations.seats import split_seat
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import FORGOTTEN_H, Level, Maintenance, Problem, RoleFacts, SeatFacts
 from polity_cli.system.clock import utc

@@ -9,10 +9,10 @@ standbys.
 
 import re
 
-from polity_cli.client.reports import clear_command
 from polity_cli.consensus.history import UNHEALTHY
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.tenure import PAUSED
+from polity_cli.operations.reports import clear_command
 from polity_cli.run.reasons import Cause, cannot_run, ending_of
 from polity_cli.status.work import RoleFacts, SeatFacts, few
 from polity_cli.view.standbys import standbys

@@ -8,7 +8,6 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from polity_cli.client import own_voter
 from polity_cli.client.client import Client
 from polity_cli.client.explain import recall_command
 from polity_cli.client.session import Session
@@ -17,6 +16,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, TwoPolities
 from polity_cli.membership.advice import advice_on_voters, summary
 from polity_cli.membership.voters import VoterList, answering_voters
+from polity_cli.operations import own_voter
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.changes import HolderChange
 from polity_cli.status.node_problems import VoterHealth

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from polity_cli.client.explain import gone_word
-from polity_cli.client.reports import NOW_S, cluster_time, read_reports
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of, roles_in
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
+from polity_cli.operations.reports import NOW_S, cluster_time, read_reports
+from polity_cli.operations.seats import split_seat
 from polity_cli.run.pins import Pin, pin_in
 from polity_cli.status.changes import RecentChanges
 from polity_cli.status.evaluation import evaluate

@@ -15,12 +15,12 @@ from contextlib import suppress
 from math import inf
 from typing import NamedTuple
 
-from polity_cli.client.reports import read_reports
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
+from polity_cli.operations.reports import read_reports
+from polity_cli.operations.seats import split_seat
 from polity_cli.run import pins, reasons
 from polity_cli.status.blocks import BlockedPeriod, blocks_in
 from polity_cli.status.node_problems import duration

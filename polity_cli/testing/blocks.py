@@ -4,17 +4,17 @@ from collections.abc import Callable
 from math import inf
 from typing import Any, Self, cast
 
-from polity_cli.client.drains import check_unreserved, drained, seems_drained
 from polity_cli.client.explain import error_of, paused, slot_taken
-from polity_cli.client.holder_notes import add_holder_note
-from polity_cli.client.library_errors import library_errors
-from polity_cli.client.seats import Seat, Seating, all_held, seat_name
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.uses import RoleUse
 from polity_cli.errors import Busy, ElectionAborted, NoQuorum, PolityError, RoleTaken, SlotTaken
 from polity_cli.library.hold import Hold
+from polity_cli.operations.drains import check_unreserved, drained, seems_drained
+from polity_cli.operations.holder_notes import add_holder_note
+from polity_cli.operations.library_errors import library_errors
+from polity_cli.operations.seats import Seat, Seating, all_held, seat_name
 from polity_cli.run.candidacy import already_running_error
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import UNCONFIRMED

@@ -6,12 +6,12 @@ from unittest.mock import patch
 
 from polity_cli.api import Polity
 from polity_cli.client.client import Client
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.consensus.operation import Outcome
 from polity_cli.library.backend import Backend
 from polity_cli.library.hold import Hold
+from polity_cli.operations.seats import split_seat
 from polity_cli.run.job import Job
 from polity_cli.run.slots.runs import slot_runs
 from polity_cli.status.evaluation import evaluate

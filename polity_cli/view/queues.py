@@ -3,20 +3,20 @@
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from polity_cli.client.merged_queues import merged_notes, merged_places
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import (
-    has_voting_ledger,
-    places_by_role,
-    unfit_by_role,
-    unfit_nodes,
-)
 from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.lease_list import may_be_truncated
 from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.places import KEY_LENGTH, Place, in_serving_order, is_place, key_of, unfit_queue
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum
+from polity_cli.operations.merged_queues import merged_notes, merged_places
+from polity_cli.operations.waiters import (
+    has_voting_ledger,
+    places_by_role,
+    unfit_by_role,
+    unfit_nodes,
+)
 from polity_cli.run.reasons import DRAINED, STILL_HERE
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline

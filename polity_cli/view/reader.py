@@ -4,16 +4,16 @@ from collections.abc import Collection, Mapping
 from enum import IntEnum
 from math import inf
 
-from polity_cli.client.drains import list_drained
-from polity_cli.client.reports import read_reports
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
-from polity_cli.client.uses import active_records
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.drain_marks import is_mark, mark_of, roles_in
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum
+from polity_cli.operations.drains import list_drained
+from polity_cli.operations.reports import read_reports
+from polity_cli.operations.seats import split_seat
+from polity_cli.operations.uses import active_records
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline
 from polity_cli.view.queues import read_member_view, with_all_queues, with_missed_places, with_queues

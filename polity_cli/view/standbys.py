@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import NamedTuple
 
-from polity_cli.client.seats import split_seat
 from polity_cli.consensus.places import Place
+from polity_cli.operations.seats import split_seat
 from polity_cli.view.view import StandbyNote, View
 from polity_cli.wire.report import NodeReport, Phase, WorkReport
 

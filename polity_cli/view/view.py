@@ -5,12 +5,12 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
-from polity_cli.client.seats import role_of_seat
 from polity_cli.consensus.drain_marks import drained_in, roles_in
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.consensus.work_locks import lock_of
+from polity_cli.operations.seats import role_of_seat
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.view.role_uses import effective_use
 from polity_cli.wire.report import NodeReport, WorkReport

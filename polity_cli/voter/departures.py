@@ -2,7 +2,7 @@
 
 The record is updated by the hook on each member event, and by each check of the voter list. Serf itself
 forgets absent nodes after a day or a restart, which may be before the next check. A node whose Serf agent was
-down does not know who returned in that time, so a quorum has to agree (`client/departures.py`).
+down does not know who returned in that time, so a quorum has to agree (`operations/departures.py`).
 """
 
 import os

@@ -10,10 +10,10 @@ from functools import partial
 from typing import Self
 
 from polity_cli.client.client import Client
-from polity_cli.client.library_errors import library_errors
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, check_role
 from polity_cli.errors import BadInput
+from polity_cli.operations.library_errors import library_errors
 from polity_cli.system.forks import check_for_fork
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork, run_in_thread

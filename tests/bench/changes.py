@@ -17,7 +17,6 @@ from tempfile import TemporaryDirectory
 
 from polity_cli import Polity
 from polity_cli.client.queries import list_holders
-from polity_cli.client.reconfigure import change_electorate
 from polity_cli.config.serf_handler import hook_path
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
@@ -27,6 +26,7 @@ from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.devcluster import DevCluster, wait_for
+from polity_cli.operations.reconfigure import change_electorate
 from polity_cli.system import clock
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler

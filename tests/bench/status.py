@@ -9,11 +9,11 @@ import time
 from statistics import median
 from unittest.mock import patch
 
-from polity_cli.client import uses
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.uses import Kind, RoleUse
+from polity_cli.operations import uses
 from polity_cli.run.reasons import ended_with
 from polity_cli.run.slots.cron import latest_slots
 from polity_cli.status.status import Status

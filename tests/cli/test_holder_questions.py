@@ -13,12 +13,12 @@ from types import SimpleNamespace
 import pytest
 
 from polity_cli import LostElection
-from polity_cli.client.holder_notes import given_reason, note_in_ledger
 from polity_cli.client.ledger_reader import LedgerReader
-from polity_cli.client.user_reasons import user_reason
 from polity_cli.consensus.history import HOLDER_GONE, entry_of
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import wait_for
+from polity_cli.operations.holder_notes import given_reason, note_in_ledger
+from polity_cli.operations.user_reasons import user_reason
 from polity_cli.run.reasons import RUN_STARTS, lease_over
 from tests.cli.on_nodes import ask, run
 from tests.cluster.autoscaling import OPTIONS

@@ -17,8 +17,7 @@ from polity_cli.client.broadcast import (
     Waiting,
     multiple_clusters_error,
 )
-from polity_cli.client.founding import run_founding
-from polity_cli.client.operations import run_operation
+from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import MAX_TIME_ROUND
 from polity_cli.consensus.electorate import Electorate
@@ -26,6 +25,7 @@ from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, RollbackDetector
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, SerfUnreachable, TwoPolities
+from polity_cli.operations.founding import run_founding
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Received

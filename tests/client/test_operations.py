@@ -8,7 +8,7 @@ from copy import deepcopy
 import pytest
 
 from polity_cli.client.broadcast import Replied, Sent, Waiting
-from polity_cli.client.operations import run_operation
+from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.errors import SerfTimeout

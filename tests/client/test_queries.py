@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 
 from polity_cli.client import queries
-from polity_cli.client.operations import run_operation
+from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Electorate

@@ -14,10 +14,10 @@ import pytest
 
 from polity_cli.client.client import Client
 from polity_cli.client.connections import HolderTerms
-from polity_cli.client.drains import seems_drained
 from polity_cli.config.settings import Settings
 from polity_cli.errors import FoundingRefused, LedgerError, NoQuorum, NotFounded, TwoPolities
 from polity_cli.membership.founding import found
+from polity_cli.operations.drains import seems_drained
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import ledger_error

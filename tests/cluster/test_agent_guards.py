@@ -10,9 +10,9 @@ import time
 
 import pytest
 
-from polity_cli.client.reports import read_reports
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import SerfRequestError, Unfit
+from polity_cli.operations.reports import read_reports
 from polity_cli.serf.tags import excess_bytes
 from polity_cli.system import reload_socket
 from tests.cluster.agent_tokens import NEW_KEY, OLD_KEY, logged, token

@@ -8,9 +8,9 @@ from contextlib import closing, contextmanager
 import pytest
 
 from polity_cli import Polity
-from polity_cli.client.gate import _Gate
 from polity_cli.config.paths import file_of
 from polity_cli.devcluster import wait_for
+from polity_cli.operations.gate import _Gate
 from tests.cluster.commands import LIMIT_S, OK, ask, founded, register_of
 
 pytestmark = pytest.mark.slow

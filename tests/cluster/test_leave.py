@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from polity_cli.client.active_roles import ActiveRoleReader
-from polity_cli.client.retirement import other_users
 from polity_cli.devcluster import wait_for
+from polity_cli.operations.active_roles import ActiveRoleReader
+from polity_cli.operations.retirement import other_users
 from polity_cli.serf.tags import tags_of
 from polity_cli.system.clock import Deadline
 from tests.cluster.autoscaling import OPTIONS, TIMEOUT_S, wait_for_agents, wait_for_voters

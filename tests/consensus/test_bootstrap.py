@@ -9,7 +9,6 @@ from math import inf
 import pytest
 
 from polity_cli.client.broadcast import Sent, Waiting
-from polity_cli.client.founding import run_founding
 from polity_cli.consensus import bootstrap, epochs
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
@@ -22,6 +21,7 @@ from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.quorum import QuorumPercentage, SimpleMajority
 from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import BadInput, FoundingRefused
+from polity_cli.operations.founding import run_founding
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.wire import codec, electorate_codec

@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.client import queries
-from polity_cli.client.operations import run_operation
-from polity_cli.client.reconfigure import change_electorate
+from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Purpose
@@ -15,6 +14,7 @@ from polity_cli.consensus.places import Place
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.errors import OutcomeUnknown, SerfUnreachable, TwoPolities
+from polity_cli.operations.reconfigure import change_electorate
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.consensus.changes import die_after, kinds

@@ -6,7 +6,6 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli import Polity
-from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.vacancy_probe import VacancyProbe
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus import messages as m
@@ -15,6 +14,7 @@ from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.election.eligibility import NotEligible, only_if_of, run_only_if
 from polity_cli.errors import Drained, NoQuorum, NotFit, RoleTaken
+from polity_cli.operations.gate import Caller, admitted
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from tests.cluster.commands import NO, ask, ok

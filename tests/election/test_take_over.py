@@ -8,7 +8,6 @@ from functools import partial
 import pytest
 
 from polity_cli import BadInput, LostElection, Polity
-from polity_cli.client import uses
 from polity_cli.client.client import Client
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
@@ -22,6 +21,7 @@ from polity_cli.election.seat_choice import SeatChoice
 from polity_cli.election.take_over import TakeOver
 from polity_cli.errors import Drained, NoQuorum, NotFit, OutcomeUnknown
 from polity_cli.failover.policy import stagger_s
+from polity_cli.operations import uses
 from polity_cli.system.clock import Deadline
 from polity_cli.testing import FakeCluster
 from tests.cluster.commands import NO, NO_QUORUM, OK, ask, ok

@@ -2,9 +2,9 @@
 
 import pytest
 
-from polity_cli.client import uses
 from polity_cli.config.failover import failover_policies
 from polity_cli.consensus.uses import Kind, RoleUse
+from polity_cli.operations import uses
 from polity_cli.system.clock import Deadline
 from tests.failover.managing import give, manage
 

@@ -12,10 +12,10 @@ import pytest
 
 from polity_cli import BadInput, Polity, PolityError
 from polity_cli.client.ledger_reader import LedgerReader
-from polity_cli.client.library_errors import library_errors
-from polity_cli.client.seats import all_held
 from polity_cli.devcluster import wait_for
 from polity_cli.hints import WAIT_LONGER, library_text
+from polity_cli.operations.library_errors import library_errors
+from polity_cli.operations.seats import all_held
 from polity_cli.run.candidacy import _invisible_run_error, already_running_error
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.wait_messages import WaitMessages
@@ -27,7 +27,7 @@ FOR_COMMANDS = re.compile(r"(?<![\w-])--[a-z]|polity run|\b(?:the|this|a|its|sam
 ONLY_COMMANDS = {
     "client/explain.py:recall_command": "part of an operator's command",
     "client/local.py:open_ledger": "for --cached",
-    "client/user_reasons.py": "the reasons in a role's log are protocol",
+    "operations/user_reasons.py": "the reasons in a role's log are protocol",
     "consensus/history.py:": "the reasons in a role's log are protocol",
     "…automatically, add --take-over": "only `polity elect` asks for this hint",
     "config/failover.py": "the configuration file has commands",

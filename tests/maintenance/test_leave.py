@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.client import leave_tags
 from polity_cli.consensus.tenure import PINNED
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadConfiguration, Pinned, StillWorking
 from polity_cli.maintenance.leave_drain import LeaveEvacuation
+from polity_cli.operations import leave_tags
 from polity_cli.serf.tags import excess_bytes
 from polity_cli.transport.serf_queries import node_of
 

@@ -5,8 +5,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.client import leave_tags
-from polity_cli.client.active_roles import ActiveRoleReader
 from polity_cli.client.session import Session
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus import messages as m
@@ -18,6 +16,8 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.maintenance.leave import NodeRetirement
 from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop
 from polity_cli.membership.reconcile import reconcile
+from polity_cli.operations import leave_tags
+from polity_cli.operations.active_roles import ActiveRoleReader
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.voter import handler

@@ -2,7 +2,6 @@
 
 import pytest
 
-from polity_cli.client import uses
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import StillWorking
@@ -12,6 +11,7 @@ from polity_cli.maintenance.node_checks import NodeChecks
 from polity_cli.maintenance.pause import Pause
 from polity_cli.maintenance.pin import Pinning
 from polity_cli.maintenance.retry_loop import operation_deadline
+from polity_cli.operations import uses
 from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.view import policy, reader
 from polity_cli.view.objections import Concern

@@ -4,8 +4,6 @@ from functools import partial
 
 import pytest
 
-from polity_cli.client import uses
-from polity_cli.client.drains import is_drained
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PAUSED
@@ -17,6 +15,8 @@ from polity_cli.maintenance.pause import Pause
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
+from polity_cli.operations import uses
+from polity_cli.operations.drains import is_drained
 from polity_cli.run import pins
 from polity_cli.run.reasons import ending_of
 from polity_cli.system.clock import Deadline

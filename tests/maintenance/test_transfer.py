@@ -2,7 +2,6 @@
 
 import pytest
 
-from polity_cli.client import own_voter, uses
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.tenure import PAUSED, VACANT
@@ -12,6 +11,7 @@ from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline
 from polity_cli.maintenance.transfer import Transfer, TransferRequest
+from polity_cli.operations import own_voter, uses
 from polity_cli.run import pins
 from polity_cli.status.role_log import LoggedMove, move_of
 from polity_cli.system.clock import Deadline

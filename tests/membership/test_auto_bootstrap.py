@@ -3,8 +3,6 @@
 import pytest
 
 from polity_cli.client.first_list import is_automatic
-from polity_cli.client.founding import found_with
-from polity_cli.client.unfinished_bootstrap import predict_failure
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ID_BYTES, Ballot
 from polity_cli.consensus.bootstrap import BootstrapVerdict
@@ -18,6 +16,8 @@ from polity_cli.membership.auto_bootstrap import (
     found_or_join,
 )
 from polity_cli.membership.founding import TAG_SPREAD_S, found
+from polity_cli.operations.founding import found_with
+from polity_cli.operations.unfinished_bootstrap import predict_failure
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.wire import electorate_codec

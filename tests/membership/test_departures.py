@@ -13,9 +13,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.client.departures import has_left
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.devcluster import DevNode, wait_for
+from polity_cli.operations.departures import has_left
 from polity_cli.serf.types import Response
 from polity_cli.transport.port import Node
 from polity_cli.voter.departures import NO, YES

@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.client.electorate import fetch_electorate
 from polity_cli.client.first_list import AUTOMATIC_SUFFIX
 from polity_cli.client.session import Session
 from polity_cli.config.settings import ReconcileSettings
@@ -15,6 +14,7 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import FoundingRefused
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.membership.voter_watch import VoterWatch
+from polity_cli.operations.electorate import fetch_electorate
 from polity_cli.system.clock import Deadline
 from tests.simulation.group_start import NODES, new_group
 from tests.simulator.elections import elect_role

@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.client.reconfigure import change_electorate
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.electorate import Enrolled, VoterSet
@@ -19,6 +18,7 @@ from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.errors import BadInput, LedgerError, TwoPolities, Unfit
 from polity_cli.membership import rescue
+from polity_cli.operations.reconfigure import change_electorate
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import electorate_codec

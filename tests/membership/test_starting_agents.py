@@ -4,9 +4,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from polity_cli.client.starting_agents import StartingAgents
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import FoundingRefused, NoQuorum
+from polity_cli.operations.starting_agents import StartingAgents
 from polity_cli.system.clock import Deadline
 from tests.cluster.commands import NO, OK
 from tests.simulator.elections import elect_role

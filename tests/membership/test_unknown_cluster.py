@@ -5,11 +5,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from polity_cli.client import leave_tags
 from polity_cli.client.client import Client
 from polity_cli.config.settings import load
 from polity_cli.membership.recovery.follower import RescueFollower
 from polity_cli.membership.voter_tags import VoterTags
+from polity_cli.operations import leave_tags
 from polity_cli.transport.spares import cluster_label
 from polity_cli.voter.ledger import ledger_path
 from polity_cli.voter.schema import UnreadableLedger

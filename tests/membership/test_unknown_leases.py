@@ -6,9 +6,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from polity_cli.client.rescue_wait import RescueWatch
 from polity_cli.consensus.term_floor import cluster_id_with
 from polity_cli.errors import NoQuorum, NotFit
+from polity_cli.operations.rescue_wait import RescueWatch
 from polity_cli.run.job import Bounds
 from tests.simulation.rescues import simulate
 
@@ -42,7 +42,7 @@ def test_a_rescue_assumes_the_default_lease_only_if_no_voter_survives(lost, leas
 def test_the_wait_counts_from_the_first_attempt_in_a_newer_cluster(monkeypatch, clusters, error, rescued_s):
     watch = RescueWatch()
     for now_s, cluster_id in enumerate(clusters):
-        monkeypatch.setattr("polity_cli.client.rescue_wait.boottime_s", Mock(return_value=now_s))
+        monkeypatch.setattr("polity_cli.operations.rescue_wait.boottime_s", Mock(return_value=now_s))
         session = Mock()
         session.records.current = cluster_id and Mock(polity=cluster_id)
         with suppress(error), watch.observing(session):

@@ -12,17 +12,29 @@ _MODULES = {
     """,
     "the observation of voters": "membership/observation membership/voter_health",
     "the checks against a second cluster": """
-        client/cluster_choice client/existing_cluster client/large_groups client/stale_nodes
+        client/cluster_choice operations/existing_cluster client/large_groups client/stale_nodes
         membership/auto_bootstrap
     """,
     "the take-over": "client/sightings transport/sightings election/take_over",
     "drains": """
-        consensus/drain_marks client/drains election/eligibility client/vacancy_probe
+        consensus/drain_marks operations/drains election/eligibility client/vacancy_probe
         election/steps election/proposals
     """,
-    "the bootstrap": "consensus/bootstrap client/founding client/unfinished_bootstrap membership/founding",
+    "the bootstrap": """
+        consensus/bootstrap operations/founding operations/unfinished_bootstrap membership/founding
+    """,
 }
 FILES = [f"polity_cli/{module}.py" for modules in _MODULES.values() for module in modules.split()]
 
-TESTED_PACKAGES = {"cli", "client", "consensus", "election", "failover", "maintenance", "membership", "voter"}
+TESTED_PACKAGES = {
+    "cli",
+    "client",
+    "consensus",
+    "election",
+    "failover",
+    "maintenance",
+    "membership",
+    "operations",
+    "voter",
+}
 """Their quick tests always run, together with the quick simulations and the tests of each mutated package."""

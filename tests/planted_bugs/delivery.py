@@ -10,7 +10,7 @@ from weakref import WeakKeyDictionary
 import pytest
 
 from polity_cli.client.broadcast import Broadcaster
-from polity_cli.client.operations import run_operation
+from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus import acceptor, ballot, proposer
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import CLASSIC, ZERO, Ballot

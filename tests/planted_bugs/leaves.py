@@ -3,13 +3,13 @@
 from contextlib import nullcontext
 from typing import NamedTuple
 
-from polity_cli.client import leave_tags
-from polity_cli.client.drains import DrainWatch
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.maintenance.evacuation import Evacuation
 from polity_cli.maintenance.leave import NodeRetirement
 from polity_cli.maintenance.leave_drain import LeaveEvacuation
+from polity_cli.operations import leave_tags
+from polity_cli.operations.drains import DrainWatch
 from polity_cli.view.view import View
 from tests.simulation.runs.leaves import leave_of, lock
 from tests.simulation.runs.maintenance_plan import Nest, Script, job, script_of, service, step

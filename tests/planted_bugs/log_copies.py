@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from typing import ClassVar
 
-from polity_cli.client import log_copy
 from polity_cli.consensus import log_copy as rules
+from polity_cli.operations import log_copy
 from tests.checkers.operation import Violation
 from tests.planted_bugs.checks import Finding
 from tests.planted_bugs.registry import bug

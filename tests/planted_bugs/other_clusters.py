@@ -4,9 +4,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import ClassVar
 
-from polity_cli.client import cluster_choice, existing_cluster, records, stale_nodes
-from polity_cli.client import founding as client_founding
+from polity_cli.client import cluster_choice, records, stale_nodes
 from polity_cli.membership import auto_bootstrap, bootstrapper, founding, quorum_probe
+from polity_cli.operations import existing_cluster
+from polity_cli.operations import founding as client_founding
 from polity_cli.run.running_work import RunningWork
 from tests.checkers.operation import Violation
 from tests.planted_bugs.checks import Finding

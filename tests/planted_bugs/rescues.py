@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
-from polity_cli.client import rescue_wait
 from polity_cli.consensus import history, rescue, succession
 from polity_cli.consensus.succession import Census
 from polity_cli.consensus.tenure import Tenure
@@ -13,6 +12,7 @@ from polity_cli.consensus.term_floor import floor_of
 from polity_cli.membership.recovery import coordinator, notes
 from polity_cli.membership.recovery.coordinator import RescueCoordinator
 from polity_cli.membership.recovery.survey import Surveyor
+from polity_cli.operations import rescue_wait
 from tests.checkers.operation import Violation
 from tests.planted_bugs.checks import Finding
 from tests.planted_bugs.registry import bug

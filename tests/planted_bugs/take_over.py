@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
-from polity_cli.client import own_voter
 from polity_cli.client.leases import Leases
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import is_mark
@@ -13,6 +12,7 @@ from polity_cli.election import absences, eligibility
 from polity_cli.election import take_over as election
 from polity_cli.election.absences import AbsenceTimer
 from polity_cli.election.take_over import TakeOver
+from polity_cli.operations import own_voter
 from polity_cli.reports.store import ReportStore
 from polity_cli.wire.report import NodeReport
 from tests.checkers.operation import Violation

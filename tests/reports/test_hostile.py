@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from polity_cli.cli.monitoring.status_text import screen
-from polity_cli.client import reports
+from polity_cli.operations import reports
 from polity_cli.reports.store import ReportStore
 from polity_cli.status.status import StatusView
 from polity_cli.system.clock import Deadline

@@ -6,7 +6,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from polity_cli.client.seats import seat_name
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Purpose
 from polity_cli.errors import (
@@ -18,6 +17,7 @@ from polity_cli.errors import (
     SerfUnreachable,
     TwoPolities,
 )
+from polity_cli.operations.seats import seat_name
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.job import Bounds, CommandSpec, Job
 from polity_cli.run.lifecycle import Run

@@ -4,10 +4,10 @@ from math import inf
 
 import pytest
 
-from polity_cli.client import uses
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.membership import voters
+from polity_cli.operations import uses
 from polity_cli.run.job import BlockSpec, CommandSpec, Job, Slot
 from polity_cli.run.use import record_use, use_of
 from polity_cli.system.clock import Deadline

@@ -4,9 +4,9 @@ import click
 import pytest
 
 from polity_cli.cli.group import cli
-from polity_cli.client.user_reasons import user_reason
 from polity_cli.consensus.history import ELECTED_BY_AGENT
 from polity_cli.consensus.tenure import MAX_REASON_BYTES
+from polity_cli.operations.user_reasons import user_reason
 from polity_cli.run import reasons
 from polity_cli.run.job import CommandSpec, Job, Slot
 from polity_cli.run.reasons import Cause, ending_of

@@ -18,7 +18,6 @@ from functools import partial
 import pytest
 
 from polity_cli.client.client import Client
-from polity_cli.client.electorate import fetch_electorate
 from polity_cli.client.first_list import AUTOMATIC_SUFFIX
 from polity_cli.client.local import entered_record
 from polity_cli.consensus.ballot import ZERO
@@ -28,6 +27,7 @@ from polity_cli.consensus.tenure import ELECTORATE
 from polity_cli.errors import PolityError, TwoPolities
 from polity_cli.membership.bootstrapper import Bootstrapper
 from polity_cli.membership.maintainer import MembershipMaintainer
+from polity_cli.operations.electorate import fetch_electorate
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.transport.spares import NO_CLUSTER, cluster_label

@@ -15,7 +15,6 @@ from contextlib import suppress
 
 import pytest
 
-from polity_cli.client import log_copy
 from polity_cli.client.client import Client
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.electorate import Enrolled
@@ -24,6 +23,7 @@ from polity_cli.consensus.voter_change import VoterChange
 from polity_cli.errors import SerfUnreachable
 from polity_cli.membership.log_copier import LogCopier
 from polity_cli.membership.voters import answering_voters, carry_out
+from polity_cli.operations import log_copy
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.transport.questions import QUESTION, decode, encode

@@ -21,8 +21,6 @@ from functools import partial
 import pytest
 
 from polity_cli.client.client import Client
-from polity_cli.client.electorate import fetch_electorate
-from polity_cli.client.founding import is_automatic
 from polity_cli.client.local import entered_record
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import NO_POLITY, Refusal
@@ -32,6 +30,8 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError, TwoPolities
 from polity_cli.membership.bootstrapper import Bootstrapper
 from polity_cli.membership.voters import answering_voters
+from polity_cli.operations.electorate import fetch_electorate
+from polity_cli.operations.founding import is_automatic
 from polity_cli.reports.affiliation import AffiliationReporter
 from polity_cli.reports.store import ReportStore
 from polity_cli.run.run_locks import lock_run

@@ -25,10 +25,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from polity_cli.client import rescue_wait
 from polity_cli.client.client import Client
 from polity_cli.client.local import entered_record
-from polity_cli.client.reconfigure import reconfigure
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.electorate import Enrolled
 from polity_cli.consensus.messages import NO_POLITY
@@ -41,6 +39,8 @@ from polity_cli.membership.log_copier import LogCopier
 from polity_cli.membership.recovery import coordinator, notes
 from polity_cli.membership.recovery.follower import RescueFollower
 from polity_cli.membership.recovery.survey import Surveyor
+from polity_cli.operations import rescue_wait
+from polity_cli.operations.reconfigure import reconfigure
 from polity_cli.run import reasons
 from polity_cli.run.abandoned_roles import release_abandoned
 from polity_cli.run.frontend import Frontend

@@ -8,11 +8,11 @@ from random import Random
 
 import pytest
 
-from polity_cli.client.active_roles import ActiveRoleReader
 from polity_cli.consensus import active_roles, listing
 from polity_cli.consensus.messages import Accept
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.errors import NoQuorum
+from polity_cli.operations.active_roles import ActiveRoleReader
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.frames import REPLY_BYTES
 from tests.checkers.operation import Violation

@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.client.log_copy import own_log_store
+from polity_cli.operations.log_copy import own_log_store
 from tests.simulation.log_copies import SEEDS, simulate
 
 

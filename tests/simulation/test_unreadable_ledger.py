@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from polity_cli.client import drains, eligibility, own_voter
+from polity_cli.client import eligibility
 from polity_cli.client.client import Client
 from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.consensus.drain_marks import mark_of
@@ -15,6 +15,7 @@ from polity_cli.errors import Drained, Pinned
 from polity_cli.failover.manager import FailoverManager
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.membership.founding import found
+from polity_cli.operations import drains, own_voter
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.voter.schema import UnreadableLedger

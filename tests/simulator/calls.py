@@ -6,9 +6,9 @@ from functools import partial
 from types import SimpleNamespace
 from unittest import mock
 
-from polity_cli.client.operations import run_operation
-from polity_cli.client.reconfigure import change_electorate
+from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus.operation import Order, Purpose
+from polity_cli.operations.reconfigure import change_electorate
 from polity_cli.system.clock import Deadline
 from tests.simulator.electorates import ROLE
 from tests.simulator.raising import reconfiguration as raising
@@ -66,7 +66,7 @@ def alter(cluster, record, target, *, node="n1", timeout_s=PATIENT_S):
 
 def alter_raising(*arguments, **options):
     """`alter`, by the coordinator of commit 290e780, which raises the horizon."""
-    with mock.patch("polity_cli.client.reconfigure.reconfiguration", raising):
+    with mock.patch("polity_cli.operations.reconfigure.reconfiguration", raising):
         return alter(*arguments, **options)
 
 

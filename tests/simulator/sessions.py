@@ -22,7 +22,7 @@ import pytest
 from polity_cli.client import session as session_module
 from polity_cli.client.client import Client
 from polity_cli.client.leases import Leases
-from polity_cli.client.operations import run_operation
+from polity_cli.client.run_operation import run_operation
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Order, Outcome

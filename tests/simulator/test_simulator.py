@@ -8,12 +8,12 @@ from random import Random
 import pytest
 
 from polity_cli.client import queries
-from polity_cli.client.founding import run_founding
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.bootstrap import BootstrapVerdict
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.errors import NoQuorum
+from polity_cli.operations.founding import run_founding
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from tests.simulator.crashes import Point

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from polity_cli.client.broadcast import Broadcaster
-from polity_cli.client.operations import run_operation
+from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Outcome, Purpose
 from polity_cli.system.clock import Deadline

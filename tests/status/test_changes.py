@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from polity_cli.client.log_copy import own_log_store
+from polity_cli.operations.log_copy import own_log_store
 from polity_cli.status import changes
 from polity_cli.status.changes import RecentChanges
 from polity_cli.system.clock import Deadline

@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.client.reports import cluster_time
+from polity_cli.operations.reports import cluster_time
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun
 from polity_cli.status.evaluation import VoterHealth
 from tests.status.evidence import ADDED, DAY, MANAGED_SERVICE, UP, judged, kinds, node

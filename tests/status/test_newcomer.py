@@ -2,10 +2,10 @@
 
 import pytest
 
-from polity_cli.client import uses
 from polity_cli.consensus.messages import AskQueue
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.uses import Kind, RoleUse
+from polity_cli.operations import uses
 from polity_cli.status import status, survey
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.wire.report import NodeReport, Phase, WorkReport

@@ -3,11 +3,11 @@
 import pytest
 
 from polity_cli.cli.roles import who
-from polity_cli.client import uses
-from polity_cli.client.merged_queues import merged_places
 from polity_cli.consensus.places import Place, UnfitNote
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.maintenance.retry_loop import operation_deadline
+from polity_cli.operations import uses
+from polity_cli.operations.merged_queues import merged_places
 from polity_cli.run.pins import contenders
 from polity_cli.run.reasons import STILL_HERE
 from polity_cli.run.work_lock import strays

@@ -24,11 +24,9 @@ from polity_cli.cli.common.progress import WAITING_FOR_VOTERS, ProgressLine
 from polity_cli.cli.common.terminal import status_line
 from polity_cli.client.client import Client
 from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.gate import Caller, admitted
 from polity_cli.client.local import node_name, open_ledger
 from polity_cli.client.session import Session
 from polity_cli.client.silent_voter import explain_missing_votes, explain_stopped_agent
-from polity_cli.client.starting_agents import RETRY_S
 from polity_cli.config.settings import Settings
 from polity_cli.errors import (
     ElectionAborted,
@@ -38,6 +36,8 @@ from polity_cli.errors import (
     PolityError,
     SerfUnreachable,
 )
+from polity_cli.operations.gate import Caller, admitted
+from polity_cli.operations.starting_agents import RETRY_S
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.disks import HUNG_S, hung_disk
 from polity_cli.voter.ledger import Ledger

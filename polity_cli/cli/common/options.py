@@ -8,12 +8,12 @@ import click
 
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.terminal import say
-from polity_cli.client.user_reasons import user_reason
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S, seconds
 from polity_cli.config.paths import expanded
 from polity_cli.config.settings import Settings, load
 from polity_cli.consensus.tenure import MAX_SEATS, usable_reason
 from polity_cli.errors import BadInput
+from polity_cli.operations.user_reasons import user_reason
 
 Function = Callable[..., Any]
 """The callback of a command, which returns the exit code."""

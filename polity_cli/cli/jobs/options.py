@@ -14,8 +14,6 @@ from click.core import ParameterSource
 from polity_cli.cli.common.options import Location
 from polity_cli.cli.runs.run import RunCommand, bounds_of, run, with_attempts
 from polity_cli.cli.services.add import location_to_store
-from polity_cli.client.drains import check_unreserved
-from polity_cli.client.seats import check_seats
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.shell import shell_line
 from polity_cli.consensus.tenure import check_role
@@ -23,6 +21,8 @@ from polity_cli.errors import BadInput
 from polity_cli.jobs.definition import JobDefinition, shell_command
 from polity_cli.jobs.environment import check_assignment
 from polity_cli.jobs.schedule import Schedule
+from polity_cli.operations.drains import check_unreserved
+from polity_cli.operations.seats import check_seats
 from polity_cli.run.job import Bounds, CommandSpec, Job, Slot
 from polity_cli.run.slots.cron import current_datetime, schedule_of, slot_of
 from polity_cli.run.slots.time_zone import zone_name

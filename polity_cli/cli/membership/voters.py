@@ -15,13 +15,13 @@ from polity_cli.cli.common.terminal import printable
 from polity_cli.cli.membership import change as voters_change
 from polity_cli.cli.membership.reconcile import reconcile
 from polity_cli.cli.membership.rescue import rescue
-from polity_cli.client.drains import list_drained
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.errors import NoQuorum, NotFounded, SerfUnreachable, StillWorking, Unfit
 from polity_cli.membership.advice import summary
 from polity_cli.membership.readiness import check_readiness
 from polity_cli.membership.voters import VoterList, VoterStatus, check_spares, voter_list
+from polity_cli.operations.drains import list_drained
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 

@@ -2,7 +2,7 @@
 
 from polity_cli.cli.common.terminal import printable
 from polity_cli.client.session import Session
-from polity_cli.client.work_locks import blocking_node
+from polity_cli.operations.work_locks import blocking_node
 from polity_cli.system.clock import Deadline
 
 

@@ -6,9 +6,9 @@ from typing import NamedTuple
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.client.explain import error_of
-from polity_cli.client.gate import Caller
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
+from polity_cli.operations.gate import Caller
 
 
 class RoleOutcome(NamedTuple):

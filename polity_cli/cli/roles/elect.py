@@ -8,11 +8,7 @@ from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.common.results import holder_and_term, seats_as_json
 from polity_cli.cli.roles.decision import RoleOutcome, undecided
-from polity_cli.client.gate import Caller
-from polity_cli.client.own_voter import note_on_case
-from polity_cli.client.seats import check_seats, note_on_quorum
 from polity_cli.client.session import Session
-from polity_cli.client.starting_agents import StartingAgents
 from polity_cli.config.duration import TAKE_OVER_TIMEOUT_S
 from polity_cli.config.table_warnings import table_warning
 from polity_cli.consensus.electorate import Electorate
@@ -23,6 +19,10 @@ from polity_cli.election.request import ElectionRequest
 from polity_cli.election.seat_choice import SeatChoice
 from polity_cli.election.steps import run_election
 from polity_cli.errors import BadInput, Drained, FoundingRefused, NoQuorum, OutcomeUnknown, RoleTaken
+from polity_cli.operations.gate import Caller
+from polity_cli.operations.own_voter import note_on_case
+from polity_cli.operations.seats import check_seats, note_on_quorum
+from polity_cli.operations.starting_agents import StartingAgents
 
 
 def _explain_extra_arguments(role: str, *command: str) -> BadInput:

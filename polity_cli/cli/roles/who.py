@@ -19,16 +19,16 @@ from polity_cli.cli.roles.decision import decide
 from polity_cli.client.addresses import contacts, no_contact
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.explain import never_held, paused, why_vacant
-from polity_cli.client.gate import Caller
-from polity_cli.client.holder_notes import holder_note, note_in_ledger
 from polity_cli.client.local import known_tenure, stored_name
-from polity_cli.client.seats import Seat, Seating, check_seats, read_seats, seat_name, seat_names
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import has_voting_ledger
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.places import ASKER
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, PolityError, RoleTaken, RoleUnfilled, SerfError, Unfit
+from polity_cli.operations.gate import Caller
+from polity_cli.operations.holder_notes import holder_note, note_in_ledger
+from polity_cli.operations.seats import Seat, Seating, check_seats, read_seats, seat_name, seat_names
+from polity_cli.operations.waiters import has_voting_ledger
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.voter.ledger import Ledger

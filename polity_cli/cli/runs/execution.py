@@ -11,9 +11,9 @@ from polity_cli.cli.common.options import Options
 from polity_cli.cli.runs import report as run_report
 from polity_cli.cli.runs.frontend import TerminalFrontend
 from polity_cli.client.client import Client
-from polity_cli.client.seats import check_seats
 from polity_cli.config.table_warnings import table_warning
 from polity_cli.errors import LostElection, OutcomeUnknown, PolityError, SlotTaken
+from polity_cli.operations.seats import check_seats
 from polity_cli.run.command_runs import CommandRuns, RunOutcome, check_machine, leaves_work_undone, result_of
 from polity_cli.run.frontend import not_started
 from polity_cli.run.job import Job, slot_name

@@ -10,12 +10,12 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.terminal import columns, printable
-from polity_cli.client.drains import is_drained, seems_drained
-from polity_cli.client.reports import read_reports, remaining_members
 from polity_cli.client.session import Session
-from polity_cli.client.work_locks import blocking_node
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
+from polity_cli.operations.drains import is_drained, seems_drained
+from polity_cli.operations.reports import read_reports, remaining_members
+from polity_cli.operations.work_locks import blocking_node
 from polity_cli.run.spread import is_preferred_node
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline

@@ -14,7 +14,7 @@ from polity_cli.cli.common.options import (
     max_option,
 )
 from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
-from polity_cli.client.seats import check_seats
+from polity_cli.operations.seats import check_seats
 from polity_cli.run.job import Bounds, Job, ServiceSpec
 from polity_cli.system.clock import DAY_S
 from polity_cli.units.definition import SHORTEST_LEASE_S, Definition

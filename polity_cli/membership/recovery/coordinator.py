@@ -4,7 +4,6 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from math import ceil
 
-from polity_cli.client.remote_ledgers import LedgerExtract
 from polity_cli.client.sightings import STILL_HEARD
 from polity_cli.config.duration import DEFAULT_LEASE_S
 from polity_cli.consensus import rescue as ledger_rules
@@ -20,6 +19,7 @@ from polity_cli.errors import ElectionAborted, PolityError, Unfit
 from polity_cli.membership.recovery.notes import RESERVATION_S
 from polity_cli.membership.recovery.survey import Surveyor
 from polity_cli.membership.rescue import Inheritance, Rescued, carry_out
+from polity_cli.operations.remote_ledgers import LedgerExtract
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.voter.ledger import ledger_path

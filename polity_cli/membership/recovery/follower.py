@@ -9,9 +9,6 @@ from collections.abc import Callable, Collection
 
 from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.client import Client
-from polity_cli.client.drains import seems_drained
-from polity_cli.client.founding import known_record
-from polity_cli.client.reconfigure import reconfigure
 from polity_cli.client.session import Session
 from polity_cli.consensus import succession as rules
 from polity_cli.consensus.electorate import Electorate
@@ -23,6 +20,9 @@ from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.recovery.notes import NoteStore
 from polity_cli.membership.recovery.survey import Surveyor
 from polity_cli.membership.rescue import follow
+from polity_cli.operations.drains import seems_drained
+from polity_cli.operations.founding import known_record
+from polity_cli.operations.reconfigure import reconfigure
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop

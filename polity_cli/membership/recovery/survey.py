@@ -8,7 +8,13 @@ from polity_cli.client.affiliations import AFFILIATION_S, read_affiliations
 from polity_cli.client.client import Client
 from polity_cli.client.local import entered_record
 from polity_cli.client.lost_majority import replaceable_in
-from polity_cli.client.remote_ledgers import (
+from polity_cli.client.session import Session
+from polity_cli.client.sightings import is_quorum_heard
+from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.succession import Census, RescueNotes, Survivor, replaced_clusters
+from polity_cli.membership.recovery.notes import NoteStore
+from polity_cli.membership.rescue import SurvivorLogs, all_registers
+from polity_cli.operations.remote_ledgers import (
     LedgerExtract,
     ask_repeatedly,
     identify_directly,
@@ -16,12 +22,6 @@ from polity_cli.client.remote_ledgers import (
     read_ledger,
     read_logs,
 )
-from polity_cli.client.session import Session
-from polity_cli.client.sightings import is_quorum_heard
-from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.succession import Census, RescueNotes, Survivor, replaced_clusters
-from polity_cli.membership.recovery.notes import NoteStore
-from polity_cli.membership.rescue import SurvivorLogs, all_registers
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import questions

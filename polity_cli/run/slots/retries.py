@@ -20,12 +20,9 @@ from contextlib import contextmanager, suppress
 from math import inf
 from typing import NamedTuple
 
-from polity_cli.client import own_voter
 from polity_cli.client.client import Client
 from polity_cli.client.explain import shell_word
 from polity_cli.client.follow import Follower
-from polity_cli.client.gate import Caller, admitted
-from polity_cli.client.rescue_wait import RescueUnderWay, recognising_rescues
 from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry, entry_of, missing
 from polity_cli.consensus.operation import Verdict
@@ -42,6 +39,9 @@ from polity_cli.errors import (
     SerfError,
     SlotTaken,
 )
+from polity_cli.operations import own_voter
+from polity_cli.operations.gate import Caller, admitted
+from polity_cli.operations.rescue_wait import RescueUnderWay, recognising_rescues
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.held_role import check_released
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job, Slot

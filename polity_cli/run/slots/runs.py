@@ -11,16 +11,16 @@ from enum import Enum
 from math import inf
 from typing import NamedTuple
 
-from polity_cli.client import own_voter
 from polity_cli.client.explain import shell_word, slot_taken
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import has_voting_ledger
 from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.consensus.tenure import MAX_TERM, PAUSED, Tenure
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
 from polity_cli.hints import ITS_COMMAND, Hint
+from polity_cli.operations import own_voter
+from polity_cli.operations.waiters import has_voting_ledger
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job, Slot, slot_name
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt

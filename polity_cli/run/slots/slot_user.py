@@ -8,9 +8,9 @@ import hashlib
 import os
 from typing import NamedTuple
 
-from polity_cli.client.user_reasons import JOB_NOTE
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, usable_reason
 from polity_cli.errors import BadInput
+from polity_cli.operations.user_reasons import JOB_NOTE
 from polity_cli.run.job import BlockSpec, CommandSpec, Job, ServiceSpec, Slot
 from polity_cli.run.slots.cron import times_of
 

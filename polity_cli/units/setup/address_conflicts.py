@@ -5,10 +5,10 @@ from collections.abc import Sequence
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
+from polity_cli.operations.reports import read_reports
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system import ethernet
 from polity_cli.system.clock import Deadline

@@ -4,14 +4,14 @@ import shutil
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from polity_cli.client.drains import check_unreserved
-from polity_cli.client.seats import check_seats
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.shell import shell_option
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Unfit
+from polity_cli.operations.drains import check_unreserved
+from polity_cli.operations.seats import check_seats
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline

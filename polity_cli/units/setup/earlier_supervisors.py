@@ -5,7 +5,7 @@ Those supervisors have no record socket. The strings here match their output, so
 
 import re
 
-from polity_cli.client.seats import split_seat
+from polity_cli.operations.seats import split_seat
 from polity_cli.units.supervisor.record import Mode, Record
 
 _REPLACES = "replaces its program"

@@ -1,8 +1,8 @@
 """Tests a new health check against the running service, so that a faulty check does not cause an outage."""
 
-from polity_cli.client.seats import seat_names
 from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, Unfit
+from polity_cli.operations.seats import seat_names
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.process.checker import check_once
 from polity_cli.run.reasons import cannot_run

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, StillWorking, Unfit
+from polity_cli.operations.reports import read_reports
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.units.definition import Definition

@@ -1,10 +1,10 @@
 """Retires the former role of a renamed service, which `polity status` would otherwise report as down."""
 
-from polity_cli.client import uses
-from polity_cli.client.retirement import other_users, retire_if_last
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import PolityError
+from polity_cli.operations import uses
+from polity_cli.operations.retirement import other_users, retire_if_last
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.units.managed_service import SupervisorCommand

@@ -3,13 +3,13 @@
 import os
 from collections.abc import Collection, Iterator, Mapping
 
-from polity_cli.client import uses
-from polity_cli.client.reports import read_reports, remaining_members
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_option, shell_word
 from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Unfit
+from polity_cli.operations import uses
+from polity_cli.operations.reports import read_reports, remaining_members
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition, is_mount

@@ -5,11 +5,11 @@ from contextlib import closing, contextmanager
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
-from polity_cli.client.seats import seat_names
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings, load
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import PolityError, Unfit
+from polity_cli.operations.seats import seat_names
 from polity_cli.run import pins
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system import systemd

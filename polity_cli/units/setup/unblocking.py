@@ -6,13 +6,13 @@ It releases the work lock, and informs the local supervisor if that is the one t
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.client import uses
-from polity_cli.client.seats import seat_names, split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, OutcomeUnknown
+from polity_cli.operations import uses
+from polity_cli.operations.seats import seat_names, split_seat
 from polity_cli.run import disk_pins, work_lock
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline

@@ -9,12 +9,12 @@ import os
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.client.retirement import other_users
-from polity_cli.client.seats import seat_names
 from polity_cli.client.session import Session
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, PolityError, Unfit
+from polity_cli.operations.retirement import other_users
+from polity_cli.operations.seats import seat_names
 from polity_cli.run import pins, reasons, work_lock
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system import systemd

@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from polity_cli.client.client import Client
-from polity_cli.client.seats import seat_names
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
+from polity_cli.operations.seats import seat_names
 from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline

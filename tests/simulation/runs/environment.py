@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.interruption import Interruption
-from polity_cli.client import gate
 from polity_cli.client.client import Client, open_session
 from polity_cli.client.follow import Follower
 from polity_cli.client.session import Session
 from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.config.settings import Settings
 from polity_cli.errors import SerfUnreachable
+from polity_cli.operations import gate
 from polity_cli.run import confirmer, run_locks, runner
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop

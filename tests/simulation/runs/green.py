@@ -22,10 +22,10 @@ from typing import NamedTuple
 import pytest
 
 from polity_cli.client.client import Client
-from polity_cli.client.reports import clear_role
 from polity_cli.errors import PolityError
 from polity_cli.maintenance.drain import Drain, undrain
 from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline
+from polity_cli.operations.reports import clear_role
 from polity_cli.run.job import Bounds, HealthCheck
 from polity_cli.run.slots.cron import slot_of
 from polity_cli.status.status import Status

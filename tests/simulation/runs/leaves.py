@@ -18,12 +18,12 @@ from random import Random
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 
-from polity_cli.client import leave_tags
 from polity_cli.client.local import entered_record
 from polity_cli.consensus.drain_marks import drained_in
 from polity_cli.maintenance.leave import NodeRetirement
 from polity_cli.maintenance.retry_loop import RetryLoop
 from polity_cli.membership.voter_tags import VoterTags
+from polity_cli.operations import leave_tags
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.transport.serf_queries import node_of

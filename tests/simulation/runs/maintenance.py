@@ -24,11 +24,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
-from polity_cli.client.seats import split_seat
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import NotFit
 from polity_cli.maintenance import node_checks
+from polity_cli.operations.seats import split_seat
 from polity_cli.run import lifecycle, nesting
 from tests.checkers.operation import Violation
 from tests.checkers.runs import Event, Span, spans

@@ -9,8 +9,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
-from polity_cli.client import drains
-from polity_cli.client.drains import DrainWatch
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, is_mark, roles_in
 from polity_cli.consensus.operation import Verdict
@@ -23,6 +21,8 @@ from polity_cli.maintenance.evacuation import Evacuation
 from polity_cli.maintenance.node_checks import NodeChecks
 from polity_cli.maintenance.pause import Pause
 from polity_cli.maintenance.retry_loop import operation_deadline
+from polity_cli.operations import drains
+from polity_cli.operations.drains import DrainWatch
 from polity_cli.run import lifecycle, nesting
 from polity_cli.run.handover import Wait
 from polity_cli.run.lifecycle import Run

@@ -12,8 +12,8 @@ from functools import partial
 from math import inf
 from random import Random
 
-from polity_cli.client.reports import clear_role
 from polity_cli.errors import PolityError
+from polity_cli.operations.reports import clear_role
 from polity_cli.run.job import HealthCheck
 from polity_cli.system.clock import Deadline
 from polity_cli.units.managed_service import SupervisorCommand

@@ -6,8 +6,8 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from polity_cli.client import waiters
 from polity_cli.client.heartbeats import SentHeartbeat
+from polity_cli.operations import waiters
 from tests.simulation.runs.crowd import VOTERS, Crowd
 from tests.simulation.runs.schedule import IN_MEMORY
 from tests.simulation.runs.takeover_bugs import service

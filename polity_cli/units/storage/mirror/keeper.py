@@ -10,8 +10,8 @@ from contextlib import suppress
 from math import inf
 
 from polity_cli.client.client import Client
-from polity_cli.client.drains import is_drained
 from polity_cli.errors import PolityError, Unfit
+from polity_cli.operations.drains import is_drained
 from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger

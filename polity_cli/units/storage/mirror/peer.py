@@ -1,7 +1,7 @@
 """Checks that the peer still has the disk recorded as up to date, before this node discards any data."""
 
-from polity_cli.client.reports import alive_nodes, read_reports
 from polity_cli.client.session import Session
+from polity_cli.operations.reports import alive_nodes, read_reports
 from polity_cli.units.storage.mirror.rules import PeerCopy
 from polity_cli.wire.mirrors import DiskMatch, MirrorState, disk_match, has_mirror
 

@@ -2,10 +2,10 @@
 
 from contextlib import suppress
 
-from polity_cli.client import own_voter
 from polity_cli.client.session import Session
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
+from polity_cli.operations import own_voter
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 

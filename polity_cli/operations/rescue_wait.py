@@ -11,11 +11,11 @@ from math import inf
 from polity_cli.client.affiliations import AFFILIATION_S, read_affiliations
 from polity_cli.client.agent_records import first_pages
 from polity_cli.client.broadcast import multiple_clusters_error
-from polity_cli.client.reports import read_reports
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.term_floor import floor_of
 from polity_cli.errors import NoQuorum, TwoPolities
+from polity_cli.operations.reports import read_reports
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.fields import Garbled

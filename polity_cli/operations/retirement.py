@@ -3,12 +3,12 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from polity_cli.client import uses
-from polity_cli.client.reports import clear_role, read_reports, remaining_members
-from polity_cli.client.seats import seat_name
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.work_locks import lock_of
+from polity_cli.operations import uses
+from polity_cli.operations.reports import clear_role, read_reports, remaining_members
+from polity_cli.operations.seats import seat_name
 from polity_cli.system.clock import Deadline
 from polity_cli.system.disks import HUNG_S
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport

@@ -7,11 +7,11 @@ for one role at a time, which works only while they are voters.
 from collections.abc import Collection
 from contextlib import suppress
 
-from polity_cli.client.reports import alive_nodes
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus import log_copy
 from polity_cli.errors import PolityError
+from polity_cli.operations.reports import alive_nodes
 from polity_cli.system.clock import Deadline
 from polity_cli.system.waits import waiting_for
 from polity_cli.transport.port import ANSWER_S

@@ -9,12 +9,12 @@ from typing import NamedTuple
 
 from polity_cli.client import queries
 from polity_cli.client.explain import gone_word, paused, recall_command
-from polity_cli.client.holder_notes import add_holder_note
 from polity_cli.client.session import Session
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, VACANT, Tenure, check_role
 from polity_cli.errors import BadInput, Busy, LostElection, NotFounded
 from polity_cli.hints import Hint
+from polity_cli.operations.holder_notes import add_holder_note
 from polity_cli.system.clock import Deadline
 
 

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.client.existing_cluster import ExistingCluster, find_existing_cluster
 from polity_cli.client.session import Session
+from polity_cli.operations.existing_cluster import ExistingCluster, find_existing_cluster
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.endpoint import events_tag
 from tests.simulator.groups import scripted_group as scripted_group

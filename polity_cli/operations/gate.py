@@ -1,8 +1,8 @@
 """Provides admission control, so that the commands on a busy node query the voters one at a time.
 
-If all jobs in a crontab sent their queries at once, the hooks would not reply in time (`backlog.py`). The
-jobs therefore queue at a local *gate*, where waiting causes no load. Holders have a separate gate, so that
-new jobs never delay running ones. While renewals are late, new jobs send nothing.
+If all jobs in a crontab sent their queries at once, the hooks would not reply in time (`client/backlog.py`).
+The jobs therefore queue at a local *gate*, where waiting causes no load. Holders have a separate gate, so
+that new jobs never delay running ones. While renewals are late, new jobs send nothing.
 
 `polity agent` has no such backlog. But hundreds of jobs that start together compete for the CPU and time out
 as well, so on an overloaded machine candidates also use the gate.

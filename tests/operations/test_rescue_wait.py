@@ -5,9 +5,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from polity_cli.client import rescue_wait
 from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.errors import NoQuorum
+from polity_cli.operations import rescue_wait
 from polity_cli.voter.schema import UnreadableLedger
 from polity_cli.wire.report import NodeReport
 

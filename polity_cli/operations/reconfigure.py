@@ -3,7 +3,6 @@
 from collections.abc import Callable
 
 from polity_cli.client.broadcast import Broadcaster, warning
-from polity_cli.client.electorate import gossip_epoch
 from polity_cli.client.session import Session
 from polity_cli.consensus import reconfiguration
 from polity_cli.consensus.electorate import Electorate, VoterSet
@@ -12,6 +11,7 @@ from polity_cli.consensus.reconfiguration_state import (
     ReconfigurationOutcome,
     ReconfigurationVerdict,
 )
+from polity_cli.operations.electorate import gossip_epoch
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.wire import electorate_codec
 

@@ -7,9 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.client import gate
-from polity_cli.client.gate import Caller, _Gate, admitted
 from polity_cli.config.paths import file_of
+from polity_cli.operations import gate
+from polity_cli.operations.gate import Caller, _Gate, admitted
 from tests.simulator.source import replace_source
 
 

@@ -9,9 +9,9 @@ from contextlib import suppress
 from functools import partial
 
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import has_local_queues, places_by_voter, queue_of, unfit_nodes
 from polity_cli.consensus.places import NEAREST, Place, UnfitNote, unfit_queue
 from polity_cli.errors import NoQuorum
+from polity_cli.operations.waiters import has_local_queues, places_by_voter, queue_of, unfit_nodes
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 

@@ -1,8 +1,8 @@
 """Sets the Serf tags that show how far `polity leave` has got. `membership/voter_tags.py` preserves them."""
 
-from polity_cli.client import own_voter
 from polity_cli.client.session import Session
 from polity_cli.errors import BadConfiguration, StillWorking
+from polity_cli.operations import own_voter
 from polity_cli.serf.tags import MAX_TAG_BYTES, change_tags, excess_bytes, tags_of
 from polity_cli.system.clock import time
 from polity_cli.transport.port import LEAVING

@@ -6,7 +6,7 @@ A node is drained while it holds its *mark*, a role that is hidden from users.
 from collections.abc import Collection
 from math import inf
 
-from polity_cli.client import own_voter, queries
+from polity_cli.client import queries
 from polity_cli.client.explain import leaving_error
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
@@ -16,6 +16,7 @@ from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.work_locks import check_no_lock
 from polity_cli.errors import BadInput, Drained
+from polity_cli.operations import own_voter
 from polity_cli.system.clock import Deadline, monotonic
 
 _CACHE_WITH_AGENT_S = 10.0

@@ -2,8 +2,8 @@
 
 import pytest
 
-from polity_cli.client.retirement import retire_if_last
 from polity_cli.consensus.work_locks import lock_of
+from polity_cli.operations.retirement import retire_if_last
 from polity_cli.system.clock import Deadline
 from polity_cli.system.disks import HUNG_S
 from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport

@@ -12,10 +12,10 @@ from typing import TypeVar
 
 from polity_cli.client.local import stored_name, tenure_in
 from polity_cli.client.session import Session
-from polity_cli.client.user_reasons import JOB_NOTE, RESERVED_PREFIXES, user_reason
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import LedgerError, PolityError, RoleTaken
+from polity_cli.operations.user_reasons import JOB_NOTE, RESERVED_PREFIXES, user_reason
 from polity_cli.system.clock import Deadline
 from polity_cli.system.local_time import local_time
 from polity_cli.voter.ledger import Ledger

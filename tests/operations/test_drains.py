@@ -2,10 +2,16 @@
 
 import pytest
 
-from polity_cli.client.drains import DrainWatch, check_undrained, is_drained, list_drained, seemingly_drained
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.tenure import MAX_ROLE_BYTES
 from polity_cli.errors import Drained, NoQuorum
+from polity_cli.operations.drains import (
+    DrainWatch,
+    check_undrained,
+    is_drained,
+    list_drained,
+    seemingly_drained,
+)
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import LEAVING
 from tests.simulator.calls import elect, recall
@@ -119,7 +125,7 @@ def test_a_standby_that_cannot_read_its_ledger_asks_a_quorum(group, may_run, mon
     with group.without("n1"):
         drain(group)
     assert may_run()
-    monkeypatch.setattr("polity_cli.client.own_voter.is_unreadable", lambda _: True)
+    monkeypatch.setattr("polity_cli.operations.own_voter.is_unreadable", lambda _: True)
     assert not may_run()
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.client import group_start
+from polity_cli.operations import group_start
 from polity_cli.system.clock import Deadline
 
 

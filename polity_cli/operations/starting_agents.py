@@ -1,6 +1,5 @@
 """Lets the first election wait for agents that were started just before it, on this node or on others."""
 
-from polity_cli.client.agent_count import agents_so_far
 from polity_cli.client.session import Session
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
@@ -39,6 +38,13 @@ def _await_change(session: Session, voters: set[str], deadline: Deadline) -> boo
             if session.records.stored() is not None or _live_voters(session) != voters:
                 return True
     return False
+
+
+def agents_so_far(count: int, needed: int) -> str:
+    """Describe the wait for the voters of a new cluster, for `waiting_for`."""
+    if count >= needed:
+        return "the other nodes' agents"
+    return f"agents: {count} of {needed} (`polity agent --vote`)"
 
 
 def _live_voters(session: Session) -> set[str]:

@@ -3,15 +3,16 @@
 from collections.abc import Mapping
 from contextlib import suppress
 
-from polity_cli.client import own_voter, queries
-from polity_cli.client.reports import clear_role
+from polity_cli.client import queries
 from polity_cli.client.session import Session
-from polity_cli.client.waiters import has_voting_ledger
 from polity_cli.consensus import uses
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.tenure import FORGOTTEN, VACANT, Tenure
 from polity_cli.consensus.uses import Kind, RoleUse
 from polity_cli.errors import NoQuorum, PolityError
+from polity_cli.operations import own_voter
+from polity_cli.operations.reports import clear_role
+from polity_cli.operations.waiters import has_voting_ledger
 from polity_cli.system.clock import Deadline
 
 
