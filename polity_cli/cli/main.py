@@ -17,13 +17,14 @@ from polity_cli.cli.common.answer import failure, report
 from polity_cli.cli.common.interruption import reraise_dropped_interruptions, stop_timer
 from polity_cli.cli.group import COMMANDS, cli
 from polity_cli.cli.guesses import typography_hint
-from polity_cli.cli.platforms import LINUX_COMMANDS, platform_error
 from polity_cli.errors import BadInput, PolityError, Unfit
 from polity_cli.system.process_exit import process_exit
 from polity_cli.system.shortage import shortage
 from polity_cli.system.signals import handle_stop_signals, wake_main_thread_on_signals
 
 _NOT_FOUND = 127
+_LINUX_COMMANDS = ("agent", "demo", "init", "job", "join", "run", "service", "upgrade")
+"""These start or supervise processes, so they are refused before they can fail halfway."""
 
 
 def main() -> NoReturn:
@@ -67,7 +68,7 @@ def _run_command() -> int:
     command = _command_in(args)
     try:
         is_help = not {"-h", "--help", "help"}.isdisjoint(args)
-        if command in LINUX_COMMANDS and not is_help and (unsupported := platform_error(command)):
+        if command in _LINUX_COMMANDS and not is_help and (unsupported := _platform_error(command)):
             return _report_error(unsupported, args)
         wake_main_thread_on_signals()
         return cli.main(prog_name="polity", standalone_mode=False) or 0
@@ -79,6 +80,18 @@ def _run_command() -> int:
         return 0
     except BaseException as error:  # noqa: BLE001 - every error has an exit code
         return _report_error(error, args)
+
+
+def _platform_error(command: str | None) -> Unfit | None:
+    """Return the error for running a command on this system, or None on Linux."""
+    system: str = sys.platform
+    if system == "linux":
+        return None
+    subject = f"`polity {command}`" if command else "polity"
+    return Unfit(
+        f"{subject} needs Linux, but this system is {'macOS' if system == 'darwin' else system}",
+        hint="run Serf and polity in a Linux virtual machine or container",
+    )
 
 
 def _command_in(args: list[str]) -> str | None:
@@ -105,7 +118,7 @@ def _report_error(error: BaseException, args: list[str]) -> int:
         case _:
             if os.environ.get("POLITY_DEBUG"):
                 traceback.print_exception(error)
-            known_cause = shortage(error) or platform_error(command)
+            known_cause = shortage(error) or _platform_error(command)
             problem = known_cause or PolityError(
                 f"internal error: {' '.join(f'{type(error).__name__}: {error}'.split())}",
                 hint="this is a bug in polity. Run the command again with POLITY_DEBUG=1, and report the "

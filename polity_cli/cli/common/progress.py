@@ -5,7 +5,6 @@ from collections.abc import Callable, Sequence
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.terminal import status_line
 from polity_cli.client.broadcast import Replied, Sent, Waiting
-from polity_cli.consensus.describe import describe
 from polity_cli.consensus.messages import Accept, Announce, Prepare, Query, Read, Reply, Stand, State
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.tally import vote_of
@@ -98,6 +97,8 @@ class ProgressLine:
             terminal.say(f"{unreadable} answer{plural} could not be read (sent by {sender})")
 
     def _log_message(self, before: str, message: Query | Announce | Reply, after: str) -> None:
+        from polity_cli.consensus.describe import describe  # noqa: PLC0415 - only --verbose needs it
+
         self._log(f"{before}{describe(message)}{after}")
 
     def _log(self, line: str) -> None:
