@@ -12,7 +12,7 @@ import time
 from importlib import import_module
 from typing import NamedTuple
 
-_PRELOADED = "polity_cli.cli.roles.elect", "polity_cli.failover.election"
+_PRELOADED = "polity_cli.cli.roles.elect", "polity_cli.election.take_over"
 
 
 class Exit(NamedTuple):

@@ -4,6 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.client.leases import Leases
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
@@ -94,7 +95,7 @@ def test_without_a_quorum_a_failover_ends_unless_it_should_retry(group):
 
 
 def test_a_lease_that_an_earlier_voter_list_granted_protects_the_holder(group, monkeypatch):
-    monkeypatch.setattr(Session, "leases", lambda *_, **__: [Mock(left_s=0, older_s=30)])
+    monkeypatch.setattr(Leases, "latest", lambda *_, **__: [Mock(left_s=0, older_s=30)])
     group.kill("n1")
     assert "a lease on it has not expired" in take_over(group).refusal
 
@@ -104,5 +105,5 @@ def test_a_user_who_cannot_read_the_ledger_takes_over_through_the_agent(group, m
     session = group.session("n2")
     session.ignore_ledger()
     group.kill("n1")
-    outcome = TakeOverElection(session, session.elect).run("report", deadline=Deadline(30))
+    outcome = elect_role(session, "report", deadline=Deadline(30), takes_over=True, checks_eligibility=False)
     assert outcome.verdict is Verdict.WON

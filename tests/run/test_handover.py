@@ -32,8 +32,9 @@ class Quorum:
         self._leases = leases
         self._ended = ended
         self.asked: list[str] = []
+        self.leases = self
 
-    def leases(self, role: str, *, deadline) -> list[Lease]:
+    def latest(self, role: str, *, deadline) -> list[Lease]:
         self.asked.append("a quorum")
         if not self._leases:
             raise NoQuorum("nobody answers")

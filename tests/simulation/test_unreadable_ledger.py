@@ -4,13 +4,13 @@ from itertools import count
 
 import pytest
 
-from polity_cli.client import eligibility
 from polity_cli.client.client import Client
 from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PINNED
 from polity_cli.consensus.work_locks import lock_of
+from polity_cli.election import eligibility
 from polity_cli.errors import Drained, Pinned
 from polity_cli.failover.manager import FailoverManager
 from polity_cli.maintenance.pin_checks import unless_pinned
