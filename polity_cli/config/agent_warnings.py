@@ -35,11 +35,17 @@ def state_dir_warning(settings: Settings, agent_log: str | None, uid: int | None
             hint=f"start the agent only as {owner}, also from cron. To run it as {me} instead, repeat this "
             "command without --detach, which shows how to move the votes",
         )
+    hint = _save_hint("state_dir", running, settings)
+    if is_in_use(settings.state_dir):  # the user may be going back to it, as `cron_warnings` suggests
+        hint = (
+            f"{settings.state_dir} already has votes. If the agent was started in {running} by mistake, "
+            f"just restart it in {settings.state_dir}. Otherwise, {hint}"
+        )
     return BadConfiguration(
         f"the agent's state directory is {running}, but this command would restart it in "
         f"{settings.state_dir}, without its votes",
-        hint=f"{_save_hint('state_dir', running, settings)}. Always start the agent as the same user, and "
-        "without a different --state-dir or POLITY_STATE_DIR",
+        hint=f"{hint}. Always start the agent as the same user, and without a different --state-dir or "
+        "POLITY_STATE_DIR",
     )
 
 

@@ -75,6 +75,15 @@ def test_the_hint_mentions_votes_in_the_directory_of_cron(tmp_path, monkeypatch)
     assert "already has votes" in warnings()[0].hint
 
 
+def test_a_user_who_returns_to_the_earlier_votes_is_not_told_to_save_the_mistake(tmp_path):
+    usual = tmp_path / ".local/state/polity"
+    usual.mkdir(parents=True)
+    assert state_dir_warning(load(), "/srv/new/polity@n1.log", 1000).hint.startswith("add the line")
+    (usual / "polity@n1.ledger").touch()
+    hint = state_dir_warning(load(), "/srv/new/polity@n1.log", 1000).hint
+    assert f"in /srv/new by mistake, just restart it in {usual}. Otherwise, add the line" in hint
+
+
 def test_an_error_in_the_file_of_cron_is_only_a_warning(config, monkeypatch):
     config.write_text("nonsense")
     monkeypatch.setenv("POLITY_CONFIG", "/dev/null")
