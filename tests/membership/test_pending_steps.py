@@ -51,3 +51,10 @@ def test_each_step_has_its_command_or_its_time():
         ("drained", "lost", "polity undrain lost"),
         ("leases", None, 60),
     ]
+
+
+def test_the_step_for_a_pinned_node_ends_with_its_service_running_again():
+    inheritance = Mock(pinned=["n2"], busy=[], left_out=[], knows_leases=True)
+    (step,) = pending_steps(Mock(tenures={}, inheritance=inheritance, leased_s=0, sources=["n1"]), {"n2"})
+    assert "`polity dissolve --yes` when the old leases have expired" in step.text
+    assert step.text.endswith("until you run `polity unpin NAME`.")

@@ -69,7 +69,8 @@ def _nodes_that_stay(inheritance: Inheritance) -> Iterator[PendingStep]:
     for node in inheritance.pinned:
         text = (
             f"{node} cannot join, because a service is pinned to it. There, stop the service with `systemctl "
-            f"restart polity-service@NAME`, and then run `{_DISSOLVE}`."
+            f"restart polity-service@NAME`, and run `{_DISSOLVE}` when the old leases have expired. The "
+            "service then stays stopped until you run `polity unpin NAME`."
         )
         yield PendingStep(PendingKind.PINNED_NODE, text, node, command=_DISSOLVE)
     for node in inheritance.busy:
