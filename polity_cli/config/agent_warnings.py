@@ -73,7 +73,11 @@ def cron_warnings(settings: Settings, load_settings: Callable[..., Settings]) ->
         hint = _save_hint("rpc_addr", settings.rpc_addr, in_cron)
         yield _warning(f"for Serf at {in_cron.rpc_addr}", hint, "SERF_RPC_ADDR")
     if in_cron.namespace != settings.namespace:
-        hint = _save_hint("namespace", settings.namespace, in_cron)
+        # The setting would also redirect the cron lines of another cluster on this node.
+        hint = (
+            f"add --namespace {settings.namespace} to this command and to its cron lines. Or, if this user "
+            f"needs no other namespace, {_save_hint('namespace', settings.namespace, in_cron)}"
+        )
         yield _warning(f"in the namespace {in_cron.namespace}", hint, "POLITY_NAMESPACE")
     if settings.rpc_auth and in_cron.rpc_auth != settings.rpc_auth:
         hint = f"save the token in a private file, and {_save_hint('rpc_auth_file', 'FILE', in_cron)}"

@@ -47,6 +47,12 @@ def test_the_suggested_line_ends_the_warning(config, tmp_path, monkeypatch, name
     assert warnings() == []
 
 
+def test_a_namespace_is_first_suggested_as_an_option_which_leaves_other_clusters_alone(monkeypatch):
+    monkeypatch.setenv("POLITY_NAMESPACE", "db")
+    assert warnings()[0].hint.startswith("add --namespace db to this command and to its cron lines")
+    assert warnings(namespace="db") == []
+
+
 def test_a_setting_that_the_file_has_is_changed_and_not_repeated(config, monkeypatch):
     config.write_text('state_dir = "/srv/old"')
     monkeypatch.setenv("POLITY_STATE_DIR", "/srv/new")
