@@ -33,7 +33,7 @@ A rollback is detected only if some node had seen a higher serial number.
 from collections.abc import Iterable, Iterator, Mapping
 
 from polity_cli.consensus import messages
-from polity_cli.consensus.ledger_advice import REPLACE_LEDGER as REPLACE_LEDGER
+from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.messages import MAX_SERIAL, Refusal, Reply
 from polity_cli.consensus.shell import shell_word
 

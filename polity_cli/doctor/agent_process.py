@@ -24,7 +24,7 @@ def check_agent_process(settings: Settings, *, is_disk_hung: bool) -> Iterator[F
             yield Finding("agent", OK, f"{text}, and logs to {agent.log}" if agent.log else text)
         else:
             text += ", but does not respond"
-            advice = f"it may be starting or frozen; {agent.kill_hint}. Then start the agent again"
+            advice = f"it may be starting or frozen; {agent.kill_hint}. Then start it again as the same user"
             yield Finding("agent", WARN, f"{text}; see {log}" if has_log else text, advice)
     elif unit := enabled_unit(settings):
         advice = (

@@ -9,6 +9,7 @@ from contextlib import closing, suppress
 from math import ceil
 
 from polity_cli.client.local import find_agent
+from polity_cli.config.agent_units import enabled_unit
 from polity_cli.config.settings import Settings, namespace_option
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import Fetch
@@ -148,13 +149,15 @@ def _unreachable_agent_finding(settings: Settings, serf: SerfClient, node: str, 
     needs_agent = tags.get(settings.namespace) == VOTER_TAG and not has_handler(settings, serf)
     if not needs_agent and tag_name(settings.namespace) not in tags:
         return Finding("direct", OK, "this node does not use `polity agent`, so messages go through Serf")
+    start = f"start `polity agent{namespace_option(settings.namespace)}` with this state directory"
+    if unit := enabled_unit(settings):  # its agent may keep the node's votes in another user's directory
+        start = f"run `{unit.systemctl('start')}`"
     return Finding(
         "direct",
         WARN,
         "messages go through Serf, which is slower, because `polity agent` has no socket in "
         f"{settings.state_dir} ({error.strerror})",
-        f"start `polity agent{namespace_option(settings.namespace)}` with this state directory; if it is "
-        f"already running, see {where_agent_logs(settings)}",
+        f"{start}; if it is already running, see {where_agent_logs(settings)}",
     )
 
 

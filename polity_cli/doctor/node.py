@@ -36,6 +36,13 @@ _SLOW_MS = 500
 # How long to wait after the first answer, in case a second program with the same node name answers too.
 _MORE_ANSWERS_S = 0.1
 _VOLATILE_FILE_SYSTEMS = ("tmpfs", "ramfs")
+# Cron and systemd do not inherit a variable from the user's shell, so the new path belongs in the file.
+_MOVE_STATE = (
+    "on one node at a time, disable any cron line for `polity agent`, stop the agent (or Serf, if it uses "
+    "polity-hook), and move the files with that node's name to a directory on a local disk. Set state_dir in "
+    "polity.toml to that directory, and correct any --state-dir or POLITY_STATE_DIR, also in Serf's event "
+    "handlers. Start the program again as the same user, and restore the cron line"
+)
 
 
 def check_state_dir(settings: Settings) -> Iterator[Finding]:
@@ -60,8 +67,8 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
             "state directory",
             WARN,
             f"{path} is on {kind}, which loses its content at a reboot",
-            "move it to a disk, and set POLITY_STATE_DIR (--state-dir) to the new path: a voter that loses "
-            "its ledger (its record of votes) cannot vote until it is added again",
+            f"{_MOVE_STATE}. A voter that loses its ledger (its record of votes) cannot vote until it is "
+            "added again",
         )
     elif space.disk_fault or space.is_disk_low:
         yield Finding(
@@ -76,9 +83,7 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
             WARN,
             f"{path} is on a network or FUSE file system ({kind}). Voting stops while that is unavailable, "
             "and votes are lost if another machine opens this node's ledger",
-            "on one node at a time, disable any cron line for `polity agent`, stop the agent, move the "
-            "files with that node's name to a local disk, and set POLITY_STATE_DIR (--state-dir) to the new "
-            "directory",
+            _MOVE_STATE,
         )
     else:
         missing = "" if os.path.isdir(path) else "does not exist yet; "

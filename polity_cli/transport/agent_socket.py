@@ -45,7 +45,11 @@ class RunningAgent(NamedTuple):
     def kill_hint(self) -> str:
         """The advice for an agent that hangs. Killing it is safe, because it saves each vote first."""
         if self.pid is None:
-            return "if this lasts, find the process with `ss -xlp | grep polity-` as root, and kill it"
+            # Inside another container, `ss` lists the sockets without their process.
+            return (
+                "if this lasts, run `ss -xlp | grep polity-` as root on the host or in the agent's container "
+                "to find the process, and then `kill -KILL PID`"
+            )
         return f"if this lasts, run `{sudo_for(self.uid)}kill -KILL {self.pid}`"
 
 

@@ -135,7 +135,10 @@ def test_a_frozen_agent_counts_even_after_hours_of_cron_runs(node, monkeypatch):
     node.kill_serf()
     assert detach(node) == pid
     assert re.match(r"warn.*does not respond", doctor(node))
-    assert f"pid={pid}," in subprocess.getoutput(re.search(r"`(ss .*?)`", on_terminal(node, *DETACH))[1])
+    find, kill = re.search(r"`(ss .*?)`.*`(kill .*?)`", on_terminal(node, *DETACH)).groups()
+    assert f"pid={pid}," in subprocess.getoutput(find)
+    subprocess.run(kill.replace("PID", str(pid)), shell=True, check=True)
+    wait_for(lambda: pid not in agents(node), 30, "the frozen agent to exit")
 
 
 def test_a_stopping_or_killed_agent_is_replaced(node):

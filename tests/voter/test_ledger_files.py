@@ -62,6 +62,13 @@ def test_doctor_warns_about_a_network_file_system_and_suspects_no_rename(mount, 
     assert not disks.is_on_network(settings.state_dir + "s")
 
 
+@pytest.mark.parametrize("kind", ["tmpfs", "nfs4"])
+def test_the_advice_to_move_the_state_directory_also_works_for_cron(mount, kind):
+    (finding,) = check_state_dir(Settings("", None, mount(kind), "polity", None))
+    assert "Set state_dir in polity.toml" in finding.advice
+    assert "restore the cron line" in finding.advice
+
+
 @pytest.mark.parametrize("kind", ["xfs", "fuseblk", "fuse.fuse-overlayfs"])
 def test_a_local_file_system_is_not_on_the_network(mount, kind):
     assert not disks.is_on_network(mount(kind))
