@@ -435,7 +435,10 @@ def _later_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> SlotTak
     elif slot.retries:
         return None  # `retries.py` reports it, after reading the log again if that has failed here.
     else:
-        hint = "each ID must sort after the previous one; use a rising number or a date, and not a commit ID"
+        hint = (
+            "each ID must sort after the previous one; use a rising number or a date, and not a commit ID. "
+            f"If those sort before {runs[0].recorded}, use a new role name on all nodes"
+        )
     return SlotTaken(
         f"nothing was started for the slot {slot.name} of {role}: the later slot {runs[0].recorded} has "
         "already been used, and no run is recorded for this one",

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.consensus.slot import is_after
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, VACANT, usable_reason
 from polity_cli.errors import SerfError
 from polity_cli.run.job import CommandSpec, Job, Slot, slot_name
@@ -243,3 +244,9 @@ def test_an_earlier_id_is_reported_if_the_log_cannot_be_read(cluster, monkeypatc
     monkeypatch.setattr(slots, "read_log", Mock(side_effect=SerfError("gone")))
     assert slots.refusal(cluster.session("n2"), backup_with(name="3", line="")).is_news
     assert not slots.refusal(cluster.session("n2"), backup_with(name="7", line="")).is_news
+
+
+def test_the_hint_has_a_way_out_after_a_commit_id_that_sorts_after_every_date():
+    assert is_after("8412f3a", "2027-01-03")
+    error = slots._later_slot_error([Mock(recorded="8412f3a")], "deploy", Mock(line="", retries=0))
+    assert error.hint.endswith("If those sort before 8412f3a, use a new role name on all nodes")
