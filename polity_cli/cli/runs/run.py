@@ -24,6 +24,15 @@ from polity_cli.cli.common.quoted_command import suggesting_shell
 from polity_cli.cli.runs import execution as run_command
 from polity_cli.cli.runs import report as run_report
 from polity_cli.cli.runs.lock_habits import equivalent_run
+from polity_cli.cli.runs.option_groups import (
+    HealthOptions,
+    LeaseOptions,
+    ProcessOptions,
+    ResultOptions,
+    RoleOptions,
+    SlotOptions,
+    grouped,
+)
 from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
 from polity_cli.consensus.slot import check_slot
 from polity_cli.errors import BadInput
@@ -234,36 +243,23 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     wait="Wait as a standby until this node acquires ROLE. --timeout then applies to each election.",
     has_json=False,
 )
+@grouped(
+    holding=RoleOptions,
+    slots=SlotOptions,
+    timing=LeaseOptions,
+    process=ProcessOptions,
+    health=HealthOptions,
+    result=ResultOptions,
+)
 def run(
     role: str,
     argv: tuple[str, ...],
-    keep: bool,
-    seats: int,
-    conflict_exit_code: int,
-    report: str | None,
-    line: str | None,
-    slot_id: str | None,
-    retries: int,
-    retry_delay: float,
-    rerun: bool,
-    start_within: float | None,
-    wait_for: float | None,
-    lease: int | None,
-    take_over: bool | None,
-    stop_signal: int,
-    check: float,
-    grace: float,
-    kill_grace: float,
-    max_runtime: float | None,
-    linger: float,
-    leave_running: bool,
-    health_cmd: str | None,
-    health_interval: float,
-    health_timeout: float,
-    health_retries: int,
-    health_start_period: float,
-    no_new_privileges: bool,
-    reason: str,
+    holding: RoleOptions,
+    slots: SlotOptions,
+    timing: LeaseOptions,
+    process: ProcessOptions,
+    health: HealthOptions,
+    result: ResultOptions,
     options: Options,
 ) -> int:
     """Acquire ROLE, run CMD, and release ROLE when CMD exits. Run the same command on each node.
@@ -288,35 +284,40 @@ def run(
     over a role that another node holds through `polity elect` or --keep.
     """
     reserve_terminal_signals()
-    with run_report.report_start_failure(report, role):
+    with run_report.report_start_failure(result.report, role):
         terminal.log_to_terminal()
-        bounds = Bounds(check, grace, kill_grace) if lease is None else bounds_of(lease)
-        slot = _slot(line, slot_id, keep)
-        health = health_of(health_cmd, health_interval, health_timeout, health_retries, health_start_period)
+        bounds = Bounds(timing.check, timing.grace, timing.kill_grace)
+        if timing.lease is not None:
+            bounds = bounds_of(timing.lease)
+        slot = _slot(slots.line, slots.slot_id, holding.keep)
+        health_check = health_of(*health)
+        linger_s = _linger_s(process.linger, slot)
         job = Job(
             role,
-            CommandSpec(argv, options.location.args(), stop_signal, _linger_s(linger, slot), leave_running),
+            CommandSpec(argv, options.location.args(), process.stop_signal, linger_s, process.leave_running),
             bounds,
             slot,
-            reason=reason,
+            reason=holding.reason,
             timeout_s=options.timeout,
-            wait=options.wait or wait_for is not None,
-            keep=keep,
-            wait_for_s=wait_for or inf,
-            takes_over=bool(slot or lease) if take_over is None else take_over,
-            health=health,
-            max_runtime_s=max_runtime or inf,
-            seats=seats,
+            wait=options.wait or holding.wait_for is not None,
+            keep=holding.keep,
+            wait_for_s=holding.wait_for or inf,
+            takes_over=bool(slot or timing.lease) if holding.take_over is None else holding.take_over,
+            health=health_check,
+            max_runtime_s=process.max_runtime or inf,
+            seats=holding.seats,
         )
-        if leave_running:
+        if process.leave_running:
             _check_leave_running(job)
-        job = with_attempts(job, retries, retry_delay, rerun, start_within)
+        job = with_attempts(job, slots.retries, slots.retry_delay, slots.rerun, slots.start_within)
         with suggesting_shell(argv):
             run_command.check(job, options)
-        if no_new_privileges:
+        if process.no_new_privileges:
             renounce(argv[0])
     terminal.never_wait_for_stderr()
-    return run_command.execute(job, options, conflict_exit_code=conflict_exit_code, report=report)
+    return run_command.execute(
+        job, options, conflict_exit_code=result.conflict_exit_code, report=result.report
+    )
 
 
 def bounds_of(lease_s: int) -> Bounds:
