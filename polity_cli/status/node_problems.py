@@ -110,7 +110,7 @@ def _cannot_notify(node: str, report: NodeReport) -> Iterator[Problem]:
     text = f"{node} cannot send notifications: {report.notify_error}"
     hint = (
         f"once `polity notify test` succeeds on {node}, reload `polity agent` there; `polity doctor` on "
-        f"{node} shows the command"
+        f"{node} shows how"
     )
     yield Problem(Level.WARNING, ProblemKind.CANNOT_NOTIFY, None, text, hint, node)
 
