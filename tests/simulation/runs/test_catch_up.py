@@ -36,9 +36,9 @@ def off(node, from_s, until_s):
 
 @pytest.fixture
 def play(tmp_path):
-    def play(*events, codes=(0,), retries=0, **options):
+    def play(*events, codes=(0,), retries=0, shape="3", **options):
         earlier = RunPlan(1.0, "n0")  # only a known role can be paused
-        schedule = plan_of(earlier, *events)._replace(has_direct_way=True)
+        schedule = plan_of(earlier, *events, shape=shape)._replace(has_direct_way=True)
         options = (("is_catch_up", True), *options.items())
         simulation = Boots(Script(schedule, codes, retries, line="0 3 * * *", options=options), str(tmp_path))
         simulation.environment.started_at = SLOT_AT - DUE_S
@@ -101,9 +101,13 @@ def test_a_slot_that_a_pause_skipped_is_never_caught_up(play, case):
     assert play(*PAUSES[case], retries=1) == ([], {})
 
 
-def test_an_earlier_pause_does_not_count_even_if_a_voter_learns_late_of_its_end(play):
-    events = (*pause(-60, -30), *off("n1", -40, 20), *off("n2", -10, 150), boots("n1", 60))
-    assert play(*events) == (["n1"], {})
+def test_an_earlier_pause_does_not_count_even_if_most_voters_learn_late_of_its_end(play):
+    late = (*off("n3", -40, 20), *off("n4", -40, 20))
+    absent = (*off("n0", -10, 150), *off("n1", -10, 150))
+    # Recalling a vacant role changes nothing, but announces the vacancy to the voters that have missed it.
+    announcements = [Incident(DUE_S + at_s, "n2", Kind.RECALL) for at_s in (-25, -20, 30, 35, 40, 45)]
+    events = (*pause(-60, -30), *late, *absent, *announcements, boots("n3", 60))
+    assert play(*events, shape="5") == (["n3"], {})
 
 
 def test_an_injected_bug_that_ignores_the_log_is_found(play, monkeypatch):
