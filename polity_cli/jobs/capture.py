@@ -1,7 +1,8 @@
 """Reads a job's output from a pipe, forwards it, and saves the last part of each attempt.
 
 The job must never block on the journal or a disk. One thread therefore only reads, into a bounded buffer, and
-each destination has its own writer thread.
+each destination has its own writer thread. If the journal falls too far behind, it gets a note instead of
+some output. journald also has its own rate limit. Neither affects the saved output.
 """
 
 import fcntl

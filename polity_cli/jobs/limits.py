@@ -1,7 +1,7 @@
 """Reads a user's limits from limits.conf(5), which cron applies through pam_limits.
 
 A job cannot use PAM itself. systemd's PAMName= would apply root's limits to polity, and runuser(1) kills its
-command two seconds after TERM.
+command two seconds after TERM. The items `nonewprivs` and `chroot` are ignored.
 """
 
 import os

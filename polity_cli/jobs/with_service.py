@@ -2,6 +2,9 @@
 
 Each node asks its own `polity agent` for the state of the service. That only decides which node requests the
 job's role. As with any job, the voters allow each attempt only once.
+
+Without a mount to wait for it (`units/members/disk_jobs.py`), a job can run until the next poll after its
+service has stopped. While the agent is down, a job does not start, but one that has started continues.
 """
 
 import os

@@ -94,6 +94,8 @@ class Hold:
 
     Leaving the block releases the role. If the role was lost, it raises `RoleLost`, unless another exception
     is already propagating. Garbage collection never releases it, because the work may still be running.
+    If an exception such as `KeyboardInterrupt` arrives just as the block ends, the role may stay held until
+    you call `release` or the process exits.
 
     Cancellation does not stop `asyncio.to_thread` or tasks that the block started, so they can overlap with
     the next holder. Use `to_thread` and `asyncio.TaskGroup` instead.

@@ -2,6 +2,9 @@
 
 The ancestor usually waits for this process, so neither would ever finish, and the role would be unavailable
 to the whole cluster.
+
+A process waits as usual if it has a time limit, has called `setsid`, or is no longer a descendant of the
+command. So does a Python standby, or a worker from `fork` or `multiprocessing`, if its parent has a `hold`.
 """
 
 import os

@@ -48,7 +48,10 @@ class Cluster(ABC):
         return self._cleanup.enter_context(self._connect(node))
 
     def grant(self, role: str, node: str = "n1") -> Tenure:
-        """Give `role` to `node`. A hold on another node loses it, and one waiting on `node` starts."""
+        """Give `role` to `node`. A hold on another node loses it, and one waiting on `node` starts.
+
+        A role that is assigned in this way never expires.
+        """
         with self.connect(node) as polity:
             while True:
                 try:

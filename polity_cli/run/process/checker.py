@@ -41,6 +41,7 @@ class Checker:
     """Starts a checker process. The descriptor `results` is readable when it has results. Raises OSError.
 
     With `probes`, the check also runs between its regular times, until it has passed once.
+    These extra checks do not count towards a failover, and do not end the start period.
     """
 
     def __init__(self, check: HealthCheck, environment: Mapping[str, str], *, probes: bool = False) -> None:

@@ -4,6 +4,7 @@ Suspending a client such as psql does not stop the work on its server, so the lo
 cannot simply ignore Ctrl-Z, because a shell shows its prompt only once its child has stopped. Nor can it stay
 awake: bash and zsh would take the job for running, send no SIGCONT for `fg`, and not warn at `exit`. So the
 watchdog wakes the runner for each renewal, and then suspends it again.
+bash may therefore repeat its "Stopped" notice, and a `bg` during a renewal may have to be repeated.
 
 Mutual exclusion does not depend on any of this. Only a confirmation by a quorum moves the deadline.
 """

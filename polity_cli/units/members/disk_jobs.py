@@ -1,6 +1,8 @@
 """Keeps a service's disks mounted until its `--with` jobs have stopped.
 
 A job that outlived the mount would write to the root disk, where the next mount hides its files.
+The wait ends with the service's stop timeout, and the job is then killed with the service. If a job survives
+SIGKILL because its disk hangs, the unmount is tried anyway, and the role is blocked until it succeeds.
 
 A job registers before it checks the service's permit, and the supervisor removes the permit before it lists
 the jobs. So either the job does not start, or the supervisor sees it. A registration is a locked file outside
