@@ -147,6 +147,10 @@ BUGS = {
         "\nfrom polity_cli import errors\ndef visit(peers, message, timeout_s): return errors.NEW\n",
         "uses `NEW`, which the loaded polity_cli.errors lacks",
     ),
+    "a new method of an old object": (
+        "\ndef visit(peers, message, timeout_s): return peers.message()\n",
+        "uses `.message`, which the loaded polity_cli.errors lacks",
+    ),
     "a late import of the new module": (
         "\ndef other():\n    from polity_cli.errors import NEW\n",
         "imports NEW",
@@ -172,7 +176,7 @@ def test_an_injected_bug_is_found(bug, tmp_path):
     )
     shutil.copytree(old, new)
     addition, expected = BUGS[bug]
-    (new / "errors.py").write_text("NEW = 1\n")
+    (new / "errors.py").write_text("NEW = 1\nclass Peers:\n    def message(self): pass\n")
     (new / "visit.py").write_text((old / "visit.py").read_text() + addition)
     (fault,) = upgrade(old, new, tmp_path, {"lock": ["lock"]})["lock"]["imports"]["visit"]
     assert expected in fault

@@ -17,12 +17,15 @@ import os
 import re
 import sys
 import traceback
+from concurrent.futures import Future
 from functools import cache, partial
 from pathlib import Path
 from typing import NamedTuple
 
 PACKAGE = "polity_cli"
 _INDENTED_IMPORT = re.compile(rf"^ +(from|import) {PACKAGE}\b", re.MULTILINE)
+
+_STANDARD_METHODS = {name for kind in (Future, dict, list, set, str) for name in dir(kind)}
 
 
 class LateImport(NamedTuple):
@@ -43,7 +46,7 @@ class Statement(NamedTuple):
     """The name of the function or class, if it is one."""
     mentioned: set[str]
     defined: set[str]
-    """Functions, classes, variables, attributes and parameters."""
+    """Functions, classes, variables, attributes and parameters. An object's attribute starts with a dot."""
     used: set[str]
     """The attributes that it reads and the keywords that it passes, which no import statement checks."""
 
@@ -93,26 +96,46 @@ def _is(node, name):
 
 @cache
 def statements_of(text):
-    return [_names_in(statement) for statement in ast.parse(text).body]
+    body = ast.parse(text).body
+    imports = [it for it in body if isinstance(it, ast.Import | ast.ImportFrom)]
+    imported = {alias.asname or alias.name for statement in imports for alias in statement.names}
+    return [_names_in(statement, imported) for statement in body]
 
 
-def _names_in(statement):
+def _names_in(statement, imported):
     mentioned, defined, used = set(), set(), set()
     for node in ast.walk(statement):
         kind = type(node)
         if kind is ast.Name:
             (defined if type(node.ctx) is ast.Store else mentioned).add(node.id)
-        elif kind is ast.Attribute and getattr(node.value, "id", None) not in sys.stdlib_module_names:
-            (defined if type(node.ctx) is ast.Store else used).add(node.attr)
+        elif kind is ast.Attribute:
+            owner = getattr(node.value, "id", None)
+            mentioned.add(node.attr)
+            if type(node.ctx) is ast.Store:
+                defined.update((node.attr, f".{node.attr}"))
+            elif node.attr in _STANDARD_METHODS:
+                continue
+            elif owner not in imported:
+                used.add(f".{node.attr}")
+            elif owner not in sys.stdlib_module_names:
+                used.add(node.attr)
         elif kind is ast.arg:
             defined.add(node.arg)
         elif kind is ast.keyword:
             used.add(node.arg)
         elif kind is ast.alias and node.asname:
             mentioned.add(node.name)
-        elif kind in (ast.ClassDef, ast.FunctionDef, ast.AsyncFunctionDef):
+        elif kind is ast.ClassDef:
             defined.add(node.name)
-    return Statement(getattr(statement, "name", None), mentioned | used, defined, used)
+            defined.update(f".{name}" for member in node.body for name in _bound_by(member))
+        elif kind in (ast.FunctionDef, ast.AsyncFunctionDef):
+            defined.add(node.name)
+    return Statement(getattr(statement, "name", None), mentioned, defined, used)
+
+
+def _bound_by(statement):
+    targets = getattr(statement, "targets", [getattr(statement, "target", statement)])
+    return [getattr(target, "id", getattr(target, "name", "")) for target in targets]
 
 
 def loaded():
