@@ -262,3 +262,28 @@ def test_agents_and_a_watcher_of_the_latest_release_keep_working_without_a_resta
             watcher.kill()
     for node in n1, n2, n3:
         assert "Traceback" not in node.voter_log.read_text()
+
+
+ELECTION = """
+import polity_cli.cli.roles.elect
+from polity_cli.cli.main import main
+
+input("started\\n")
+main()
+"""
+
+
+@pytest.mark.slow
+def test_an_election_of_the_latest_release_bootstraps_the_cluster_after_an_upgrade(cluster, tmp_path):
+    """It loads today's code for the bootstrap and for --take-over, and passes its own objects to it."""
+    files = exported(LATEST, tmp_path)
+    n1, n2, _ = cluster(3, voters="agent").nodes
+    command = [sys.executable, "-P", "-c", ELECTION, "elect", "web", "--take-over"]
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with subprocess.Popen(command, env=n1.env | {"PYTHONPATH": str(files)}, text=True, **pipes) as election:
+        assert election.stdout.readline() == "started\n"
+        shutil.rmtree(files / "polity_cli")
+        shutil.copytree(ROOT / "polity_cli", files / "polity_cli")
+        _, errors = election.communicate("\n", 90)
+    assert election.returncode == 0, errors
+    assert json.loads(n2.polity("who", "web", "--json").stdout)["holder"] == "n1"
