@@ -58,7 +58,7 @@ OBSERVE_EVERY_S = 0.5
 """The polling interval of a waiting candidate. Serf needs ten times as long to call a node failed."""
 
 
-class _Target(NamedTuple):
+class _Incumbent(NamedTuple):
     """The tenure that a candidate tries to end. `name` is its role or seat in the voters' spelling.
 
     `ledger_term` is the term in the local ledger at the start. It is higher than the tenure's if that ledger
@@ -108,7 +108,7 @@ class TakeOver:
             return lost
         assert old.holder is not None
         name = session.name_of(request.role, holder=old.holder, deadline=deadline)
-        target = _Target(name, old.holder, old, own_voter.confirmed(session, name).term)
+        target = _Incumbent(name, old.holder, old, own_voter.confirmed(session, name).term)
         self._absences.add([old.holder])
         try:
             self._await_turn(target, deadline)
@@ -121,7 +121,7 @@ class TakeOver:
             return None
         return self._replace(request, target, deadline)
 
-    def _await_turn(self, target: _Target, deadline: Deadline) -> None:
+    def _await_turn(self, target: _Incumbent, deadline: Deadline) -> None:
         """Wait until the holder has been gone for SETTLE_S, and then for this node's turn."""
         session = self._session
         present = {node.name for node in session.last_members if node.status in PRESENT}
@@ -138,7 +138,7 @@ class TakeOver:
             self._check_news(target, deadline)
             self._pause(target, min(wait_s, OBSERVE_EVERY_S), deadline)
 
-    def _why_holder_stays(self, role: str, target: _Target, deadline: Deadline, retry: bool) -> str | None:
+    def _why_holder_stays(self, role: str, target: _Incumbent, deadline: Deadline, retry: bool) -> str | None:
         """Run the checks of this node's turn, and return why the holder keeps the role, if it does."""
         session = self._session
         policy = only_if_of(session, role)
@@ -172,12 +172,12 @@ class TakeOver:
         # 6. This check must be the last one, because a later win goes unnoticed.
         return self._recent_win(target.holder, deadline)
 
-    def _check_term(self, target: _Target, deadline: Deadline, retry: bool) -> None:
+    def _check_term(self, target: _Incumbent, deadline: Deadline, retry: bool) -> None:
         """Raise _TermEnded unless a quorum still shows the old term."""
         if self._session.tenure_of(target.name, deadline=deadline, retry=retry).term != target.tenure.term:
             raise _TermEnded
 
-    def _check_news(self, target: _Target, deadline: Deadline) -> None:
+    def _check_news(self, target: _Incumbent, deadline: Deadline) -> None:
         """Raise _TermEnded if this node can tell so cheaply. Decisions are announced to the local ledger."""
         session = self._session
         if own_voter.confirmed(session, target.name).term > max(target.ledger_term, target.tenure.term):
@@ -187,7 +187,7 @@ class TakeOver:
             if tenure is not None and tenure.term != target.tenure.term:
                 raise _TermEnded
 
-    def _check_unchanged(self, target: _Target, deadline: Deadline, retry: bool) -> None:
+    def _check_unchanged(self, target: _Incumbent, deadline: Deadline, retry: bool) -> None:
         """Raise _HolderReturned or _TermEnded. Without an agent, the term is not worth another Serf query."""
         self._gone_since_s(target, deadline)
         if self._session.has_agent:
@@ -195,7 +195,7 @@ class TakeOver:
         else:
             self._check_news(target, deadline)
 
-    def _gone_since_s(self, target: _Target, deadline: Deadline) -> float:
+    def _gone_since_s(self, target: _Incumbent, deadline: Deadline) -> float:
         """Observe the holder until its absence counts, and return when that began. Raises _HolderReturned."""
         while True:
             self._absences.observe(deadline)
@@ -205,7 +205,7 @@ class TakeOver:
                 return since_s
             self._pause(target, OBSERVE_EVERY_S, deadline)
 
-    def _pause(self, target: _Target, seconds: float, deadline: Deadline) -> None:
+    def _pause(self, target: _Incumbent, seconds: float, deadline: Deadline) -> None:
         """Sleep between two observations. Raises NoQuorum at the deadline, or if the election is stopped."""
         if self._session.stop.wait(min(seconds, deadline.left_s())) or not deadline.left_s():
             raise NoQuorum(
@@ -214,7 +214,7 @@ class TakeOver:
                 + WAIT_LONGER,
             )
 
-    def _objection(self, target: _Target, deadline: Deadline, retry: bool) -> str | None:
+    def _objection(self, target: _Incumbent, deadline: Deadline, retry: bool) -> str | None:
         """Return why the voters' state protects the holder, if it does. Raises Drained for this node."""
         session = self._session
         if protection := _why_protected(session, target.name, target.tenure, deadline):
@@ -234,7 +234,7 @@ class TakeOver:
             "alive again within about a minute"
         )
 
-    def _replace(self, request: ElectionRequest, target: _Target, deadline: Deadline) -> Outcome | None:
+    def _replace(self, request: ElectionRequest, target: _Incumbent, deadline: Deadline) -> Outcome | None:
         reason = f"{HOLDER_GONE} for {SETTLE_S:g} s" + (f": {request.reason}" if request.reason else "")
         request = request._replace(role=target.name, reason=reason)
         outcome = replace_holder(self._session, request, target.tenure, deadline)

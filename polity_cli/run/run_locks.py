@@ -56,7 +56,7 @@ class AgentFiles(Protocol):
     def borrow(self, role: str) -> int | None: ...
 
 
-class Invocation(NamedTuple):
+class RunInvocation(NamedTuple):
     """Identifies one `polity run` on a terminal. Role, node and term can be the same in two clusters."""
 
     id: str
@@ -85,7 +85,7 @@ class RunRecord(NamedTuple):
     """The result of a job, if the voters could not be told."""
     is_on_terminal: bool = False
     """Whether the command shares its caller's process group, which the kernel does not kill with polity."""
-    invocation: Invocation | None = None
+    invocation: RunInvocation | None = None
     """None without a terminal, and up to version 0.8.0."""
 
 
@@ -109,7 +109,7 @@ class RunLock:
         self.is_block = False
         self.is_lent = False
         self.is_on_terminal = False
-        self.invocation: Invocation | None = None
+        self.invocation: RunInvocation | None = None
         self._is_closed = False
 
     @property
@@ -166,7 +166,7 @@ class RunLock:
                 is_idle="idle" in fields,
                 exit_code=int(fields["exit"]) % 256 if "exit" in fields else None,
                 is_on_terminal="tty" in fields,
-                invocation=Invocation(str(fields["id"]), int(fields["sid"])) if "id" in fields else None,
+                invocation=RunInvocation(str(fields["id"]), int(fields["sid"])) if "id" in fields else None,
             )
         return None
 

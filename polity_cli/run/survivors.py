@@ -11,7 +11,7 @@ cannot be told from such jobs, and are only listed.
 import os
 import signal
 
-from polity_cli.run.run_locks import Invocation, RunRecord
+from polity_cli.run.run_locks import RunInvocation, RunRecord
 from polity_cli.system import processes
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.log import logger
@@ -45,7 +45,7 @@ def kill_survivors(record: RunRecord, node: str) -> list[int]:
         sleep(processes.EXIT_POLL_S)
 
 
-def _provable(suspects: list[int], invocation: Invocation) -> set[int]:
+def _provable(suspects: list[int], invocation: RunInvocation) -> set[int]:
     """Return the running processes that belong to the invocation, and that this user may kill."""
     pids: set[int] = set()
     for pid in suspects:

@@ -173,7 +173,7 @@ def test_the_survivors_of_a_run_on_a_terminal_keep_its_role(tmp_path, monkeypatc
 
 @pytest.mark.parametrize("has_finished", [False, True], ids=["killed", "left running on purpose"])
 def test_survivors_are_killed_at_once_unless_their_run_has_spared_them(tmp_path, monkeypatch, has_finished):
-    invocation = run_locks.Invocation(tmp_path.name, os.getsid(0))
+    invocation = run_locks.RunInvocation(tmp_path.name, os.getsid(0))
     with closing(run_locks.lock_run(str(tmp_path), "polity", "n1", "job", agent=str(tmp_path))) as lock:
         lock.is_on_terminal, lock.invocation = True, invocation
         lock.write("job", 7)

@@ -22,7 +22,7 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.process_stat import has_name, stat_field
 
 
-class _WakeUp(NamedTuple):
+class _RunnerWakeUp(NamedTuple):
     """The state of the job just before the watchdog woke the runner."""
 
     was_suspended: bool
@@ -43,7 +43,7 @@ class Suspension:
         self._invocation_id = invocation_id
         self._deadline_s = -inf
         self._renew_at_s = -inf
-        self._wake_up: _WakeUp | None = None
+        self._wake_up: _RunnerWakeUp | None = None
         """Set while the runner is awake only to renew the lease."""
         self._has_suspended_runner = False
         self._is_ending = False
@@ -88,11 +88,11 @@ class Suspension:
 
     def _wake_runner(self) -> None:
         if not self._is_ending:
-            self._wake_up = _WakeUp(self._command.is_suspended(), self._has_terminal())
+            self._wake_up = _RunnerWakeUp(self._command.is_suspended(), self._has_terminal())
         self._has_suspended_runner = False
         self._signal_runner(signal.SIGCONT)
 
-    def _suspend_runner(self, wake_up: _WakeUp) -> None:
+    def _suspend_runner(self, wake_up: _RunnerWakeUp) -> None:
         is_resumed = wake_up.was_suspended and not self._command.is_suspended()
         # sudo(8) would queue each stop of its child, and need an `fg` for every one of them.
         if not (is_resumed or self._has_terminal() or has_name(self._runner_field(4), b"sudo")):
