@@ -24,7 +24,7 @@ _KILL_FOR_S = 1.0
 def kill_survivors(record: RunRecord, node: str) -> list[int]:
     """Kill the provable survivors of the run whose unlocked file has this record.
 
-    Returns the processes that may still belong to it, as far as this user can read their environment.
+    Returns the processes that may still belong to it, as far as this user can find them.
     """
     if not record.is_on_terminal or record.is_idle:  # what an idle run has left was spared on purpose
         return []
@@ -32,11 +32,14 @@ def kill_survivors(record: RunRecord, node: str) -> list[int]:
         return _others(f"POLITY_ROLE={record.role}", f"POLITY_NODE={node}", f"POLITY_TERM={record.term}")
     deadline = Deadline(_KILL_FOR_S)
     killed: set[int] = set()
+    unkillable: set[int] = set()  # such as a step under sudo(8), which only its living parent leads to
     while True:
         suspects = _others(f"{INVOCATION_VARIABLE}={record.invocation.id}")
-        targets = _provable(suspects, record.invocation)
+        proven = _provable(suspects, record.invocation)
+        unkillable.update(filter(processes.refuses_signals, proven))
+        targets = proven - unkillable
         if not targets or not deadline.left_s():
-            return suspects
+            return sorted({*suspects, *filter(processes.is_running, unkillable)})
         if new := targets - killed:
             names = processes.describe(new)
             logger.warning("the `polity run` of %s was killed; killing its processes: %s", record.role, names)
@@ -46,12 +49,12 @@ def kill_survivors(record: RunRecord, node: str) -> list[int]:
 
 
 def _provable(suspects: list[int], invocation: RunInvocation) -> set[int]:
-    """Return the running processes that belong to the invocation, and that this user may kill."""
+    """Return the running processes that belong to the invocation."""
     pids: set[int] = set()
     for pid in suspects:
         if processes.session_of(pid) == invocation.session:
             pids.update(processes.family(pid, lambda member: member != os.getpid()))
-    return {pid for pid in pids if processes.is_running(pid) and not processes.refuses_signals(pid)}
+    return set(filter(processes.is_running, pids))
 
 
 def _others(*entries: str) -> list[int]:

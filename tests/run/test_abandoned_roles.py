@@ -190,6 +190,26 @@ def test_survivors_are_killed_at_once_unless_their_run_has_spared_them(tmp_path,
         processes.signal_all([pid], signal.SIGKILL)
 
 
+def test_a_step_under_sudo_is_reported_although_its_parent_is_killed(tmp_path, monkeypatch, caplog):
+    invocation = run_locks.RunInvocation(tmp_path.name, os.getsid(0))
+    with closing(run_locks.lock_run(str(tmp_path), "polity", "n1", "job", agent=str(tmp_path))) as lock:
+        lock.is_on_terminal, lock.invocation = True, invocation
+        lock.write("job", 7)
+    script = "env -i sh -c 'echo $$; exec sleep 60' & wait"
+    variables = {"POLITY_INVOCATION": invocation.id}
+    children = processes.children  # this process stands in for the agent, which would spare its own
+    monkeypatch.setattr(processes, "children", lambda pid: () if pid == os.getpid() else children(pid))
+    with subprocess.Popen(["sh", "-c", script], env=variables, stdout=subprocess.PIPE) as parent:
+        step = int(parent.stdout.readline())
+        monkeypatch.setattr(processes, "refuses_signals", lambda pid: pid == step)
+        try:
+            AbandonedRoles(SETTINGS._replace(state_dir=str(tmp_path)), "n1", 15.0).due()
+            assert parent.poll() == -signal.SIGKILL
+            assert f"run `kill {step}`" in caplog.text
+        finally:
+            processes.signal_all([step], signal.SIGKILL)
+
+
 def test_after_a_run_on_a_terminal_even_root_waits_for_the_lease(lock, tmp_path):
     lock.is_on_terminal = True
     lock.write(tmp_path.name, 7)
