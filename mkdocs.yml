@@ -2,7 +2,6 @@ site_name: polity
 site_dir: build/site
 use_directory_urls: false
 exclude_docs: __pycache__/
-not_in_nav: /operations/upgrading-snapshots.md
 theme:
   name: readthedocs
   highlightjs: false # it would be loaded from another host; Pygments highlights the code during the build
