@@ -553,7 +553,7 @@ class Polity:
         """Ask a quorum for the current holder and term of `role`. Use the term as a fencing token."""
         with self._session() as session:
             _, outcome = session.who_is_meant(role, deadline=Deadline(timeout_s))
-            error = error_of((Purpose.QUERY, role), outcome, session.electorate())
+            error = error_of((Purpose.QUERY, role), outcome, session.voter_list())
         if error is not None:
             raise error
         assert outcome.tenure is not None
@@ -736,7 +736,7 @@ class Polity:
                     outcome = operation(session, role, deadline=deadline)
                     if other := session.meant_instead(role, outcome, deadline):
                         outcome = operation(session, other, deadline=deadline)
-                    error = error_of((purpose, role), outcome, session.electorate(), session.last_members)
+                    error = error_of((purpose, role), outcome, session.voter_list(), session.last_members)
                     if error is not None:
                         raise error
             except (NoQuorum, OutcomeUnknown, FoundingRefused) as undecided:

@@ -290,7 +290,7 @@ def test_closing_aborts_running_operations(voters: list[Polity]) -> None:
 def test_an_election_can_be_aborted_before_it_knows_the_voter_set(
     cluster: DevCluster,
 ) -> None:
-    """There are no voters, and n1 has no ledger here, so the election must learn the electorate first."""
+    """There are no voters, and n1 has no ledger here, so the election must learn the voter list first."""
     with Polity.connect(
         cluster["n1"].rpc_addr, state_dir="/nonexistent", vote=False, namespace="elsewhere"
     ) as polity:

@@ -19,14 +19,14 @@ from polity_cli.config.settings import load as load_settings
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import FAST, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import Leased, Register
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, serial_entry
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
 from polity_cli.consensus.term_floor import floor_of
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.failover.service import lock_failover
 from polity_cli.fencing import state_file
@@ -37,7 +37,7 @@ from polity_cli.units.supervisor import replacement
 from polity_cli.voter.address_book import AddressBook
 from polity_cli.voter.ledger import SCHEMA_VERSION
 from polity_cli.watch.outbox import Outbox
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from tests.docs import config_reference, json_reference
 from tests.simulator.source import replace_source
 from tests.support.ledgers import open_ledger
@@ -152,7 +152,7 @@ def test_a_ledger_opens_with_everything_in_it(path, monkeypatch):
     assert (ledger.last_end("leader"), ledger.last_end("another")) == (3, 0)
     assert ledger.lease("leader") == Leased("node-1", 5, 3_999_999_990, 2_999_999_990)
     assert ledger.known_serials() == {("node-2", b"\2" * 8): 41, ("node-3", b"\3" * 8): ROLLED_BACK}
-    record = electorate_codec.decode_record(ledger.record(ME.digest))
+    record = voter_list_codec.decode_record(ledger.record(ME.digest))
     assert [voter.node for voter in record.voters] == ["node-1", "node-2", "node-3"]
     voter = "node-1", ME.voter
     assert not ledger.is_rolled_back(serial_entry(voter, SERIAL) + serial_entry(voter, 7))
@@ -208,7 +208,7 @@ def test_a_ledger_of_schema_1_has_its_voter_set(path):
     assert ledger.roles() == ["Büro", "leader"]
     assert ledger.register("Büro") == Register(Ballot(1, b"attempt3"))
     ballot = Ballot(3, b"founder1")
-    assert ledger.register(ELECTORATE) == Register(ballot, ballot, Tenure(1, ME.digest.hex(), b"polity-1"))
+    assert ledger.register(VOTER_LIST) == Register(ballot, ballot, Tenure(1, ME.digest.hex(), b"polity-1"))
     ledger.close()
 
 
@@ -554,11 +554,11 @@ def test_a_voter_list_is_read_and_written_as_before():
     """Its digest is its name in ledgers and messages."""
     one, two = Enrolled(b"voter--1", "n1"), Enrolled(b"voter--2", "n2")
     voter_sets = VoterSet((one, two), QuorumRule(500_000, 1)), VoterSet((one,), QuorumRule(750_000, 1))
-    record = Electorate(b"polity-1", 2, voter_sets)
+    record = VoterList(b"polity-1", 2, voter_sets)
     data = bytes.fromhex(
         "9401c408706f6c6974792d310292939292c408766f7465722d2d31a26e3192c408766f7465722d2d32a26e32"
         "ce0007a12001939192c408766f7465722d2d31a26e31ce000b71b001"
     )
-    assert electorate_codec.decode_record(data) == record
-    assert electorate_codec.encode_record(record) == data
-    assert electorate_codec.digest(data).hex() == "d0cb50edfe88a338c035925666be0330"
+    assert voter_list_codec.decode_record(data) == record
+    assert voter_list_codec.encode_record(record) == data
+    assert voter_list_codec.digest(data).hex() == "d0cb50edfe88a338c035925666be0330"

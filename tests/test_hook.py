@@ -19,17 +19,17 @@ from polity_cli.config.environment import load_for_voter
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.rollback import NO_CHECK
 from polity_cli.consensus.tenure import VACANT
+from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.devcluster import wait_for
 from polity_cli.system import locks
 from polity_cli.voter import hook_event
 from polity_cli.voter.handler import handle
 from polity_cli.voter.ledger import ledger_path
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from tests.voter.hooks import NODE, HookNode, Result
 from tests.voter.hooks import node as node
 from tests.voter.hooks import restored_logger as restored_logger
@@ -44,11 +44,11 @@ def founded(node: HookNode) -> HookNode:
     """A state directory whose ledger has entered a polity of one."""
     with closing(node.ledger()) as ledger:
         record = first_record(POLITY, [Enrolled(ledger.me().voter, NODE)], QuorumPercentage(0.5, 1))
-        data = electorate_codec.encode_record(record)
-        digest = electorate_codec.digest(data)
+        data = voter_list_codec.encode_record(record)
+        digest = voter_list_codec.digest(data)
         with ledger.transaction("") as transaction:
-            for at, page in enumerate(electorate_codec.pages(data)):
-                transaction.save_page(digest, at, len(electorate_codec.pages(data)), page)
+            for at, page in enumerate(voter_list_codec.pages(data)):
+                transaction.save_page(digest, at, len(voter_list_codec.pages(data)), page)
             transaction.enter(VoterIdentity(ledger.me().voter, POLITY, 1, digest))
     return node
 

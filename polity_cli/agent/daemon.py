@@ -33,8 +33,8 @@ from polity_cli.client.local import entered_record, node_name
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import LedgerError, PolityError, SerfError, SerfTimeout, SerfUnreachable
 from polity_cli.membership.bootstrapper import Bootstrapper
 from polity_cli.membership.leave_record import LeaveRecord
@@ -145,9 +145,9 @@ class Agent:
         self._leaving = Stop(self._stopping)
         """Set by SIGTERM. During a shutdown, the agent may go on voting until `_stopping` is set too."""
 
-        self._voter_list = NO_POLITY, 0
+        self._voter_list_version = NO_POLITY, 0
         """The cluster ID and the epoch in the ledger, when the agent last looked."""
-        self._electorate: Electorate | None = None
+        self._voter_list: VoterList | None = None
         """The voter list of that epoch."""
         self._announced_list = NO_POLITY, 0
         """The cluster ID and epoch of the latest announcement, until they are compared with the ledger."""
@@ -161,7 +161,7 @@ class Agent:
         self._voter_list_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
         self._bootstrapper = Bootstrapper(self._client, self._leaving, may_bootstrap=expect > 0)
         self._member_watch = MemberWatch(
-            lambda: None if self._is_voter else self._electorate, self._members_changed
+            lambda: None if self._is_voter else self._voter_list, self._members_changed
         )
         self._heartbeat_voter = HeartbeatVoter(self._wake_waiters)
         self._features = assemble(
@@ -200,7 +200,7 @@ class Agent:
             self._launch.show_presence(self._settings, self._leaving.is_set)
             self._apply_log_level()
             serf_error = self._try_to_lock()
-            start_thread("reconcile", self._maintainer.reconcile_electorate)
+            start_thread("reconcile", self._maintainer.reconcile_voter_list)
             self._features.start()
         if isinstance(serf_error, SerfTimeout | SerfUnreachable):
             self._launch.on_started()
@@ -349,9 +349,9 @@ class Agent:
             me = ledger.me()
             if me.polity in (NO_POLITY, polity) and epoch > me.epoch:
                 self._voter_list_follower.fetch_soon()
-            if self._voter_list != (me.polity, me.epoch):
-                self._electorate = entered_record(ledger)
-                self._voter_list = me.polity, me.epoch
+            if self._voter_list_version != (me.polity, me.epoch):
+                self._voter_list = entered_record(ledger)
+                self._voter_list_version = me.polity, me.epoch
                 self._bootstrapper.on_new_voter_list()
                 if self._tasks is not None:
                     self._tasks.log_copier.check_soon()
@@ -423,7 +423,7 @@ class Agent:
             else f"serving as the non-voter {node}"
         )
         # A new --vote node seems to be a non-voter until its tag is set. The maintainer fetches its list.
-        if not self._is_voter and not (self._sets_voter_tag and self._electorate is None):
+        if not self._is_voter and not (self._sets_voter_tag and self._voter_list is None):
             self._voter_list_follower.fetch_soon()
         logger.info("%s with %s", status, path)
         systemd.notify_if_service(f"READY=1\nSTATUS={status}")
@@ -609,8 +609,8 @@ class Agent:
         return serf
 
     def listed_voters(self) -> set[str] | None:
-        electorate = self._electorate
-        return None if electorate is None else {entry.node for entry in electorate.voters}
+        voter_list = self._voter_list
+        return None if voter_list is None else {entry.node for entry in voter_list.voters}
 
     def bound_host(self, port: int) -> str:
         return bound_host(self._settings.rpc_addr, port)
@@ -620,7 +620,7 @@ class Agent:
         self._tasks.tag_keeper.publish(endpoint)
 
     def connects_early(self) -> bool:
-        return not awaits_trim(self._electorate, self._settings.reconcile)
+        return not awaits_trim(self._voter_list, self._settings.reconcile)
 
     def answer_heartbeat(self, message: bytes) -> bytes:
         return self._heartbeat_voter.answer(message)

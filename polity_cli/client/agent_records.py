@@ -7,11 +7,11 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 
 from polity_cli.consensus.ballot import ID_BYTES
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.epochs import RecordFetch
 from polity_cli.consensus.messages import Fetch, Page
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.system.clock import Deadline, random_bytes
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from polity_cli.wire.frames import MAX_BYTES
 
 SendToAgents = Callable[[Collection[str], bytes, Deadline], Iterator[tuple[str, bytes]]]
@@ -23,14 +23,14 @@ def first_pages(send: SendToAgents, nodes: Collection[str], deadline: Deadline) 
     return _pages(send, nodes, Fetch(random_bytes(ID_BYTES), b"", 0), deadline)
 
 
-def whole_record(send: SendToAgents, node: str, first: Page, deadline: Deadline) -> Electorate | None:
+def whole_record(send: SendToAgents, node: str, first: Page, deadline: Deadline) -> VoterList | None:
     """Return the voter list that begins with this page from `node`, or None if it cannot be read."""
     with suppress(codec.Garbled):
-        result = RecordFetch(first.attempt, first.digest).take(first, electorate_codec)
+        result = RecordFetch(first.attempt, first.digest).take(first, voter_list_codec)
         while isinstance(result, RecordFetch) and result.pages:
             page = dict(_pages(send, [node], result.message, deadline)).get(node)
-            result = None if page is None else result.take(page, electorate_codec)
-        if isinstance(result, Electorate):
+            result = None if page is None else result.take(page, voter_list_codec)
+        if isinstance(result, VoterList):
             return result
     return None
 

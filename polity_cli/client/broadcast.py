@@ -2,7 +2,7 @@
 
 Every wait ends at the caller's deadline, or when the caller wants to stop.
 
-In this module, `polity` is a cluster ID, an `electorate` is a version of the voter list, and `pace` is the
+In this module, `polity` is a cluster ID, and `pace` is the
 timing of an operation's retries.
 """
 
@@ -15,17 +15,17 @@ from polity_cli.client.stale_nodes import StaleNodes, in_other_clusters
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import survey
 from polity_cli.consensus.ballot import ID_BYTES, round_of_time
-from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.machine import Machine, Randomness, S, Step
 from polity_cli.consensus.operation import Purpose, RetryTiming, Verdict
 from polity_cli.consensus.rollback import RollbackDetector, Source
+from polity_cli.consensus.voter_list import Enrolled, VoterList
 from polity_cli.errors import OutcomeUnknown, SerfError, TwoPolities
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system import clock
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Network, Received
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 
 Watch = Callable[["Sent | Replied | Waiting"], None]
 
@@ -128,7 +128,7 @@ class Broadcaster:
     `rollbacks` detects ledgers that were rolled back, using the serial numbers `remembered` from earlier
     operations.
 
-    `electorate` is the newest voter list that the last operation saw. `cluster_id_by_node` covers the nodes
+    `voter_list` is the newest voter list that the last operation saw. `cluster_id_by_node` covers the nodes
     that replied to the current operation. A reply from another cluster raises TwoPolities, unless
     `ignores_other_polities` is set or `stale_nodes` finds the node stale. `voter_ids` has the voter ID in
     each of those replies. `recipients` are the nodes of every voter list that the current operation has used
@@ -153,7 +153,7 @@ class Broadcaster:
         self.cluster_id_by_node: dict[str, bytes] = {}
         self.voter_ids: dict[str, bytes] = {}
         self.recipients: set[str] = set()
-        self.electorate: Electorate | None = None
+        self.voter_list: VoterList | None = None
         self.ignores_other_polities = ignores_other_polities
         self.stale_nodes = stale_nodes
         self.base_pace = base_pace or RetryTiming()
@@ -235,14 +235,14 @@ class Broadcaster:
             if self.backlog is not None and self.backlog.answers < state.progress.need <= len(alive):
                 wake_at_s = self.backlog.repeat_at_s(frozenset(e.node for e in state.voters))
             if now_s >= wake_at_s:
-                return machine.wake(state, now_s, self.rng, alive, electorate_codec)
+                return machine.wake(state, now_s, self.rng, alive, voter_list_codec)
         received = self.listen(min(wake_at_s, self._extended_deadline_s(deadline)))
         if received is None:
             return Step(state)
         self.watch(Replied(*received, state.counts(*received)))
         if isinstance(received.reply, m.Refusal) and received.reply.reason == m.OTHER_POLITY:
             self._raise_on_conflict(polity, warning(_may_take_effect(machine, state)))
-        return machine.on_reply(state, *received, monotonic(), self.rng, electorate_codec)
+        return machine.on_reply(state, *received, monotonic(), self.rng, voter_list_codec)
 
     def _extended_deadline_s(self, deadline: Deadline) -> float:
         return deadline.at_s if self.backlog is None else max(deadline.at_s, self.backlog.give_up_at_s)

@@ -21,15 +21,15 @@ from polity_cli.client.follow import Follower, Sources
 from polity_cli.client.heartbeats import HeartbeatSender
 from polity_cli.client.leases import save_end
 from polity_cli.client.ledger_reader import LedgerReader
-from polity_cli.client.records import ElectorateRecords
+from polity_cli.client.records import VoterListRecords
 from polity_cli.client.role_names import RoleNames
 from polity_cli.client.session import Session
 from polity_cli.client.silent_voter import explain_missing_votes
 from polity_cli.client.stale_nodes import StaleNodes
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.rollback import ROLLED_BACK, Source
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import LedgerError, NoQuorum, PolityError, SerfError, TwoPolities
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import monotonic
@@ -91,8 +91,8 @@ class Client:
         self._is_ledger_unreadable = False
         """Whether the latest session found it so. Each session tries again, since the fault may be fixed."""
         self._is_closed = self._is_disk_hung = False
-        self._electorate: Electorate | None = None
-        self._electorate_seen_at_s = self._saved_s = self._refreshed_s = -inf
+        self._voter_list: VoterList | None = None
+        self._voter_list_seen_at_s = self._saved_s = self._refreshed_s = -inf
         self._spellings: dict[str, str] = {}
         self._serials: dict[Source, int] = {}
         self._node_with_unsaved_serials = ""
@@ -210,7 +210,7 @@ class Client:
         except PolityError as error:
             is_healthy = not isinstance(error, SerfError | LedgerError)
             if isinstance(error, TwoPolities | NoQuorum):
-                self._electorate_seen_at_s = -inf
+                self._voter_list_seen_at_s = -inf
             raise
         finally:
             self._return_to_pool(connections, is_healthy)
@@ -244,9 +244,9 @@ class Client:
             lambda: dialer.link(dialer.agent(self.settings, node), node), SystemRandomness(), serials
         )
 
-    def newest(self, known: Electorate) -> Electorate:
+    def newest(self, known: VoterList) -> VoterList:
         """Return `known`, or a newer voter list of the same cluster if a session has seen one."""
-        learned = self._electorate
+        learned = self._voter_list
         return (
             learned if learned and learned.polity == known.polity and learned.epoch > known.epoch else known
         )
@@ -325,12 +325,12 @@ class Client:
             base_pace=holding.pace if holding else None,
             on_outcome=partial(outcomes.report, counts) if os.path.exists(counts) else None,
         )
-        learned = self._electorate
+        learned = self._voter_list
         is_reusable = holding is None and learned is not None and self._is_current(learned, ledger)
-        records = ElectorateRecords(
+        records = VoterListRecords(
             voters,
             ledger,
-            self.newest(holding.electorate) if holding else None,
+            self.newest(holding.voter_list) if holding else None,
             node=node,
             send_to_agents=connections.send_to_agents,
             known=learned if is_reusable else None,
@@ -355,16 +355,16 @@ class Client:
             self._has_warned = True
             self._warn(f"asking the other voters, because {fault}; {fault.hint}")
 
-    def _is_current(self, learned: Electorate, ledger: LedgerReader) -> bool:
+    def _is_current(self, learned: VoterList, ledger: LedgerReader) -> bool:
         me = ledger.read(lambda own: own.me(), None)  # much quicker than reading the record
         if me is None:
-            return monotonic() < self._electorate_seen_at_s + _CACHE_S
+            return monotonic() < self._voter_list_seen_at_s + _CACHE_S
         return (me.polity, me.epoch) == (learned.polity, learned.epoch)
 
     def _cache_session_state(self, session: Session, *, is_holder: bool) -> None:
         if session.records.current is not None and session.voters.cluster_id_by_node:
-            self._electorate = session.records.current
-            self._electorate_seen_at_s = monotonic()
+            self._voter_list = session.records.current
+            self._voter_list_seen_at_s = monotonic()
         self._learn_serials(session.voters.rollbacks.new_serials(), session.node, is_holder=is_holder)
 
     def _learn_serials(self, new: Mapping[Source, int], node: str, *, is_holder: bool) -> None:

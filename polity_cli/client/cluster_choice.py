@@ -3,8 +3,8 @@
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.stale_nodes import in_other_clusters, tagged_for_other_clusters
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
@@ -13,7 +13,7 @@ from polity_cli.transport.spares import has_live_quorum, spares_in
 _ROLL_CALL_S = 1.0
 
 
-def may_be_from_stale_node(voters: Broadcaster, fetched: Electorate) -> bool:
+def may_be_from_stale_node(voters: Broadcaster, fetched: VoterList) -> bool:
     """Return whether Serf's member list gives a reason to doubt the first voter list that has arrived."""
     members = voters.network.members()
     if not any(node.auto for node in members):
@@ -21,7 +21,7 @@ def may_be_from_stale_node(voters: Broadcaster, fetched: Electorate) -> bool:
     return bool(tagged_for_other_clusters(fetched.polity, members)) or not has_live_quorum(members, fetched)
 
 
-def choose_cluster(voters: Broadcaster, fetched: Electorate) -> Electorate:
+def choose_cluster(voters: Broadcaster, fetched: VoterList) -> VoterList:
     """Return the voter list to use, given the one that has arrived first.
 
     Among several clusters, that is the list of the one with a quorum, if all other nodes are stale. Raises

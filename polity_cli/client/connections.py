@@ -13,8 +13,8 @@ from polity_cli.client.connect import SERF_LIMIT_S, Dialer, destination
 from polity_cli.client.local import node_name
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import RetryTiming
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import Deadline, monotonic
@@ -35,7 +35,7 @@ class HolderTerms(NamedTuple):
     """
 
     node: str
-    electorate: Electorate
+    voter_list: VoterList
     serf_limit_s: float
     role: str = ""
     pace: RetryTiming = RetryTiming()
@@ -95,7 +95,7 @@ class Connections:
     def prepare(self, settings: Settings, limit_s: float, holding: HolderTerms | None) -> bool:
         """Prepare for a session. Returns False if these connections should be replaced."""
         self._set_serf_timeout(min(limit_s, SERF_LIMIT_S))
-        self.network.start_session([voter.node for voter in holding.electorate.voters] if holding else ())
+        self.network.start_session([voter.node for voter in holding.voter_list.voters] if holding else ())
         needs_serf = True
         if self.network.connect_agent() and holding is not None:
             self._set_serf_timeout(holding.serf_limit_s)

@@ -2,11 +2,11 @@
 
 from collections.abc import Collection
 
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.shell import shell_option
 from polity_cli.consensus.shell import shell_word as shell_word
 from polity_cli.consensus.tenure import PAUSED, Tenure
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import (
     Drained,
     GuardFailed,
@@ -31,7 +31,7 @@ TRY_AGAIN = (
 def error_of(
     order: tuple[Purpose, str],
     outcome: Outcome,
-    electorate: Electorate,
+    voter_list: VoterList,
     members: Collection[Node] = (),
     *,
     suggests_take_over: bool = False,
@@ -113,7 +113,7 @@ def error_of(
                     "a later command may still complete it",
                     for_library="a later operation may still complete it",
                 )
-                + f". Run `polity who {shell_word(role)}` once {electorate.current.q} voters are reachable; "
+                + f". Run `polity who {shell_word(role)}` once {voter_list.current.q} voters are reachable; "
                 "if it shows no change, "
                 + Hint(
                     "run the same command again to get a definite result",

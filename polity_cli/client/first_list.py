@@ -1,7 +1,7 @@
 """Recognizes the voter list of an automatic bootstrap, which has all tagged nodes until it is trimmed."""
 
 from polity_cli.config.settings import ReconcileSettings
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 
 SMALL_GROUP = 8
 """Up to this many nodes may all connect to one another."""
@@ -17,9 +17,9 @@ def is_automatic(polity: bytes) -> bool:
     return polity.endswith(AUTOMATIC_SUFFIX)
 
 
-def awaits_trim(electorate: Electorate | None, limits: ReconcileSettings) -> bool:
+def awaits_trim(voter_list: VoterList | None, limits: ReconcileSettings) -> bool:
     """Return whether this is the long first voter list of a large group, or the joint list that trims it."""
-    if electorate is None or not limits.tend_every_s or not is_automatic(electorate.polity):
+    if voter_list is None or not limits.tend_every_s or not is_automatic(voter_list.polity):
         return False
-    is_first = electorate.epoch == 1 or (electorate.epoch == 2 and electorate.is_joint)
-    return is_first and electorate.current.n > max(SMALL_GROUP, limits.max_voters)
+    is_first = voter_list.epoch == 1 or (voter_list.epoch == 2 and voter_list.is_joint)
+    return is_first and voter_list.current.n > max(SMALL_GROUP, limits.max_voters)

@@ -7,10 +7,10 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.rollback import RollbackDetector, Source
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.transport.direct import NOTICE, AgentLink, unread_replies
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
@@ -19,13 +19,13 @@ from polity_cli.wire.frames import REPLY_BYTES
 class SentHeartbeat:
     """One heartbeat, and the replies received so far."""
 
-    def __init__(self, message: m.Beat, electorate: Electorate) -> None:
+    def __init__(self, message: m.Beat, voter_list: VoterList) -> None:
         self.message = message
-        self.silent = {voter.node for voter in electorate.voters}
+        self.silent = {voter.node for voter in voter_list.voters}
         """The nodes from which an answer may still come."""
         self.doubted: set[str] = set()
         """The nodes that the agent reports as hung or behind a broken connection."""
-        self._electorate = electorate
+        self._voter_list = voter_list
         self._verdicts: dict[bytes, bytes] = {}
 
     def count(self, node: str, reply: m.Reply) -> None:
@@ -33,7 +33,7 @@ class SentHeartbeat:
         if (
             isinstance(reply, m.BeatReply)
             and (reply.attempt, reply.polity, reply.epoch) == self.message[:3]
-            and self._electorate.node_of(reply.voter) == node
+            and self._voter_list.node_of(reply.voter) == node
             and len(reply.kept) == len(self.message.leases)
         ):
             self._verdicts[reply.voter] = reply.kept
@@ -41,21 +41,21 @@ class SentHeartbeat:
     @property
     def has_quorum(self) -> bool:
         """Whether a quorum has replied, whether or not it accepted the leases."""
-        return self._electorate.is_quorum(self._verdicts)
+        return self._voter_list.is_quorum(self._verdicts)
 
     @property
     def expects_quorum(self) -> bool:
         """Whether a quorum has replied, or can be expected to over healthy connections."""
         slow = self.silent - self.doubted
-        expected = {entry.voter for entry in self._electorate.voters if entry.node in slow}
-        return self._electorate.is_quorum(expected.union(self._verdicts))
+        expected = {entry.voter for entry in self._voter_list.voters if entry.node in slow}
+        return self._voter_list.is_quorum(expected.union(self._verdicts))
 
     def kept(self) -> list[RunningLease]:
         """Return the leases that a quorum has accepted."""
         return [
             lease
             for index, lease in enumerate(self.message.leases if self.has_quorum else ())
-            if self._electorate.is_quorum([voter for voter, kept in self._verdicts.items() if kept[index]])
+            if self._voter_list.is_quorum([voter for voter, kept in self._verdicts.items() if kept[index]])
         ]
 
 
@@ -78,10 +78,10 @@ class HeartbeatSender:
         self._request_number = 0
         self._rollbacks = RollbackDetector({})
 
-    def send(self, electorate: Electorate, leases: Sequence[RunningLease]) -> SentHeartbeat:
+    def send(self, voter_list: VoterList, leases: Sequence[RunningLease]) -> SentHeartbeat:
         """Send a heartbeat to all voters. Replies to earlier heartbeats no longer count."""
         heartbeat = SentHeartbeat(
-            m.Beat(self._rng.id(), electorate.polity, electorate.epoch, tuple(leases)), electorate
+            m.Beat(self._rng.id(), voter_list.polity, voter_list.epoch, tuple(leases)), voter_list
         )
         if self._link is not None:
             list(unread_replies(self._link))  # discard old notices, which say nothing about this heartbeat

@@ -12,8 +12,8 @@ from polity_cli.client.agent_records import SendToAgents, first_pages, whole_rec
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.cluster_choice import may_be_from_stale_node
 from polity_cli.client.first_list import SMALL_GROUP
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Page
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S, LEAVING, Node
@@ -56,15 +56,15 @@ def all_await_cluster(members: Collection[Node]) -> bool:
     return bool(tagged) and all(map(awaits_cluster, tagged))
 
 
-def skipped_newcomers(sender: str, members: Collection[Node], electorate: Electorate) -> set[str]:
+def skipped_newcomers(sender: str, members: Collection[Node], voter_list: VoterList) -> set[str]:
     """Return the newcomers to which `sender` sends no messages, as if they were spares already."""
-    listed = {entry.node for entry in electorate.voters}
-    if sender in listed or not is_large_group(members) or not has_live_quorum(members, electorate):
+    listed = {entry.node for entry in voter_list.voters}
+    if sender in listed or not is_large_group(members) or not has_live_quorum(members, voter_list):
         return set()
     return {node.name for node in members if node.auto == NO_CLUSTER} - listed
 
 
-def sample_voter_list(voters: Broadcaster, send: SendToAgents, deadline: Deadline) -> Electorate | NoList:
+def sample_voter_list(voters: Broadcaster, send: SendToAgents, deadline: Deadline) -> VoterList | NoList:
     """Ask a few agents of a large group, and return their newest voter list. Raises SerfError."""
     members = voters.network.members()
     timeout_s = min(_SAMPLE_TIMEOUT_S, deadline.left_s() / 3)

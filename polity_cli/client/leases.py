@@ -5,7 +5,7 @@ from contextlib import suppress
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.ledger_reader import LedgerReader
-from polity_cli.client.records import ElectorateRecords
+from polity_cli.client.records import VoterListRecords
 from polity_cli.client.role_names import RoleNames
 from polity_cli.consensus.messages import Lease, RunningLease
 from polity_cli.consensus.places import Place, UnfitNote
@@ -22,7 +22,7 @@ class Leases:
     def __init__(
         self,
         voters: Broadcaster,
-        records: ElectorateRecords,
+        records: VoterListRecords,
         names: RoleNames,
         *,
         node: str,
@@ -39,8 +39,8 @@ class Leases:
     def renew(self, role: str, term: int, lasts_s: int, *, deadline: Deadline) -> None:
         """Have a quorum record a lease: this node may run a command for `role` in `term` for `lasts_s`."""
         role = self._names.name_of(role, deadline=deadline)
-        with self._records.tracking(deadline) as electorate:
-            queries.renew(self._voters, electorate, role, self._node, term, lasts_s, deadline=deadline)
+        with self._records.tracking(deadline) as voter_list:
+            queries.renew(self._voters, voter_list, role, self._node, term, lasts_s, deadline=deadline)
 
     def renew_place(self, role: str, place: Place | UnfitNote, lasts_s: int, *, deadline: Deadline) -> None:
         """Have a quorum record a place in the queue for `lasts_s`. With 0 seconds, the waiter leaves.
@@ -49,24 +49,24 @@ class Leases:
         """
         name = place.name(role)
         term = place.ticket if lasts_s else place.ticket + 1
-        with self._records.tracking(deadline) as electorate:
-            queries.renew(self._voters, electorate, name, place.holder, term, lasts_s, deadline=deadline)
+        with self._records.tracking(deadline) as voter_list:
+            queries.renew(self._voters, voter_list, name, place.holder, term, lasts_s, deadline=deadline)
 
     def latest(self, role: str, *, deadline: Deadline) -> list[Lease]:
         """Return the latest lease of `role` that each voter of a quorum knows."""
         role = self._names.name_of(role, deadline=deadline)
-        with self._records.tracking(deadline) as electorate:
-            return queries.leases(self._voters, electorate, role, deadline=deadline)
+        with self._records.tracking(deadline) as voter_list:
+            return queries.leases(self._voters, voter_list, role, deadline=deadline)
 
     def latest_of_place(self, role: str, place: Place, *, deadline: Deadline) -> list[Lease]:
         """Like `latest`, for a place in the queue of `role`."""
-        with self._records.tracking(deadline) as electorate:
-            return queries.leases(self._voters, electorate, place.name(role), deadline=deadline)
+        with self._records.tracking(deadline) as voter_list:
+            return queries.leases(self._voters, voter_list, place.name(role), deadline=deadline)
 
     def running(self, deadline: Deadline) -> list[tuple[RunningLease, ...]]:
         """Return the unexpired leases and queue entries that each voter of a quorum knows."""
-        with self._records.tracking(deadline) as electorate:
-            answers = queries.list_leases(self._voters, electorate, deadline=deadline)
+        with self._records.tracking(deadline) as voter_list:
+            answers = queries.list_leases(self._voters, voter_list, deadline=deadline)
             return [answer.leases for answer in answers]
 
     def ended(self, role: str, node: str, *, deadline: Deadline) -> int | None:

@@ -10,16 +10,16 @@ from functools import partial
 from polity_cli.client.resolver import Resolver
 from polity_cli.config.paths import file_of
 from polity_cli.consensus import drain_marks, uses, work_locks
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry, merged
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_TERM, Tenure, check_name
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import BadInput, LedgerError, SerfProtocolError, Unfit
 from polity_cli.serf.client import SerfClient
 from polity_cli.transport.access import AgentAddress, token_of
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import Damaged, ledger_error
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 
 
 def node_name(serf: SerfClient) -> str:
@@ -54,7 +54,7 @@ def open_ledger(state_dir: str, namespace: str, node: str) -> Ledger:
     return ledger
 
 
-def entered_record(ledger: Ledger) -> Electorate | None:
+def entered_record(ledger: Ledger) -> VoterList | None:
     """Return the voter list that the local voter uses, or None if it belongs to no cluster."""
     me = ledger.me()
     if me.polity == NO_POLITY:
@@ -62,12 +62,12 @@ def entered_record(ledger: Ledger) -> Electorate | None:
     data = ledger.record(me.digest)
     if data is None and ledger.me().digest != me.digest:
         return entered_record(ledger)  # the node has followed a rescue between the two reads
-    if data is None or electorate_codec.digest(data) != me.digest:
+    if data is None or voter_list_codec.digest(data) != me.digest:
         raise ledger_error(Damaged("its voter list is missing or altered"), ledger.path)
-    return electorate_codec.decode_record(data)
+    return voter_list_codec.decode_record(data)
 
 
-def stored_electorate(path: str, node: str) -> Electorate | None:
+def stored_voter_list(path: str, node: str) -> VoterList | None:
     """Return the voter list from the ledger at `path`, or None if it is unavailable."""
     with suppress(LedgerError):
         if ledger := Ledger.open_existing(path, node):
@@ -78,7 +78,7 @@ def stored_electorate(path: str, node: str) -> Electorate | None:
 
 def voter_nodes(path: str, node: str) -> set[str] | None:
     """Return the voters' node names from the ledger at `path`, or None if they are unavailable."""
-    record = stored_electorate(path, node)
+    record = stored_voter_list(path, node)
     return None if record is None else {voter.node for voter in record.voters}
 
 

@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import STILL_HEARD, is_quorum_heard
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.transport.port import Node
 from polity_cli.voter.replaceable import ReplaceableVoters
@@ -18,12 +18,12 @@ def replaceable_in(members: Collection[Node], remembered: Collection[str]) -> se
     return (set(remembered) - permanent) | {node.name for node in members if node.auto}
 
 
-def rescue_advice(session: Session, electorate: Electorate) -> str:
+def rescue_advice(session: Session, voter_list: VoterList) -> str:
     """Return what to do if most of these voters are permanently lost. This sends no messages."""
     state_dir = session.connections.settings.state_dir
     remembered = ReplaceableVoters(state_dir, session.namespace, session.node).read()
     replaceable = replaceable_in(session.last_members, remembered)
-    if any(entry.node not in replaceable for entry in electorate.voters):
+    if any(entry.node not in replaceable for entry in voter_list.voters):
         return MANUAL_RESCUE
     return (
         "run `polity voters rescue --i-know-that-decisions-may-be-lost` on any one node (never during a "
@@ -37,14 +37,14 @@ def lost_majority_advice(session: Session) -> str | None:
     A permanent voter that has only failed does not count, because it is probably partitioned or rebooting.
     This can take half a second.
     """
-    electorate = session.records.current
-    if electorate is None:
+    voter_list = session.records.current
+    if voter_list is None:
         return None
     members = {node.name: node for node in session.last_members}
     # A new node never hears of the members that were gone before it joined.
     has_new_peers = any(node.auto and node.name != session.node for node in members.values())
     lost = {}
-    for entry in electorate.voters:
+    for entry in voter_list.voters:
         member = members.get(entry.node)
         if entry.node in session.voters.voter_ids:
             if session.voters.voter_ids[entry.node] != entry.voter:
@@ -56,12 +56,12 @@ def lost_majority_advice(session: Session) -> str | None:
             lost[entry] = "has left Serf"
         elif member.status == MemberStatus.FAILED and member.auto:
             lost[entry] = "is down or partitioned"
-    if electorate.is_quorum({entry.voter for entry in electorate.voters if entry not in lost}):
+    if voter_list.is_quorum({entry.voter for entry in voter_list.voters if entry not in lost}):
         return None
-    if is_quorum_heard(session, electorate, session.voters.voter_ids):
+    if is_quorum_heard(session, voter_list, session.voters.voter_ids):
         return STILL_HEARD
     causes = ", ".join(f"{entry.node} {cause}" for entry, cause in lost.items())
     return (
         f"too many voters are gone ({causes}), so retrying will not help unless they return with their "
-        f"ledgers (records of votes). If they are gone for good, {rescue_advice(session, electorate)}"
+        f"ledgers (records of votes). If they are gone for good, {rescue_advice(session, voter_list)}"
     )

@@ -1,7 +1,6 @@
 """Implements the requests that change no role: voter list, role lists, logs, leases and roll calls.
 
-In identifiers, the voter list is the `electorate` or `record`, and a `tenure` is one term of a role with its
-holder. A role is *unsettled* if the replies so far do not prove its current tenure.
+A role is *unsettled* if the replies so far do not prove its current tenure.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -13,16 +12,16 @@ from polity_cli.consensus import active_roles, history, listing, survey, tally
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.drain_marks import is_mark
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.epochs import RecordFetch
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.listing import Listing
 from polity_cli.consensus.survey import Head
-from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, Tenure
+from polity_cli.consensus.tenure import MAX_TERM, VOTER_LIST, Tenure
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.transport.port import ANSWER_S, Received
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 
 R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.LeaseList, m.State)
 
@@ -34,9 +33,9 @@ _OLD_VERSION_S = 3.0
 """How long to wait for replies to a query that voters of earlier versions do not support."""
 
 
-def learn_electorate(
+def learn_voter_list(
     voters: Broadcaster, *, deadline: Deadline, unfounded: set[str] | None = None
-) -> Electorate | None:
+) -> VoterList | None:
     """Return the record that the voters have entered, or None if no answering voter has entered one.
 
     Adds the nodes that answer without a record to `unfounded`. Raises NoQuorum if no voter answers.
@@ -84,7 +83,7 @@ def learn_electorate(
     raise error
 
 
-def learn_record(voters: Broadcaster, digest: bytes, *, deadline: Deadline) -> Electorate | None:
+def learn_record(voters: Broadcaster, digest: bytes, *, deadline: Deadline) -> VoterList | None:
     """Return the record with this digest, or None if no node sends it in time."""
     voters.start()
     unreadable: set[str] = set()
@@ -98,7 +97,7 @@ def learn_record(voters: Broadcaster, digest: bytes, *, deadline: Deadline) -> E
 
 
 def list_roles(
-    voters: Broadcaster, electorate: Electorate, *, beyond_ascii: str | None = None, deadline: Deadline
+    voters: Broadcaster, voter_list: VoterList, *, beyond_ascii: str | None = None, deadline: Deadline
 ) -> tuple[str, ...]:
     """Return every role that was ever decided, in byte order, and perhaps some that were only requested.
 
@@ -107,7 +106,7 @@ def list_roles(
     NoQuorum.
     """
     voters.start()
-    voters.electorate = electorate
+    voters.voter_list = voter_list
     known: set[str] = set()
     start = beyond_ascii or ""
     after = "" if beyond_ascii is None else f"{start}~"  # nothing in ASCII comes later in byte order
@@ -122,13 +121,13 @@ def list_roles(
         names, cut = tally.listed(answers)
         known.update(names)
         if cut is None or not cut.startswith(start):
-            voters.check_cluster_ids(electorate.polity)
+            voters.check_cluster_ids(voter_list.polity)
             return tuple(sorted((name for name in known if name.startswith(start)), key=str.encode))
         after = cut
 
 
 def list_holders(
-    voters: Broadcaster, electorate: Electorate, *, deadline: Deadline, after: str = "", until: str = ""
+    voters: Broadcaster, voter_list: VoterList, *, deadline: Deadline, after: str = "", until: str = ""
 ) -> tuple[dict[str, Tenure], list[str]] | None:
     """Return the current tenure of every role, and the roles on which an operation is under way.
 
@@ -138,7 +137,7 @@ def list_holders(
     or a register does not fit into an answer. Raises NoQuorum.
     """
     voters.start()
-    voters.electorate = electorate
+    voters.voter_list = voter_list
     tenures: dict[str, Tenure] = {}
     unsettled: list[str] = []
     is_first_page = True
@@ -161,16 +160,16 @@ def list_holders(
         tenures |= page.tenures
         unsettled += page.unsettled
         if page.cut is None or (until and page.cut.encode() >= until.encode()):
-            voters.check_cluster_ids(electorate.polity)
+            voters.check_cluster_ids(voter_list.polity)
             return tenures, unsettled
         after = page.cut
         is_first_page = False
 
 
-def list_active(voters: Broadcaster, electorate: Electorate, *, deadline: Deadline) -> Listing | None:
+def list_active(voters: Broadcaster, voter_list: VoterList, *, deadline: Deadline) -> Listing | None:
     """Return the roles of `consensus/active_roles.py`, or None if they do not fit. Raises NoQuorum."""
     voters.start()
-    voters.electorate = electorate
+    voters.voter_list = voter_list
     answers = _ask_quorum(
         voters,
         lambda head: m.ListRegisters(*head, active_roles.ACTIVE_ONLY),
@@ -180,11 +179,11 @@ def list_active(voters: Broadcaster, electorate: Electorate, *, deadline: Deadli
     )
     if any(answer.more for answer in answers):
         return None
-    listed = active_roles.read(answers, voters.electorate)
+    listed = active_roles.read(answers, voters.voter_list)
     if len(listed.unsettled) > _FEW_UNSETTLED:
-        answers = _with_late_replies(voters, answers, voters.electorate, deadline, voters.ask_again_s())
-        listed = active_roles.read([answer for answer in answers if not answer.more], voters.electorate)
-    voters.check_cluster_ids(electorate.polity)
+        answers = _with_late_replies(voters, answers, voters.voter_list, deadline, voters.ask_again_s())
+        listed = active_roles.read([answer for answer in answers if not answer.more], voters.voter_list)
+    voters.check_cluster_ids(voter_list.polity)
     return listed
 
 
@@ -195,27 +194,27 @@ def _merge_register_lists(
 
     A voter that is new or was away knows few roles, so its short list tends to arrive first.
     """
-    electorate = voters.electorate
-    assert electorate is not None
-    page = listing.read(answers, electorate, most_unsettled=_FEW_UNSETTLED)
+    voter_list = voters.voter_list
+    assert voter_list is not None
+    page = listing.read(answers, voter_list, most_unsettled=_FEW_UNSETTLED)
     if page is None:
-        answers = _with_late_replies(voters, answers, electorate, deadline, voters.ask_again_s())
-        page = listing.read(answers, electorate)
-    if page is not None and len(page.unsettled) > _FEW_UNSETTLED and electorate.epoch > 1:
+        answers = _with_late_replies(voters, answers, voter_list, deadline, voters.ask_again_s())
+        page = listing.read(answers, voter_list)
+    if page is not None and len(page.unsettled) > _FEW_UNSETTLED and voter_list.epoch > 1:
         # Horizons only rise: a voter that shows none now had none when it made its list.
-        states = _ask_quorum(voters, lambda head: m.Read(*head, ELECTORATE), m.State, deadline, "try again")
+        states = _ask_quorum(voters, lambda head: m.Read(*head, VOTER_LIST), m.State, deadline, "try again")
         page = listing.read(
-            answers, electorate, {state.voter for state in states if state.confirmed_ballot == ZERO}
+            answers, voter_list, {state.voter for state in states if state.confirmed_ballot == ZERO}
         )
     return page
 
 
 def _with_late_replies(
-    voters: Broadcaster, answers: list[R], electorate: Electorate, deadline: Deadline, wait_s: float
+    voters: Broadcaster, answers: list[R], voter_list: VoterList, deadline: Deadline, wait_s: float
 ) -> list[R]:
     """Return the answers of a quorum, plus the answers of other voters that arrive within `wait_s`."""
     answers = list(answers)
-    silent = voters.alive(electorate.voters) - {answer.voter for answer in answers}
+    silent = voters.alive(voter_list.voters) - {answer.voter for answer in answers}
     until_s = min(deadline.at_s, monotonic() + wait_s)
     while silent and monotonic() < until_s and not voters.stop.is_set():
         node, reply = voters.listen(until_s) or ("", None)
@@ -223,7 +222,7 @@ def _with_late_replies(
             isinstance(reply, type(answers[0]))
             and reply.attempt == answers[0].attempt
             and reply.voter in silent
-            and electorate.node_of(reply.voter) == node
+            and voter_list.node_of(reply.voter) == node
         ):
             voters.watch(Replied(node, reply, True))
             silent -= {reply.voter}
@@ -233,7 +232,7 @@ def _with_late_replies(
 
 def list_tenures(
     voters: Broadcaster,
-    electorate: Electorate,
+    voter_list: VoterList,
     role: str,
     *,
     current: Tenure | None,
@@ -249,7 +248,7 @@ def list_tenures(
     `earliest` see `history.merged`. Raises NoQuorum.
     """
     voters.start()
-    voters.electorate = electorate
+    voters.voter_list = voter_list
     pages: list[tuple[HistoryEntry, ...]] = []
     before = MAX_TERM
     while True:
@@ -260,16 +259,16 @@ def list_tenures(
             deadline,
             "`polity log --cached ROLE` shows this node's copy of the log",
         )
-        if fills_gaps and voters.electorate.epoch > 1 and _has_gaps(role, pages, answers, current, limit):
-            answers = _with_late_replies(voters, answers, voters.electorate, deadline, ANSWER_S)
-        elif earliest and voters.electorate.epoch > 1:
-            answers = _with_late_replies(voters, answers, voters.electorate, deadline, voters.ask_again_s())
+        if fills_gaps and voters.voter_list.epoch > 1 and _has_gaps(role, pages, answers, current, limit):
+            answers = _with_late_replies(voters, answers, voters.voter_list, deadline, ANSWER_S)
+        elif earliest and voters.voter_list.epoch > 1:
+            answers = _with_late_replies(voters, answers, voters.voter_list, deadline, voters.ask_again_s())
         before = history.cut_of((answer.seen, answer.more) for answer in answers)
         # Some voters list tenures of lower terms already. The next query asks all voters for those.
         pages += [tuple(seen for seen in answer.seen if seen.term >= before) for answer in answers]
         entries = history.merged(pages, current, earliest=earliest)
         if not before or len(entries) > limit:
-            voters.check_cluster_ids(electorate.polity)
+            voters.check_cluster_ids(voter_list.polity)
             return entries[:limit]
 
 
@@ -306,7 +305,7 @@ def ask_end(voters: Broadcaster, role: str, node: str, *, polity: bytes, deadlin
 
 def renew(
     voters: Broadcaster,
-    electorate: Electorate,
+    voter_list: VoterList,
     role: str,
     node: str,
     term: int,
@@ -315,26 +314,26 @@ def renew(
     deadline: Deadline,
 ) -> None:
     """Record a lease with a quorum; see `run/handover.py`. Raises NoQuorum."""
-    _send_lease_query(voters, electorate, lambda head: m.Renew(*head, role, node, term, lasts_s), deadline)
+    _send_lease_query(voters, voter_list, lambda head: m.Renew(*head, role, node, term, lasts_s), deadline)
 
 
-def leases(voters: Broadcaster, electorate: Electorate, role: str, *, deadline: Deadline) -> list[m.Lease]:
+def leases(voters: Broadcaster, voter_list: VoterList, role: str, *, deadline: Deadline) -> list[m.Lease]:
     """Return the latest lease of a role that each voter of a quorum knows. Raises NoQuorum."""
-    return _send_lease_query(voters, electorate, lambda head: m.AskLease(*head, role), deadline)
+    return _send_lease_query(voters, voter_list, lambda head: m.AskLease(*head, role), deadline)
 
 
-def list_leases(voters: Broadcaster, electorate: Electorate, *, deadline: Deadline) -> list[m.LeaseList]:
+def list_leases(voters: Broadcaster, voter_list: VoterList, *, deadline: Deadline) -> list[m.LeaseList]:
     """Return the running leases and places that each voter of a quorum knows. Raises NoQuorum."""
     voters.start()
-    voters.electorate = electorate
+    voters.voter_list = voter_list
     return _ask_quorum(voters, lambda head: m.ListLeases(*head), m.LeaseList, deadline, "try again")
 
 
 def _send_lease_query(
-    voters: Broadcaster, electorate: Electorate, ask: Callable[[Head], m.LeaseQuery], deadline: Deadline
+    voters: Broadcaster, voter_list: VoterList, ask: Callable[[Head], m.LeaseQuery], deadline: Deadline
 ) -> list[m.Lease]:
     voters.start()
-    voters.electorate = electorate
+    voters.voter_list = voter_list
     return _ask_quorum(voters, ask, m.Lease, deadline, "jobs and services need a quorum to run")
 
 
@@ -364,23 +363,23 @@ def roll_call(
     return present
 
 
-def is_quorum(electorate: Electorate, pages: Mapping[str, m.Page]) -> bool:
+def is_quorum(voter_list: VoterList, pages: Mapping[str, m.Page]) -> bool:
     """Return whether these answers to a roll call come from a quorum of the listed voters."""
-    return electorate.is_quorum(listed_voters_in(electorate, pages))
+    return voter_list.is_quorum(listed_voters_in(voter_list, pages))
 
 
-def listed_voters_in(electorate: Electorate, pages: Mapping[str, m.Page]) -> set[bytes]:
+def listed_voters_in(voter_list: VoterList, pages: Mapping[str, m.Page]) -> set[bytes]:
     """Return the IDs of the listed voters that have given these answers to a roll call."""
     return {
         page.voter
         for node, page in pages.items()
-        if page.polity in (electorate.polity, m.NO_POLITY) and electorate.node_of(page.voter) == node
+        if page.polity in (voter_list.polity, m.NO_POLITY) and voter_list.node_of(page.voter) == node
     }
 
 
 def _fetch_remaining_pages(
     voters: Broadcaster, first: Received, deadline: Deadline, unreadable: set[str]
-) -> Electorate | None:
+) -> VoterList | None:
     """Fetch the other pages of the record of which `first` is the first page, from any node.
 
     Returns None if a page does not arrive or the record cannot be read. In the latter case the nodes that
@@ -391,11 +390,11 @@ def _fetch_remaining_pages(
     record_fetch = RecordFetch(page.attempt, page.digest)
     sources = {node}
     try:
-        learned = record_fetch.take(page, electorate_codec)
+        learned = record_fetch.take(page, voter_list_codec)
         while isinstance(learned, RecordFetch) and learned.pages:
             record_fetch = learned._replace(attempt=voters.rng.id())
             for other, reply in voters.answers(record_fetch.message, deadline, lambda asks: asks >= 3):
-                learned = None if other in unreadable else record_fetch.take(reply, electorate_codec)
+                learned = None if other in unreadable else record_fetch.take(reply, voter_list_codec)
                 if learned is not None:
                     sources.add(other)
                     break
@@ -420,12 +419,12 @@ def _ask_quorum(
 
     `ask` builds the query from its first fields. Raises NoQuorum, with `advice` as the advice in its hint.
     """
-    assert voters.electorate is not None
-    alive = voters.alive(voters.electorate.voters)
+    assert voters.voter_list is not None
+    alive = voters.alive(voters.voter_list.voters)
     first = survey.start(
         ask,
         kind,
-        voters.electorate,
+        voters.voter_list,
         alive=alive,
         now_s=monotonic(),
         rng=voters.rng,
@@ -435,10 +434,10 @@ def _ask_quorum(
         survey,
         first,
         deadline,
-        polity=voters.electorate.polity,
+        polity=voters.voter_list.polity,
         adjust=lambda state: state._replace(pace=voters.pace()),
     )
-    voters.electorate = last.electorate
+    voters.voter_list = last.voter_list
     assert last.outcome is not None
     if last.outcome.is_quorum:
         return [answer for answer in last.outcome.answers if isinstance(answer, kind)]

@@ -16,15 +16,15 @@ from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.local import entered_record
 from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.consensus import epochs
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import LedgerError, NoQuorum, NotFounded
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.transport.spares import spares_in
 from polity_cli.voter.handler import handle
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 
 
 class _NoRecord(NamedTuple):
@@ -34,16 +34,16 @@ class _NoRecord(NamedTuple):
 class _FetchedRecord(NamedTuple):
     """A list from other nodes. The local voter gets it only after an operation has met no other cluster."""
 
-    electorate: Electorate
+    voter_list: VoterList
 
 
 class _SettledRecord(NamedTuple):
     """A list that the local voter has, has been offered, or is not to be offered."""
 
-    electorate: Electorate
+    voter_list: VoterList
 
 
-class ElectorateRecords:
+class VoterListRecords:
     """Keeps the newest voter list that a session on `node` knows.
 
         _NoRecord       -> _SettledRecord   `stored` finds a list in the ledger
@@ -59,11 +59,11 @@ class ElectorateRecords:
         self,
         voters: Broadcaster,
         ledger: LedgerReader,
-        pinned: Electorate | None = None,
+        pinned: VoterList | None = None,
         *,
         node: str,
         send_to_agents: SendToAgents,
-        known: Electorate | None = None,
+        known: VoterList | None = None,
     ) -> None:
         self._voters = voters
         self._ledger = ledger
@@ -76,21 +76,21 @@ class ElectorateRecords:
             self.reread(pinned)
 
     @property
-    def current(self) -> Electorate | None:
+    def current(self) -> VoterList | None:
         """The list in use. One that is assigned here is not offered to the local voter."""
-        return None if isinstance(self._state, _NoRecord) else self._state.electorate
+        return None if isinstance(self._state, _NoRecord) else self._state.voter_list
 
     @current.setter
-    def current(self, electorate: Electorate | None) -> None:
-        self._state = _NoRecord() if electorate is None else _SettledRecord(electorate)
+    def current(self, voter_list: VoterList | None) -> None:
+        self._state = _NoRecord() if voter_list is None else _SettledRecord(voter_list)
 
-    def stored(self) -> Electorate | None:
+    def stored(self) -> VoterList | None:
         """Return the current record without asking other nodes, or None if this node knows none."""
         if isinstance(self._state, _NoRecord):
             self.current = self._read_ledger()
         return self.current
 
-    def _read_ledger(self) -> Electorate | None:
+    def _read_ledger(self) -> VoterList | None:
         return self._ledger.read(entered_record, None)
 
     def choose_nodes(self, members: Collection[Node]) -> set[str]:
@@ -120,47 +120,47 @@ class ElectorateRecords:
             return None
         return self.current.has_quorum_on(nodes)
 
-    def find(self, deadline: Deadline) -> Electorate | None:
+    def find(self, deadline: Deadline) -> VoterList | None:
         """Return the current voter list, fetching it if necessary. Returns None before the bootstrap."""
         found = self.stored() or self._fetch(deadline)
-        return found if isinstance(found, Electorate) else None
+        return found if isinstance(found, VoterList) else None
 
-    def require(self, deadline: Deadline) -> Electorate:
+    def require(self, deadline: Deadline) -> VoterList:
         """Like `find`, but raise NotFounded before the bootstrap, or NoQuorum if that is uncertain."""
         found = self.stored() or self._fetch(deadline)
-        if isinstance(found, Electorate):
+        if isinstance(found, VoterList):
             return found
         if isinstance(found, NotFounded):
             self._ledger.check_readable()  # this node may be the only one that knows the cluster
         raise found
 
     @contextmanager
-    def tracking(self, deadline: Deadline) -> Iterator[Electorate]:
+    def tracking(self, deadline: Deadline) -> Iterator[VoterList]:
         """Yield the voter list for a request, and afterwards adopt any newer list that the request saw.
 
         Nothing is adopted after an error, because the replies may have come from two clusters.
         """
-        electorate = self.require(deadline)
-        yield electorate
-        self.follow(electorate)
+        voter_list = self.require(deadline)
+        yield voter_list
+        self.follow(voter_list)
 
-    def _fetch(self, deadline: Deadline) -> Electorate | NotFounded | NoQuorum:
+    def _fetch(self, deadline: Deadline) -> VoterList | NotFounded | NoQuorum:
         """Switch to the voter list of the other nodes. If those that answer have none, return the error."""
         members = self._voters.network.members()
-        sampled: Electorate | NoList = NoList.ASK_ALL
+        sampled: VoterList | NoList = NoList.ASK_ALL
         # Otherwise this is another user's command, which the agent passes only to the voters on its list.
         if self._ledger.ledger is not None or any(map(awaits_cluster, members)):
             sampled = sample_voter_list(self._voters, self._send_to_agents, deadline)
         if sampled is NoList.NOT_BOOTSTRAPPED:
             return _not_bootstrapped_yet(members)
-        found = sampled if isinstance(sampled, Electorate) else self._ask_all(deadline)
-        if isinstance(found, Electorate):
+        found = sampled if isinstance(sampled, VoterList) else self._ask_all(deadline)
+        if isinstance(found, VoterList):
             self._state = _FetchedRecord(found)
         return found
 
-    def _ask_all(self, deadline: Deadline) -> Electorate | NotFounded | NoQuorum:
+    def _ask_all(self, deadline: Deadline) -> VoterList | NotFounded | NoQuorum:
         without_record: set[str] = set()
-        fetched = queries.learn_electorate(self._voters, deadline=deadline, unfounded=without_record)
+        fetched = queries.learn_voter_list(self._voters, deadline=deadline, unfounded=without_record)
         if fetched is None:
             return self._missing_record_error(without_record)
         would_join = self._ledger.read(lambda ledger: ledger.me().polity == NO_POLITY, False)
@@ -203,7 +203,7 @@ class ElectorateRecords:
             "the first `polity elect ROLE` bootstrap the cluster",
         )
 
-    def reread(self, known: Electorate) -> Electorate:
+    def reread(self, known: VoterList) -> VoterList:
         """Switch to the ledger's voter list, unless `known` is newer or belongs to another cluster."""
         own = self._read_ledger()
         if own is not None and own.polity == known.polity and own.epoch >= known.epoch:
@@ -213,31 +213,31 @@ class ElectorateRecords:
             self._state = _SettledRecord(known)
         return known
 
-    def adopt(self, electorate: Electorate) -> None:
+    def adopt(self, voter_list: VoterList) -> None:
         """Switch to a newer voter list that is known to be chosen, and offer it to the local voter.
 
         The voter adopts the list even if it is not on it, because that stops it from taking part in another
         bootstrap. Otherwise new nodes could bootstrap a second cluster after the original voters have died
         and Serf has forgotten them.
         """
-        if self.current is not None and electorate.epoch < self.current.epoch:
+        if self.current is not None and voter_list.epoch < self.current.epoch:
             return
-        self._state = _SettledRecord(electorate)
+        self._state = _SettledRecord(voter_list)
         if self._is_pinned:
             return  # the local voter may have left that cluster on purpose
-        offers = epochs.offers(self._voters.rng.id(), electorate, electorate_codec, chosen=True)
+        offers = epochs.offers(self._voters.rng.id(), voter_list, voter_list_codec, chosen=True)
         with suppress(LedgerError):  # the operation does not depend on the ledger
             ledger = self._ledger.ledger
-            if ledger is not None and ledger.me().epoch < electorate.epoch:
+            if ledger is not None and ledger.me().epoch < voter_list.epoch:
                 for offer in offers:
                     handle(ledger, offer)
 
-    def follow(self, asked: Electorate) -> None:
+    def follow(self, asked: VoterList) -> None:
         """Adopt any newer voter list that the last operation saw. `asked` is the list it started with.
 
         Call this only if no other cluster has replied to the operation.
         """
-        newest = self._voters.electorate or asked
+        newest = self._voters.voter_list or asked
         if newest != asked or isinstance(self._state, _FetchedRecord):
             self.adopt(newest)
 

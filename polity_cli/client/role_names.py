@@ -14,13 +14,13 @@ from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.explain import error_of, shell_word
 from polity_cli.client.ledger_reader import LedgerReader
-from polity_cli.client.records import ElectorateRecords
+from polity_cli.client.records import VoterListRecords
 from polity_cli.client.resolver import Resolver, current_form
 from polity_cli.client.run_operation import run_operation
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.names import is_quoted, look_alikes, starts_of
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure, check_visible
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import BadInput, NoQuorum
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
@@ -32,7 +32,7 @@ class RoleNames:
     def __init__(
         self,
         voters: Broadcaster,
-        records: ElectorateRecords,
+        records: VoterListRecords,
         ledger: LedgerReader,
         node: str,
         spellings: dict[str, str],
@@ -48,8 +48,8 @@ class RoleNames:
 
     def all(self, deadline: Deadline) -> tuple[str, ...]:
         """Return every role that was ever decided, in byte order."""
-        with self._records.tracking(deadline) as electorate:
-            return queries.list_roles(self._voters, electorate, deadline=deadline)
+        with self._records.tracking(deadline) as voter_list:
+            return queries.list_roles(self._voters, voter_list, deadline=deadline)
 
     def for_elections(self, name: str) -> str:
         """Return the form of `name` that elections use. It differs only if nodes have held two forms."""
@@ -90,9 +90,9 @@ class RoleNames:
 
     def _names_with_same_prefix(self, role: str, deadline: Deadline) -> Iterator[str]:
         """Yield the voters' names that start like a form of `role`."""
-        if electorate := self._records.find(deadline):
+        if voter_list := self._records.find(deadline):
             for start in starts_of(role):
-                yield from queries.list_roles(self._voters, electorate, beyond_ascii=start, deadline=deadline)
+                yield from queries.list_roles(self._voters, voter_list, beyond_ascii=start, deadline=deadline)
 
     def _non_ascii_names(self, deadline: Deadline) -> Sequence[str]:
         """Return the non-ASCII role names, as far as this node can find them quickly."""
@@ -104,10 +104,10 @@ class RoleNames:
         return ()
 
     def _tenure_of(self, name: str, deadline: Deadline) -> Tenure:
-        with self._records.tracking(deadline) as electorate:
+        with self._records.tracking(deadline) as voter_list:
             order = Order(Purpose.QUERY, name, self._node, self._voters.rng.id())
-            outcome = run_operation(self._voters, order, electorate, local=None, deadline=deadline)
-            return answered(name, outcome, electorate)
+            outcome = run_operation(self._voters, order, voter_list, local=None, deadline=deadline)
+            return answered(name, outcome, voter_list)
 
     def meant_instead(self, role: str, outcome: Outcome, deadline: Deadline) -> str | None:
         """Return the role that a person probably meant, if an operation on `role` found that name unused.
@@ -158,9 +158,9 @@ class RoleNames:
             )
 
 
-def answered(role: str, outcome: Outcome, electorate: Electorate) -> Tenure:
+def answered(role: str, outcome: Outcome, voter_list: VoterList) -> Tenure:
     """Return the tenure that a query has found. Raises the error of a query that failed."""
-    error = error_of((Purpose.QUERY, role), outcome, electorate)
+    error = error_of((Purpose.QUERY, role), outcome, voter_list)
     if error is not None or outcome.tenure is None:
         raise error or AssertionError("an answer without a tenure")
     return outcome.tenure

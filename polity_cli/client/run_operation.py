@@ -7,9 +7,9 @@ from polity_cli.client.broadcast import Broadcaster, Sent, warning
 from polity_cli.client.vacancy_probe import VacancyProbe
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import proposer
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Machine
 from polity_cli.consensus.operation import Order, Outcome, Proposer, Verdict
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import SerfError
 from polity_cli.system.clock import Deadline, monotonic
 
@@ -17,11 +17,11 @@ from polity_cli.system.clock import Deadline, monotonic
 def run_operation(
     voters: Broadcaster,
     order: Order,
-    electorate: Electorate,
+    voter_list: VoterList,
     *,
     local: m.Register | None,
     deadline: Deadline,
-    at_least_of: Callable[[Electorate], int] | None = None,
+    at_least_of: Callable[[VoterList], int] | None = None,
     probe: VacancyProbe | None = None,
 ) -> Outcome:
     """Run an election, a recall, a transfer or a query, and announce the tenure that was chosen.
@@ -32,9 +32,9 @@ def run_operation(
     """
     voters.start()
     started_s = monotonic()
-    alive = voters.alive(electorate.voters)
+    alive = voters.alive(voter_list.voters)
     first = proposer.start(
-        order, electorate, local=local, alive=alive, now_s=monotonic(), rng=voters.rng, pace=voters.pace()
+        order, voter_list, local=local, alive=alive, now_s=monotonic(), rng=voters.rng, pace=voters.pace()
     )
     machine: Machine[Proposer] = proposer
     if probe is not None:
@@ -42,16 +42,16 @@ def run_operation(
         first = probe.add_extra_read(first, voters.rng)
 
     def adjust(op: Proposer) -> Proposer:
-        if at_least_of is not None and op.electorate != electorate:
-            op = op._replace(order=order._replace(at_least=at_least_of(op.electorate)))
+        if at_least_of is not None and op.voter_list != voter_list:
+            op = op._replace(order=order._replace(at_least=at_least_of(op.voter_list)))
         return op._replace(pace=voters.pace())
 
     op = voters.drive(
         machine,
         first,
         deadline,
-        polity=electorate.polity,
-        unsent=Proposer(order, electorate, first.state.pace, alive),
+        polity=voter_list.polity,
+        unsent=Proposer(order, voter_list, first.state.pace, alive),
         adjust=adjust,
         advice="check the result with `polity who`",
     )
@@ -59,14 +59,14 @@ def run_operation(
     is_unfinished = not order.fills_vacancy and op.outcome.verdict is Verdict.VACANT
     if voters.on_outcome is not None and not is_unfinished:
         voters.on_outcome(order.purpose, op.outcome.verdict, monotonic() - started_s)
-    voters.electorate = op.electorate
+    voters.voter_list = op.voter_list
     if op.outcome.chosen is not None:
-        announcement = m.Announce(op.electorate.polity, op.electorate.epoch, order.role, *op.outcome.chosen)
+        announcement = m.Announce(op.voter_list.polity, op.voter_list.epoch, order.role, *op.outcome.chosen)
         # The outcome does not depend on the announcement, and the next query repeats it.
         with suppress(SerfError):
             voters.network.announce(announcement)
             voters.watch(Sent(announcement, False))
-    voters.check_cluster_ids(electorate.polity, _describe_outcome(order.role, op.outcome))
+    voters.check_cluster_ids(voter_list.polity, _describe_outcome(order.role, op.outcome))
     return op.outcome
 
 

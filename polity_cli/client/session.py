@@ -16,14 +16,13 @@ from polity_cli.client.explain import leaving_error
 from polity_cli.client.leases import Leases
 from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.list_or_query import should_list_once
-from polity_cli.client.records import ElectorateRecords
+from polity_cli.client.records import VoterListRecords
 from polity_cli.client.role_names import RoleNames, answered
 from polity_cli.client.run_operation import run_operation
 from polity_cli.client.vacancy_probe import VacancyProbe
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.consensus.drain_marks import is_reserved
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.names import known_as
@@ -44,6 +43,7 @@ from polity_cli.consensus.tenure import (
     usable_reason,
 )
 from polity_cli.consensus.verdicts import local_vacancy
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.consensus.work_locks import check_no_lock
 from polity_cli.errors import BadInput
 from polity_cli.serf.member_status import MemberStatus
@@ -62,7 +62,7 @@ TENURES = 20
 class _SessionAddressing(Addressing):
     """Gives the transport a session's voter list, and the serial numbers that reveal a restored ledger."""
 
-    def __init__(self, records: ElectorateRecords, rollbacks: RollbackDetector) -> None:
+    def __init__(self, records: VoterListRecords, rollbacks: RollbackDetector) -> None:
         self.suppresses_hook_checks = False
         self._records = records
         self._rollbacks = rollbacks
@@ -105,7 +105,7 @@ class Session:
         connections: Connections,
         voters: Broadcaster,
         ledger: LedgerReader,
-        records: ElectorateRecords,
+        records: VoterListRecords,
         names: RoleNames,
     ) -> None:
         self.connections = connections
@@ -113,7 +113,7 @@ class Session:
         self.namespace = connections.settings.namespace
         self.node = connections.node
         self.stop = voters.stop
-        self.founded: Electorate | None = None
+        self.founded: VoterList | None = None
         self.ledger_reader = ledger
         self.voters = voters
         self.records = records
@@ -204,7 +204,7 @@ class Session:
 
     def has_own_voter(self, deadline: Deadline) -> bool:
         """Return whether the local agent is a voter. If so, queue queries are sent only to it."""
-        self._network.listed_voters = {voter.node for voter in self.electorate(deadline=deadline).voters}
+        self._network.listed_voters = {voter.node for voter in self.voter_list(deadline=deadline).voters}
         has_voter = self.has_agent and self.node in self._network.listed_voters
         self._network.own_voter = self.node if has_voter else ""
         return has_voter
@@ -250,9 +250,13 @@ class Session:
         finally:
             self._ignores_leave = False
 
-    def electorate(self, *, deadline: Deadline | None = None) -> Electorate:
+    def voter_list(self, *, deadline: Deadline | None = None) -> VoterList:
         """Return the current voter list."""
         return self.records.require(deadline or Deadline(DEFAULT_TIMEOUT_S))
+
+    def electorate(self, *, deadline: Deadline | None = None) -> VoterList:
+        """The name of `voter_list` in 0.8.0, for the files that its running processes import late."""
+        return self.voter_list(deadline=deadline)
 
     def failover_of(self, role: str) -> FailoverPolicy | None:
         """Return this node's table [roles.ROLE], if it has one."""
@@ -260,7 +264,7 @@ class Session:
 
     def has_local_vacancy(self, name: str, deadline: Deadline) -> bool:
         """Return whether this node's ledger lets an election propose without reading the role first."""
-        return local_vacancy(self._local_register(name, self.electorate(deadline=deadline))) is not None
+        return local_vacancy(self._local_register(name, self.voter_list(deadline=deadline))) is not None
 
     def elect(
         self,
@@ -456,7 +460,7 @@ class Session:
 
     def tenure_of(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Tenure:
         """Return the tenure that `query` finds. Raises the errors of a query."""
-        return answered(name, self.query(name, deadline=deadline, retry=retry), self.electorate())
+        return answered(name, self.query(name, deadline=deadline, retry=retry), self.voter_list())
 
     def holders(
         self,
@@ -486,13 +490,13 @@ class Session:
                 tenures[role] = tenure
                 continue
             name, outcome = self.who_is_meant(role, deadline=deadline, retry=retry)
-            tenures[name] = answered(name, outcome, self.electorate())
+            tenures[name] = answered(name, outcome, self.voter_list())
         return dict(sorted(tenures.items(), key=lambda item: item[0].encode()))
 
     def list_holders(self, deadline: Deadline) -> tuple[dict[str, Tenure], Sequence[str]] | None:
         """Return all known tenures and the roles that need a separate query, or None if listing fails."""
-        with self.records.tracking(deadline) as electorate:
-            return queries.list_holders(self.voters, electorate, deadline=deadline)
+        with self.records.tracking(deadline) as voter_list:
+            return queries.list_holders(self.voters, voter_list, deadline=deadline)
 
     def tenures(
         self,
@@ -518,10 +522,10 @@ class Session:
         if current is None:
             name, outcome = self.who_is_meant(role, deadline=deadline)
             current = outcome.tenure
-        with self.records.tracking(deadline) as electorate:
+        with self.records.tracking(deadline) as voter_list:
             return queries.list_tenures(
                 self.voters,
-                electorate,
+                voter_list,
                 name,
                 current=current,
                 limit=limit,
@@ -590,33 +594,33 @@ class Session:
         probe: VacancyProbe | None = None,
     ) -> Outcome:
         """Run an operation whose names are spelt as the voters know them."""
-        with self.records.tracking(deadline) as electorate:
+        with self.records.tracking(deadline) as voter_list:
             wanted = None if quorum_func is None else partial(_required_votes, quorum_func)
-            at_least = 0 if wanted is None else wanted(electorate)
-            population = max(voter_set.n for voter_set in electorate.voter_sets)
+            at_least = 0 if wanted is None else wanted(voter_list)
+            population = max(voter_set.n for voter_set in voter_list.voter_sets)
             if at_least > population:
                 raise BadInput(
                     f"the quorum function asks for {at_least} of {population} votes",
                     hint="change the quorum_func that your program passes to Polity, so that it returns at "
                     f"most {population}, the number of voters",
                 )
-            local = None if order.purpose is Purpose.QUERY else self._local_register(order.role, electorate)
+            local = None if order.purpose is Purpose.QUERY else self._local_register(order.role, voter_list)
             if probe is not None and order.fills_vacancy:
-                local = probe.register_of(order.role, electorate)
+                local = probe.register_of(order.role, voter_list)
             return run_operation(
                 self.voters,
                 order._replace(at_least=at_least),
-                electorate,
+                voter_list,
                 local=local,
                 deadline=deadline,
                 at_least_of=wanted,
                 probe=None if order.fills_vacancy else probe,
             )
 
-    def _local_register(self, role: str, electorate: Electorate) -> Register | None:
+    def _local_register(self, role: str, voter_list: VoterList) -> Register | None:
         """Return the role's register from this node's ledger, which may save the operation a round trip.
 
-        Returns None unless this node's voter is listed in `electorate` and is in the same epoch. An election
+        Returns None unless this node's voter is listed in `voter_list` and is in the same epoch. An election
         based on a register of another epoch would be refused by all voters, and end as UNKNOWN.
         """
         view = self.ledger_reader.read(lambda ledger: ledger.view(role), None)
@@ -624,12 +628,12 @@ class Session:
             return None
         me, register = view
         # A change does not copy settled roles to a new voter, so it may lack a role that has long been held.
-        may_be_new = electorate.epoch > 1 and any(node.auto for node in self.last_members)
+        may_be_new = voter_list.epoch > 1 and any(node.auto for node in self.last_members)
         if may_be_new and register == Register():
             return None
-        is_current = (me.polity, me.epoch) == (electorate.polity, electorate.epoch)
-        return register if is_current and electorate.node_of(me.voter) == self.node else None
+        is_current = (me.polity, me.epoch) == (voter_list.polity, voter_list.epoch)
+        return register if is_current and voter_list.node_of(me.voter) == self.node else None
 
 
-def _required_votes(quorum_func: Callable[[int], int], electorate: Electorate) -> int:
-    return max(quorum_func(voter_set.n) for voter_set in electorate.voter_sets)
+def _required_votes(quorum_func: Callable[[int], int], voter_list: VoterList) -> int:
+    return max(quorum_func(voter_set.n) for voter_set in voter_list.voter_sets)

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 
 from polity_cli.client.session import Session
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import SerfError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
@@ -27,14 +27,14 @@ _HEARING_S = 0.5
 
 def has_won_within(session: Session, node: str, seconds: float, deadline: Deadline) -> bool:
     """Return whether a voter knows of a recent win of `node`, and has not seen that node go since."""
-    electorate = session.electorate(deadline=deadline)
+    voter_list = session.voter_list(deadline=deadline)
     answered = set()
-    asked = _live_voters(session, electorate) - {node}
+    asked = _live_voters(session, voter_list) - {node}
     for voter, answer in session.ask_agents(asked, LAST_WIN, {"node": node}, deadline.within(ANSWER_S)):
         if isinstance(age_s := answer.get("age_s"), float) and age_s <= seconds:
             return True
         answered.add(voter)
-        if electorate.has_quorum_on(answered):  # it overlaps the quorum that the winner could reach
+        if voter_list.has_quorum_on(answered):  # it overlaps the quorum that the winner could reach
             break
     return False
 
@@ -54,28 +54,28 @@ def unreachable_voters(session: Session, voters: Collection[str]) -> dict[str, l
     return unreachable
 
 
-def heard_by_voters(session: Session, electorate: Electorate, nodes: Collection[str]) -> frozenset[str]:
+def heard_by_voters(session: Session, voter_list: VoterList, nodes: Collection[str]) -> frozenset[str]:
     """Return those of these voters that the agent of another voter can reach right now."""
-    asked = _live_voters(session, electorate).difference(nodes, [session.node])
+    asked = _live_voters(session, voter_list).difference(nodes, [session.node])
     answers = _poll_contacts(session, asked, nodes, Deadline(ANSWER_S))
     return frozenset(node for _, answer in answers for node in _nodes_in(answer.get("heard"), nodes))
 
 
-def is_quorum_heard(session: Session, electorate: Electorate, answers: Mapping[str, bytes]) -> bool:
+def is_quorum_heard(session: Session, voter_list: VoterList, answers: Mapping[str, bytes]) -> bool:
     """Return whether a quorum is alive, counting the voters that only the agents hear from.
 
     `answers` has the voter ID of each node that has answered this session. Such a node does not count if it
     has lost its ledger.
     """
-    silent = {entry.node for entry in electorate.voters} - answers.keys() - set(session.rolled_back)
-    alive = {entry.node for entry in electorate.voters if answers.get(entry.node) == entry.voter}
-    asked = _live_voters(session, electorate) | {session.node}
+    silent = {entry.node for entry in voter_list.voters} - answers.keys() - set(session.rolled_back)
+    alive = {entry.node for entry in voter_list.voters if answers.get(entry.node) == entry.voter}
+    asked = _live_voters(session, voter_list) | {session.node}
     with suppress(SerfError):
         for _, answer in _poll_contacts(session, asked, silent, Deadline(_HEARING_S)):
             alive.update(_nodes_in(answer.get("heard"), silent))
-            if electorate.has_quorum_on(alive):
+            if voter_list.has_quorum_on(alive):
                 break
-    return electorate.has_quorum_on(alive)
+    return voter_list.has_quorum_on(alive)
 
 
 def _poll_contacts(
@@ -98,6 +98,6 @@ def _nodes_in(value: object, expected: Collection[str]) -> list[str]:
     return [node for node in sorted(expected) if isinstance(value, list) and node in value]
 
 
-def _live_voters(session: Session, electorate: Electorate) -> set[str]:
+def _live_voters(session: Session, voter_list: VoterList) -> set[str]:
     alive = {node.name for node in session.last_members if node.status == MemberStatus.ALIVE}
-    return alive.intersection(entry.node for entry in electorate.voters)
+    return alive.intersection(entry.node for entry in voter_list.voters)

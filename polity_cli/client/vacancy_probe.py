@@ -2,10 +2,10 @@
 
 from polity_cli.consensus import proposer, tally
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.messages import Register, Reply
 from polity_cli.consensus.operation import Order, Outcome, Proposer, Purpose
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.system.clock import monotonic
 
 
@@ -34,7 +34,7 @@ class VacancyProbe:
             return first
         op = first.state
         query = Order(Purpose.QUERY, self._also_reads, op.order.node, rng.id())
-        extra = proposer.start(query, op.electorate, local=None, alive=None, now_s=monotonic(), rng=rng)
+        extra = proposer.start(query, op.voter_list, local=None, alive=None, now_s=monotonic(), rng=rng)
         self._extra_read = extra.state
         return first._replace(send=extra.send + first.send)
 
@@ -55,10 +55,10 @@ class VacancyProbe:
         has_retried = self._probe.round_trips > 1 or self._probe.asks > 1
         return None if has_retried else self._extra_read.outcome
 
-    def register_of(self, role: str, electorate: Electorate) -> Register | None:
+    def register_of(self, role: str, voter_list: VoterList) -> Register | None:
         """Return what the probe found, in place of the local register. It is valid only in the same epoch."""
         op = self._probe
-        if op is None or (op.order.role, op.electorate) != (role, electorate):
+        if op is None or (op.order.role, op.voter_list) != (role, voter_list):
             return None
-        chosen = tally.settled(dict(op.states), electorate)
+        chosen = tally.settled(dict(op.states), voter_list)
         return None if chosen is None else Register(Ballot(op.highest_round, op.attempt), *chosen)

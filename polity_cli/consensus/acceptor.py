@@ -42,7 +42,6 @@ from typing import NamedTuple
 
 from polity_cli.consensus import horizon
 from polity_cli.consensus.ballot import ID_BYTES, MAX_JUMP, ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import (
     BEHIND,
     FOUNDED,
@@ -62,7 +61,8 @@ from polity_cli.consensus.messages import (
     Stand,
     State,
 )
-from polity_cli.consensus.tenure import ELECTORATE, Tenure, is_joint_epoch
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure, is_joint_epoch
+from polity_cli.consensus.voter_list import VoterList
 
 
 class VoterIdentity(NamedTuple):
@@ -126,7 +126,7 @@ def receive(
         case Prepare(ballot=ballot):
             register = _promise(register, ballot)
         case Accept(ballot=ballot, tenure=tenure):
-            if message.role == ELECTORATE and not is_joint_epoch(identity.epoch):
+            if message.role == VOTER_LIST and not is_joint_epoch(identity.epoch):
                 # If an earlier version entered this epoch, the only copy of the horizon is in the tenure that
                 # this accept overwrites.
                 register = horizon.entered(register)
@@ -135,7 +135,7 @@ def receive(
             register = _stand(register, message)
         case Read():
             pass
-    shown = horizon.entered(register) if message.role == ELECTORATE else register
+    shown = horizon.entered(register) if message.role == VOTER_LIST else register
     return Reaction(
         register,
         State(message.attempt, identity.voter, identity.polity, identity.epoch, *shown, identity.serial),
@@ -161,14 +161,14 @@ def _refusal(
         return FOUNDED if message.polity == NO_POLITY else OTHER_POLITY
     if message.epoch != identity.epoch:
         return OLD_EPOCH if message.epoch < identity.epoch else BEHIND
-    if identity.polity == NO_POLITY and message.role != ELECTORATE:
+    if identity.polity == NO_POLITY and message.role != VOTER_LIST:
         return UNFOUNDED
     if isinstance(message, Read):
         return 0
     if message.ballot.round > register.promised.round + MAX_JUMP:
         return UNUSABLE
     match message:
-        case Accept(ballot=ballot, tenure=tenure) if message.role == ELECTORATE:
+        case Accept(ballot=ballot, tenure=tenure) if message.role == VOTER_LIST:
             if ballot.is_fast or tenure.holder is None or tenure.term != identity.epoch + 1:
                 return UNUSABLE
             if len(tenure.after) not in ((0, 2 * ID_BYTES) if is_joint_epoch(identity.epoch) else (0,)):
@@ -184,7 +184,7 @@ def _refusal(
         case Stand(base=base, vacancy=vacancy, tenure=tenure, ballot=ballot):
             fills = not tenure.is_vacant and tenure.vacancy_before() == vacancy
             if (
-                message.role == ELECTORATE
+                message.role == VOTER_LIST
                 or is_joint_epoch(identity.epoch)
                 or base.is_fast
                 or ballot.is_fast
@@ -192,7 +192,7 @@ def _refusal(
                 or not fills
             ):
                 return UNUSABLE
-        case Announce() if message.role == ELECTORATE:
+        case Announce() if message.role == VOTER_LIST:
             return UNUSABLE
     return 0
 
@@ -236,7 +236,7 @@ def on_entering(identity: VoterIdentity, epoch: int, register: Register) -> Regi
     return register._replace(accepted=register.accepted.classic, tenure=register.tenure.vacancy_before())
 
 
-def may_enter(identity: VoterIdentity, founding: Register, record: Electorate) -> bool:
+def may_enter(identity: VoterIdentity, founding: Register, record: VoterList) -> bool:
     """Return whether the voter may enter the chosen `record`. `founding` is the voter's membership register.
 
     A voter that has accepted a bootstrap record may be the last voter that this bootstrap needs. So until it

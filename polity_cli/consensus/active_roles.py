@@ -12,9 +12,9 @@ A voter that omits a role says nothing about its tenure, and so never counts tow
 from collections.abc import Collection, Sequence, Set
 
 from polity_cli.consensus import drain_marks, listing, uses, work_locks
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import RegisterList
 from polity_cli.consensus.names import composed
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.consensus.work_locks import is_lock, lock_of
 
 ACTIVE_ONLY = "\x02"
@@ -38,13 +38,13 @@ def select(names: Sequence[str], idle: Set[str], leased: Collection[str]) -> lis
     return [name for name in names if name in active]
 
 
-def read(answers: Sequence[RegisterList], electorate: Electorate) -> listing.Listing:
+def read(answers: Sequence[RegisterList], voter_list: VoterList) -> listing.Listing:
     """Merge a quorum's replies, none of which is truncated."""
     lists = {answer.voter: dict(answer.registers) for answer in answers}
     result = listing.Listing({}, [], cut=None)
     for role in sorted(set().union(*lists.values())):
         registers = {voter: known[role] for voter, known in lists.items() if role in known}
-        tenure = listing.current(registers, electorate) if electorate.is_quorum(registers) else None
+        tenure = listing.current(registers, voter_list) if voter_list.is_quorum(registers) else None
         if tenure is None:
             result.unsettled.append(role)
         else:

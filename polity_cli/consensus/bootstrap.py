@@ -28,12 +28,13 @@ from typing import NamedTuple
 from polity_cli.consensus import epochs
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.machine import Codec, Progress, Randomness, Step
 from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.reconfiguration_state import ask_again_s
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import ELECTORATE as VOTER_LIST
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import Enrolled, VoterList, first_record
 
 # Repeated waits grow up to this multiple of the first wait.
 MAX_WAIT_FACTOR = 4
@@ -75,11 +76,11 @@ class BootstrapOutcome(NamedTuple):
 
     verdict: BootstrapVerdict
     mine: tuple[str, ...]
-    record: Electorate | None = None
+    record: VoterList | None = None
     polity: bytes = m.NO_POLITY
     digest: bytes = b""
     missing: tuple[str, ...] = ()
-    other: Electorate | None = None
+    other: VoterList | None = None
     accepted_by: tuple[str, ...] = ()
 
     @property
@@ -93,7 +94,7 @@ class UnfinishedBootstrap(NamedTuple):
     `missing` are the nodes of its voters that have not replied. A node with a new ledger is another voter.
     """
 
-    record: Electorate
+    record: VoterList
     accepted_by: tuple[str, ...]
     missing: tuple[str, ...]
 
@@ -116,10 +117,10 @@ class Bootstrap(NamedTuple):
     promises: tuple[tuple[str, m.State], ...] = ()
     done_by: frozenset[str] = frozenset()
     record_fetch: epochs.RecordFetch | None = None
-    record: Electorate | None = None
+    record: VoterList | None = None
     digest: bytes = b""
     offer: tuple[m.Offer, ...] = ()
-    found: tuple[tuple[bytes, Electorate], ...] = ()
+    found: tuple[tuple[bytes, VoterList], ...] = ()
     stored_digest: bytes = b""
     highest_round: int = 0
     roll_calls: int = 0
@@ -246,7 +247,7 @@ def accepted_digests(replies: Mapping[str, m.State]) -> dict[str, bytes]:
 
 
 def possibly_chosen(
-    replies: Mapping[str, m.State], records: Mapping[bytes, Electorate]
+    replies: Mapping[str, m.State], records: Mapping[bytes, VoterList]
 ) -> list[UnfinishedBootstrap]:
     """Return the accepted records that none of their own voters rules out. `records` has them by digest."""
     accepted = accepted_digests(replies)
@@ -275,14 +276,14 @@ def clash(nodes: tuple[str, ...], unfinished: list[UnfinishedBootstrap]) -> Boot
 def _messages(state: Bootstrap) -> tuple[m.Query, ...]:
     match state.phase:
         case BootstrapPhase.ROLL_CALL:
-            return (m.Prepare(state.attempt, m.NO_POLITY, 0, ELECTORATE, state.ballot),)
+            return (m.Prepare(state.attempt, m.NO_POLITY, 0, VOTER_LIST, state.ballot),)
         case BootstrapPhase.LEARN:
             assert state.record_fetch is not None
             return (state.record_fetch.message,)
         case BootstrapPhase.ACCEPT:
             assert state.record is not None
             value = Tenure(1, state.digest.hex(), state.record.polity)
-            return (m.Accept(state.attempt, m.NO_POLITY, 0, ELECTORATE, state.ballot, value),)
+            return (m.Accept(state.attempt, m.NO_POLITY, 0, VOTER_LIST, state.ballot, value),)
         case _:
             is_chosen = state.phase is BootstrapPhase.ENTER
             return tuple(page._replace(chosen=is_chosen) for page in state.offer)
@@ -353,7 +354,7 @@ def _recover(state: Bootstrap, now_s: float, codec: Codec) -> Step[Bootstrap]:
     return _propose(state, own, now_s, codec)
 
 
-def _propose(state: Bootstrap, record: Electorate, now_s: float, codec: Codec) -> Step[Bootstrap]:
+def _propose(state: Bootstrap, record: VoterList, now_s: float, codec: Codec) -> Step[Bootstrap]:
     offer = epochs.offers(state.attempt, record, codec, chosen=False)
     state = state._replace(record=record, digest=offer[0].digest, offer=offer)
     if state.digest == state.stored_digest:
@@ -380,7 +381,7 @@ def _done(
     state: Bootstrap,
     verdict: BootstrapVerdict,
     *,
-    record: Electorate | None = None,
+    record: VoterList | None = None,
     polity: bytes = m.NO_POLITY,
     digest: bytes = b"",
     missing: tuple[str, ...] = (),

@@ -138,7 +138,7 @@ def messages(change: Reconfiguration, carry: RoleCopyBatch) -> tuple[m.Query, ..
 
     There is only one, unless the size limit has dropped since the batch started.
     """
-    head = (carry.attempt, change.electorate.polity, change.electorate.epoch)
+    head = (carry.attempt, change.voter_list.polity, change.voter_list.epoch)
     roles, tenures, ballot = carry.roles, carry.tenures, carry.ballot
     if not change.message_bytes:
         if tenures:
@@ -215,7 +215,7 @@ def _advance(
         first, *others = promises.values()
         is_unanimous = others.count(first) == len(others)  # as for most roles
         tenures.append(
-            first.tenure if is_unanimous else tally.current_of(promises, change.electorate, carry.ballot)
+            first.tenure if is_unanimous else tally.current_of(promises, change.voter_list, carry.ballot)
         )
     accept = carry._replace(roles=roles, tenures=tuple(tenures), agreed=(), outbid=frozenset(), asks=0)
     accept = _after_sending(change, accept, now_s)

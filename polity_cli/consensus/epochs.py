@@ -8,7 +8,7 @@ record.
 Records travel in pages and are named by their digest. A node offers a record as chosen only if it has entered
 the record, received it from a node that has, or saw it being chosen.
 
-A *record* (`Electorate`) is one version of the voter list, and the epoch is its version number. A voter
+A *record* (`VoterList`) is one version of the voter list, and the epoch is its version number. A voter
 *enters* a record when it starts to use it. `polity` is the cluster's ID.
 """
 
@@ -16,8 +16,8 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, Protocol, Self, TypeVar
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Codec, Randomness, Running, Step
+from polity_cli.consensus.voter_list import VoterList
 
 
 class FollowsEpochs(Running, Protocol):
@@ -26,7 +26,7 @@ class FollowsEpochs(Running, Protocol):
     @property
     def has_offered(self) -> bool: ...
     @property
-    def electorate(self) -> Electorate: ...
+    def voter_list(self) -> VoterList: ...
     @property
     def attempt(self) -> bytes: ...
     @property
@@ -42,7 +42,7 @@ MAX_FETCH_ATTEMPTS = 4
 """How many times a page of a newer record is requested before the operation continues without it."""
 
 
-def offers(attempt: bytes, record: Electorate, codec: Codec, *, chosen: bool) -> tuple[m.Offer, ...]:
+def offers(attempt: bytes, record: VoterList, codec: Codec, *, chosen: bool) -> tuple[m.Offer, ...]:
     """Return the messages that offer a record to all voters.
 
     Set `chosen` only for a record known to be chosen.
@@ -53,7 +53,7 @@ def offers(attempt: bytes, record: Electorate, codec: Codec, *, chosen: bool) ->
 
 
 def delta(
-    attempt: bytes, base: Electorate, record: Electorate, codec: Codec, *, chosen: bool
+    attempt: bytes, base: VoterList, record: VoterList, codec: Codec, *, chosen: bool
 ) -> m.Delta | None:
     """Return the message that offers a record to voters that hold `base`.
 
@@ -79,7 +79,7 @@ class RecordFetch(NamedTuple):
         """The request for the next page."""
         return m.Fetch(self.attempt, self.digest, len(self.pages))
 
-    def take(self, reply: m.Reply, codec: Codec) -> "RecordFetch | Electorate | None":
+    def take(self, reply: m.Reply, codec: Codec) -> "RecordFetch | VoterList | None":
         """Add a page. Returns the record once it is complete, and None if the reply is not the next page.
 
         If the pages do not match the digest, the fetch starts over. Raises ValueError if this version cannot
@@ -103,7 +103,7 @@ def on_reply(
     node: str,
     reply: m.Reply,
     request: m.Query | None,
-    enter: Callable[[FollowerT, Electorate], Step[FollowerT]],
+    enter: Callable[[FollowerT, VoterList], Step[FollowerT]],
     rng: Randomness,
     codec: Codec,
 ) -> Step[FollowerT]:
@@ -112,20 +112,20 @@ def on_reply(
     `request` is resent after the record that a voter lacked; it is None while the operation backs off.
     `enter` continues the operation with a newer record.
     """
-    electorate = state.electorate
+    voter_list = state.voter_list
     match reply:
-        case m.Refusal(attempt=state.attempt, reason=m.OLD_EPOCH, polity=electorate.polity):
+        case m.Refusal(attempt=state.attempt, reason=m.OLD_EPOCH, polity=voter_list.polity):
             is_known = state.record_fetch is not None and state.record_fetch.digest == reply.digest
-            if is_known or reply.epoch <= electorate.epoch:
+            if is_known or reply.epoch <= voter_list.epoch:
                 return Step(state)
             record_fetch = RecordFetch(rng.id(), reply.digest)
             return Step(state._replace(record_fetch=record_fetch), (record_fetch.message,))
         case m.Refusal(attempt=state.attempt, reason=m.BEHIND | m.UNFOUNDED) if request is not None:
             # Offers go to all voters, so at most one is sent per wait: many voters could not keep up with an
             # offer for each of them.
-            if state.has_offered or electorate.node_of(reply.voter) != node:
+            if state.has_offered or voter_list.node_of(reply.voter) != node:
                 return Step(state)
-            offered = offers(state.attempt, electorate, codec, chosen=True)
+            offered = offers(state.attempt, voter_list, codec, chosen=True)
             return Step(state._replace(has_offered=True), (*offered, request), again=True)
         case m.Page() if state.record_fetch is not None:
             try:
@@ -138,7 +138,7 @@ def on_reply(
             if isinstance(learned, RecordFetch):
                 return Step(state._replace(record_fetch=learned, fetches=0), (learned.message,))
             state = state._replace(record_fetch=None, fetches=0)
-            if learned.polity != electorate.polity or learned.epoch <= electorate.epoch:
+            if learned.polity != voter_list.polity or learned.epoch <= voter_list.epoch:
                 return Step(state)
             return enter(state._replace(has_offered=False), learned)
     return Step(state)

@@ -53,9 +53,9 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from polity_cli.consensus.ballot import ID_BYTES, ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.tenure import NO_CLAIM, VACANT, Tenure
+from polity_cli.consensus.voter_list import VoterList
 
 
 def at(number: int, term: int) -> Ballot:
@@ -78,15 +78,15 @@ def vacancy(horizon: Ballot) -> Tenure:
     return VACANT if horizon == ZERO else Tenure(term_of(horizon), None, NO_CLAIM)
 
 
-def accepted(electorate: Register) -> Ballot:
+def accepted(voter_list: Register) -> Ballot:
     """Return the horizon that a voter has accepted, from its membership register."""
-    return max(electorate.confirmed_ballot, unpacked(electorate.tenure.after))
+    return max(voter_list.confirmed_ballot, unpacked(voter_list.tenure.after))
 
 
-def entered(electorate: Register) -> Register:
+def entered(voter_list: Register) -> Register:
     """Return the membership register after the voter has entered the record that carried the horizon."""
-    horizon = accepted(electorate)
-    return electorate._replace(confirmed_ballot=horizon, confirmed=vacancy(horizon))
+    horizon = accepted(voter_list)
+    return voter_list._replace(confirmed_ballot=horizon, confirmed=vacancy(horizon))
 
 
 def applied(register: Register | None, confirmed: Ballot, accepted: Ballot) -> Register:
@@ -111,7 +111,7 @@ def unpacked(after: bytes) -> Ballot:
     return Ballot(int.from_bytes(after[:ID_BYTES], "big"), after[ID_BYTES:])
 
 
-def may_skip_tombstones(joint: Electorate, listing: Collection[bytes]) -> bool:
+def may_skip_tombstones(joint: VoterList, listing: Collection[bytes]) -> bool:
     """Return whether these voters' lists suffice to show that a tombstone is settled in the joint epoch."""
     return joint.goal.count(listing) == joint.goal.n
 
@@ -133,28 +133,28 @@ class NextHorizon(NamedTuple):
     def before_lists(self) -> "NextHorizon":
         return self._replace(unheard=frozenset())
 
-    def after_lists(self, electorate: Electorate, listing: Collection[bytes]) -> "NextHorizon":
+    def after_lists(self, voter_list: VoterList, listing: Collection[bytes]) -> "NextHorizon":
         """Wait for the horizons of the old voters among those whose lists are used."""
-        if not electorate.is_joint or electorate.epoch == 2:  # before the first change nothing was deleted
+        if not voter_list.is_joint or voter_list.epoch == 2:  # before the first change nothing was deleted
             return self
-        return self._replace(unheard=self.unheard | {v for v in listing if electorate.current.node_of(v)})
+        return self._replace(unheard=self.unheard | {v for v in listing if voter_list.current.node_of(v)})
 
     def after_prepare(self, state: State) -> "NextHorizon":
         """Merge the horizon in a reply to a prepare, whether or not the voter has promised."""
         return NextHorizon(merged(self.ballot, state.confirmed_ballot), self.unheard - {state.voter})
 
-    def sent_in(self, electorate: Electorate) -> Ballot:
+    def sent_in(self, voter_list: VoterList) -> Ballot:
         """Return the horizon to send with the next record. Only the final record of a change carries one."""
-        return self.ballot if electorate.is_joint else ZERO
+        return self.ballot if voter_list.is_joint else ZERO
 
-    def is_shown_by(self, state: State, electorate: Electorate) -> bool:
+    def is_shown_by(self, state: State, voter_list: VoterList) -> bool:
         """Return whether this voter's acceptance counts. Voters that predate horizons report none."""
-        return state.confirmed_ballot >= self.sent_in(electorate)
+        return state.confirmed_ballot >= self.sent_in(voter_list)
 
-    def needs_new_lists(self, electorate: Electorate) -> bool:
+    def needs_new_lists(self, voter_list: VoterList) -> bool:
         """Return whether another prepare may not be enough after a back-off.
 
         A voter refuses the horizon until the roles for which it has a promise without an acceptance are
         carried over. And the list of a voter that does not show its horizon is useless.
         """
-        return electorate.is_joint and (self.exists or bool(self.unheard))
+        return voter_list.is_joint and (self.exists or bool(self.unheard))

@@ -14,8 +14,8 @@ from functools import cache
 from typing import NamedTuple
 
 from polity_cli.consensus import horizon, tally
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import BallotList, RoleBallots, RoleList
+from polity_cli.consensus.voter_list import VoterList
 
 Waiting = tuple[tuple[int, str], ...]
 """Roles that are not carried over yet, as pairs of the role's highest known round and its name."""
@@ -32,19 +32,19 @@ class InventoryPage(NamedTuple):
 
 
 def read(
-    answers: Mapping[bytes, RoleList | BallotList], electorate: Electorate, is_ahead: bool
+    answers: Mapping[bytes, RoleList | BallotList], voter_list: VoterList, is_ahead: bool
 ) -> InventoryPage | None:
     """Merge these replies into a page. Returns None while too few voters have replied.
 
-    `electorate` is the joint record; `is_ahead` means that it is not proposed yet.
+    `voter_list` is the joint record; `is_ahead` means that it is not proposed yet.
 
     Voters of earlier versions can only send lists without ballots. Of such lists, only the old voters'
     matter.
     """
     ballots = {voter: answer for voter, answer in answers.items() if isinstance(answer, BallotList)}
     if ballots:
-        return _with_ballots(ballots, electorate, is_ahead) if electorate.is_quorum(ballots) else None
-    old = electorate.current
+        return _with_ballots(ballots, voter_list, is_ahead) if voter_list.is_quorum(ballots) else None
+    old = voter_list.current
     if old.count(answers) < old.q:
         return None
     lists = [reply for voter, reply in answers.items() if isinstance(reply, RoleList) and old.node_of(voter)]
@@ -53,17 +53,17 @@ def read(
 
 
 def _with_ballots(
-    answers: Mapping[bytes, BallotList], electorate: Electorate, is_ahead: bool
+    answers: Mapping[bytes, BallotList], voter_list: VoterList, is_ahead: bool
 ) -> InventoryPage:
     """Merge the lists up to the end of the shortest list. The remaining roles are requested again."""
     ends = [answer.roles[-1].role for answer in answers.values() if answer.more and answer.roles]
     cut = min(ends, key=str.encode, default=None)
-    skips_tombstones = is_ahead or horizon.may_skip_tombstones(electorate, answers)
+    skips_tombstones = is_ahead or horizon.may_skip_tombstones(voter_list, answers)
     entries: dict[str, dict[bytes, RoleBallots]] = defaultdict(dict)
     for voter, answer in answers.items():
         for entry in answer.roles:
             entries[entry.role][voter] = entry
-    is_quorum = cache(electorate.is_quorum)  # most roles have the same voters
+    is_quorum = cache(voter_list.is_quorum)  # most roles have the same voters
     result = []
     for role in sorted(entries, key=str.encode):
         if cut is not None and role.encode() > cut.encode():

@@ -10,9 +10,9 @@ from functools import cache
 from typing import NamedTuple
 
 from polity_cli.consensus import tally
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register, RegisterList
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import VoterList
 
 _UNKNOWN = Register()
 
@@ -27,7 +27,7 @@ class Listing(NamedTuple):
 
 def read(
     answers: Sequence[RegisterList],
-    electorate: Electorate,
+    voter_list: VoterList,
     without_horizon: Collection[bytes] = (),
     *,
     most_unsettled: int | None = None,
@@ -43,13 +43,13 @@ def read(
     lists = {answer.voter: dict(answer.registers) for answer in answers}
     listing = Listing({}, [], cut)
     # A horizon can only exist after a membership change.
-    blank = {voter: _UNKNOWN for voter in lists if electorate.epoch == 1 or voter in without_horizon}
-    is_quorum = cache(electorate.is_quorum)  # most roles have the same voters
+    blank = {voter: _UNKNOWN for voter in lists if voter_list.epoch == 1 or voter in without_horizon}
+    is_quorum = cache(voter_list.is_quorum)  # most roles have the same voters
     for role in sorted(set().union(*lists.values()), key=str.encode):
         if cut is not None and role.encode() > cut.encode():
             break
         registers = blank | {voter: known[role] for voter, known in lists.items() if role in known}
-        tenure = current(registers, electorate) if is_quorum(tuple(registers)) else None
+        tenure = current(registers, voter_list) if is_quorum(tuple(registers)) else None
         if tenure is None:
             if len(listing.unsettled) == most_unsettled:
                 return None
@@ -59,19 +59,19 @@ def read(
     return listing
 
 
-def current(registers: Mapping[bytes, Register], electorate: Electorate) -> Tenure | None:
+def current(registers: Mapping[bytes, Register], voter_list: VoterList) -> Tenure | None:
     """Return a role's tenure at some instant after the request, or None.
 
     `registers` must come from a quorum.
     """
-    tenure = tally.unanimous([*registers.values()]) or _still_confirmed(registers, electorate)
+    tenure = tally.unanimous([*registers.values()]) or _still_confirmed(registers, voter_list)
     if tenure is not None:
         return tenure
-    chosen = tally.settled(registers, electorate)
+    chosen = tally.settled(registers, voter_list)
     return chosen and chosen.tenure
 
 
-def _still_confirmed(registers: Mapping[bytes, Register], electorate: Electorate) -> Tenure | None:
+def _still_confirmed(registers: Mapping[bytes, Register], voter_list: VoterList) -> Tenure | None:
     """Return the newest confirmed tenure, if a quorum has accepted no other tenure at a higher ballot.
 
     If a later tenure had been chosen, a voter of this quorum would show that tenure or a still later one,
@@ -84,4 +84,4 @@ def _still_confirmed(registers: Mapping[bytes, Register], electorate: Electorate
         return None
     ballot, tenure = newest
     agreeing = {v for v, r in registers.items() if r.accepted <= ballot or r.tenure == tenure}
-    return tenure if len(agreeing) == len(registers) or electorate.is_quorum(agreeing) else None
+    return tenure if len(agreeing) == len(registers) or voter_list.is_quorum(agreeing) else None

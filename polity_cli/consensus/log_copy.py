@@ -7,9 +7,9 @@ on a copied entry, and copying never marks an entry as chosen unless some voter 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry, unhealthy_streak
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import VoterList
 
 COPIED_TERMS = 40
 """Twice the default length of `polity log`, which reads that many terms of a service's work lock."""
@@ -17,7 +17,7 @@ KEPT_SLOTS = 14
 """The number of a job's recent slots that voters keep and copy, regardless of their age."""
 
 
-def last_gap(records: Sequence[Electorate], voter: bytes) -> int:
+def last_gap(records: Sequence[VoterList], voter: bytes) -> int:
     """Return the latest epoch after which `voter` has to copy the logs, or 0 if there is none.
 
     `records` are the versions of the voter list that it has seen. A copy is needed if it was not a voter
@@ -30,7 +30,7 @@ def last_gap(records: Sequence[Electorate], voter: bytes) -> int:
     return max(gaps, default=first if first > 1 else 0)
 
 
-def _removes_quorum(record: Electorate) -> bool:
+def _removes_quorum(record: VoterList) -> bool:
     return len(set(record.current.voters) - set(record.goal.voters)) >= record.current.q
 
 

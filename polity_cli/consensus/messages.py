@@ -112,7 +112,7 @@ class Offer(NamedTuple):
 
 
 class Delta(NamedTuple):
-    """A record, as its difference from the record with the digest `base`; see `wire/electorate_delta.py`."""
+    """A record, as its difference from the record with the digest `base`; see `wire/voter_list_delta.py`."""
 
     attempt: bytes
     base: bytes
@@ -440,7 +440,7 @@ class RunEnd(NamedTuple):
 class Lease(NamedTuple):
     """The reply to `Renew`, `RenewMany` and `AskLease`, with the fields of `Leased`.
 
-    A reply to `RenewMany` describes the lease of ELECTORATE.
+    A reply to `RenewMany` describes the lease of VOTER_LIST.
     """
 
     attempt: bytes

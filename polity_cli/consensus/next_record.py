@@ -6,12 +6,12 @@ This is classic Paxos on the membership register, with one decision in each epoc
 from polity_cli.consensus import epochs, tally
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.consensus.reconfiguration_steps import back_off, enter, finish, offer_pages
+from polity_cli.consensus.voter_list import VoterList
 
 Next = Step[Reconfiguration]
 
@@ -36,7 +36,7 @@ def on_state(change: Reconfiguration, state: m.State, now_s: float, rng: Randomn
     change = change._replace(highest_round=max(change.highest_round, state.promised.round))
     if change.phase is Phase.READ:
         change = change.with_asking(done_by=frozenset(states))
-        if not change.electorate.is_quorum(change.asking.done_by):
+        if not change.voter_list.is_quorum(change.asking.done_by):
             return Step(change)
         is_started = any(change.has_successor(state) for state in states.values())
         return prepare(change, now_s, rng, codec) if is_started else finish(change, Verdict.NOTHING)
@@ -45,16 +45,16 @@ def on_state(change: Reconfiguration, state: m.State, now_s: float, rng: Randomn
         change = change._replace(inherited=change.inherited.after_prepare(state))
         done_by = tally.promises(states, ballot)
     else:
-        showing = tally.select(states, lambda s: change.inherited.is_shown_by(s, change.electorate))
+        showing = tally.select(states, lambda s: change.inherited.is_shown_by(s, change.voter_list))
         done_by = tally.acceptances(states, ballot) & showing
     change = change.with_asking(done_by=done_by)
-    if change.electorate.is_quorum(done_by) and not change.inherited.unheard:
+    if change.voter_list.is_quorum(done_by) and not change.inherited.unheard:
         if change.phase is Phase.ACCEPT:
             return enter(change, Phase.ENTER, now_s, codec)
         return _recover(change, now_s, rng, codec)
     outbid = tally.select(states, lambda s: s.promised > ballot) - done_by
-    others = frozenset(e.voter for e in change.electorate.voters) - outbid
-    return Step(change) if change.electorate.is_quorum(others) else back_off(change, now_s, rng)
+    others = frozenset(e.voter for e in change.voter_list.voters) - outbid
+    return Step(change) if change.voter_list.is_quorum(others) else back_off(change, now_s, rng)
 
 
 def _recover(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
@@ -65,11 +65,11 @@ def _recover(change: Reconfiguration, now_s: float, rng: Randomness, codec: Code
         if voter in change.asking.done_by and change.has_successor(state)
     ]
     if not accepted:
-        if change.electorate.is_joint:
-            return _propose(change, change.electorate.completed(), now_s, codec)
+        if change.voter_list.is_joint:
+            return _propose(change, change.voter_list.completed(), now_s, codec)
         if change.target is None or change.is_as_wanted:
             return finish(change, Verdict.NOTHING)
-        return _propose(change, change.electorate.joint_with(change.target), now_s, codec)
+        return _propose(change, change.voter_list.joint_with(change.target), now_s, codec)
     digest = bytes.fromhex(max(accepted)[1] or "")
     known = dict(change.proposal.found).get(digest)
     if known is not None:
@@ -91,7 +91,7 @@ def on_page(change: Reconfiguration, page: m.Page, now_s: float, rng: Randomness
         return Step(change)
     if isinstance(learned, epochs.RecordFetch):
         return enter(change.with_proposal(record_fetch=learned), Phase.LEARN, now_s, codec)
-    if not change.electorate.is_followed_by(learned):
+    if not change.voter_list.is_followed_by(learned):
         return back_off(change, now_s, rng)
     change = change.with_proposal(
         found=(*change.proposal.found, (record_fetch.digest, learned)), record_fetch=None
@@ -99,7 +99,7 @@ def on_page(change: Reconfiguration, page: m.Page, now_s: float, rng: Randomness
     return _propose(change, learned, now_s, codec)
 
 
-def _propose(change: Reconfiguration, record: Electorate, now_s: float, codec: Codec) -> Next:
+def _propose(change: Reconfiguration, record: VoterList, now_s: float, codec: Codec) -> Next:
     digest = codec.digest(codec.encode_record(record))
     records = tuple((dict(change.proposal.found) | {digest: record}).items())
     return enter(change.with_proposal(record=record, digest=digest, found=records), Phase.OFFER, now_s, codec)
@@ -112,9 +112,9 @@ def on_holding(
     if not holding.complete:
         return offer_pages(change, codec)
     change = change.with_done(holding.voter)
-    if not change.electorate.is_quorum(change.asking.done_by):
+    if not change.voter_list.is_quorum(change.asking.done_by):
         return Step(change)
-    if not change.electorate.is_joint:
+    if not change.voter_list.is_joint:
         change = change.with_proposal(is_sent=True)
     elif change.inherited.exists:
         # Late replies to the prepare must not count: a voter may have stored the horizon before its upgrade,

@@ -5,12 +5,12 @@ from typing import NamedTuple
 
 from polity_cli.consensus import epochs
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.machine import Progress
 from polity_cli.consensus.messages import Accept, Prepare, Read, Reply, RoleQuery, Stand, State
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.voter_list import Enrolled, VoterList
 
 
 class Purpose(Enum):
@@ -172,7 +172,7 @@ class Proposer(NamedTuple):
     """
 
     order: Order
-    electorate: Electorate
+    voter_list: VoterList
     pace: RetryTiming
     alive: frozenset[bytes]
     phase: OperationPhase = OperationPhase.YIELD
@@ -199,7 +199,7 @@ class Proposer(NamedTuple):
     @property
     def message(self) -> RoleQuery:
         """The message of the current phase. A retry sends the same message."""
-        head = (self.attempt, self.electorate.polity, self.electorate.epoch, self.order.role)
+        head = (self.attempt, self.voter_list.polity, self.voter_list.epoch, self.order.role)
         match self.phase:
             case OperationPhase.STAND:
                 assert self.proposal is not None
@@ -216,7 +216,7 @@ class Proposer(NamedTuple):
 
     @property
     def voters(self) -> tuple[Enrolled, ...]:
-        return self.electorate.voters
+        return self.voter_list.voters
 
     @property
     def progress(self) -> Progress:
@@ -224,9 +224,9 @@ class Proposer(NamedTuple):
         silent = tuple(e.node for e in self.voters if e.voter not in answered)
         if self.phase is OperationPhase.YIELD:
             silent = ()
-        return Progress(self.phase.value, len(answered), self.electorate.current.q, silent)
+        return Progress(self.phase.value, len(answered), self.voter_list.current.q, silent)
 
     def counts(self, node: str, reply: Reply) -> bool:
         if self.record_fetch is not None and reply.attempt == self.record_fetch.attempt:
             return True
-        return reply.attempt == self.attempt and self.electorate.node_of(reply.voter) == node
+        return reply.attempt == self.attempt and self.voter_list.node_of(reply.voter) == node

@@ -37,7 +37,6 @@ from collections.abc import Collection
 
 from polity_cli.consensus import epochs, tally, verdicts
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.messages import Register, Reply, State
 from polity_cli.consensus.operation import (
@@ -51,13 +50,14 @@ from polity_cli.consensus.operation import (
 )
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import VoterList
 
 _MAX_WAIT_FACTOR = 8
 
 
 def start(
     order: Order,
-    electorate: Electorate,
+    voter_list: VoterList,
     *,
     local: Register | None,
     alive: Collection[bytes] | None,
@@ -70,8 +70,8 @@ def start(
     `local` is the role's register in this node's own ledger, or None. It only saves a round trip, and never
     decides the outcome. `alive` are the voters that Serf shows alive, or None if that is not known.
     """
-    everyone = frozenset(e.voter for e in electorate.voters)
-    op = Proposer(order, electorate, pace, everyone if alive is None else everyone & frozenset(alive))
+    everyone = frozenset(e.voter for e in voter_list.voters)
+    op = Proposer(order, voter_list, pace, everyone if alive is None else everyone & frozenset(alive))
     if local is not None:
         op = op._replace(highest_round=_highest_round(local))
     if not _is_quorum(op, op.alive):
@@ -81,7 +81,7 @@ def start(
             base = verdicts.local_vacancy(local)
             if base is None or base.tenure.has_had(order.slot) or not order.fills_vacancy:
                 return _read(op, now_s, rng)
-            return _prepare(op, now_s, rng) if electorate.is_joint else _stand(op, base, now_s, rng)
+            return _prepare(op, now_s, rng) if voter_list.is_joint else _stand(op, base, now_s, rng)
         case Purpose.RECALL | Purpose.TRANSFER | Purpose.USE:
             seems_needless = (
                 local is not None and not order.final and verdicts.verdict(op, local.tenure) is not None
@@ -91,7 +91,7 @@ def start(
             return _read(op, now_s, rng)
 
 
-def enter_epoch(op: Proposer, electorate: Electorate, now_s: float, rng: Randomness) -> Step[Proposer]:
+def enter_epoch(op: Proposer, voter_list: VoterList, now_s: float, rng: Randomness) -> Step[Proposer]:
     """Continue in a newer epoch with a new attempt.
 
     Replies of the old epoch no longer count. A proposal of the old epoch may still take effect until its
@@ -99,7 +99,7 @@ def enter_epoch(op: Proposer, electorate: Electorate, now_s: float, rng: Randomn
     """
     pending = verdicts.pending_terms(op)
     op = op._replace(
-        electorate=electorate, alive=frozenset(e.voter for e in electorate.voters), pending=pending
+        voter_list=voter_list, alive=frozenset(e.voter for e in voter_list.voters), pending=pending
     )
     return _read(op, now_s, rng)
 
@@ -115,7 +115,7 @@ def on_reply(
     if op.phase is OperationPhase.DONE:
         return Step(op)
     if isinstance(reply, State):
-        is_listed = op.electorate.node_of(reply.voter) == node
+        is_listed = op.voter_list.node_of(reply.voter) == node
         return on_state(op, reply, now_s, rng) if is_listed else Step(op)
     request = None if op.phase is OperationPhase.YIELD else op.message
     return epochs.on_reply(
@@ -128,8 +128,8 @@ def on_state(op: Proposer, state: State, now_s: float, rng: Randomness) -> Step[
     if (
         op.phase is OperationPhase.DONE
         or state.attempt != op.attempt
-        or op.electorate.node_of(state.voter) is None
-        or (state.polity, state.epoch) != (op.electorate.polity, op.electorate.epoch)
+        or op.voter_list.node_of(state.voter) is None
+        or (state.polity, state.epoch) != (op.voter_list.polity, op.voter_list.epoch)
     ):
         return Step(op)
     states = dict(op.states)
@@ -242,7 +242,7 @@ def _prepare(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
 
 
 def _accept(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
-    current = tally.current_of(dict(op.states), op.electorate, op.ballot)
+    current = tally.current_of(dict(op.states), op.voter_list, op.ballot)
     verdict = verdicts.verdict(op, current)
     proposal = current
     if verdict is None:
@@ -267,7 +267,7 @@ def _after_read(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     answered = frozenset(states)
     if not _is_quorum(op, answered):
         return Step(op)
-    chosen = tally.settled(states, op.electorate)
+    chosen = tally.settled(states, op.voter_list)
     if chosen is None:
         if answered >= op.alive:
             return _not_settled(op, now_s, rng)
@@ -279,7 +279,7 @@ def _after_read(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         # Only an ACCEPT at a higher ballot supersedes the earlier operations of this node.
         return _prepare(op, now_s, rng)
     if verdict is None:
-        if op.order.purpose is Purpose.ELECT and not op.attempts and not op.electorate.is_joint:
+        if op.order.purpose is Purpose.ELECT and not op.attempts and not op.voter_list.is_joint:
             return _stand(op, chosen, now_s, rng)
         return _prepare(op, now_s, rng)
     is_own = verdict in verdicts.DONE.values() or verdict is Verdict.UNKNOWN
@@ -318,28 +318,28 @@ def _after_stand(op: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
     states = dict(op.states)
     yes = tally.votes(states, op.base.ballot, op.stood)
     noes = tally.noes(states, op.base.ballot, op.ballot)
-    if op.electorate.is_quorum(noes):
+    if op.voter_list.is_quorum(noes):
         newest = max((states[v] for v in noes), key=lambda s: s.confirmed_ballot).confirmed
         verdict = verdicts.verdict(op, newest)
         assert verdict is not None, "a NO names a holder"
         return _done(op, verdict, newest, no=noes)
     leading_votes = tally.most_votes(states, op.base.ballot)
-    if op.electorate.is_fast_quorum(leading_votes) and leading_votes != yes:
+    if op.voter_list.is_fast_quorum(leading_votes) and leading_votes != yes:
         # Another candidate has won this term. A term has one tenure, so this stand cannot win any more.
         winner = states[min(leading_votes)].tenure
         verdict = verdicts.verdict(op, winner)
         assert verdict is not None, "a candidate's tenure has a holder"
         return _done(op, verdict, winner, no=leading_votes)
-    silent = frozenset(e.voter for e in op.electorate.voters) - frozenset(states)
+    silent = frozenset(e.voter for e in op.voter_list.voters) - frozenset(states)
     promised = tally.promises(states, op.ballot)
     if _is_quorum(op, promised):
         # The missing votes may still give some candidate a fast quorum: wait briefly for them.
-        if not op.electorate.is_fast_quorum(leading_votes | (silent & op.alive), at_least=op.order.at_least):
+        if not op.voter_list.is_fast_quorum(leading_votes | (silent & op.alive), at_least=op.order.at_least):
             return _accept(op, now_s, rng)
         return Step(op._replace(wake_at_s=min(op.wake_at_s, now_s + op.pace.grace_s)))
     reachable = (
-        op.electorate.is_fast_quorum(leading_votes | silent),
-        op.electorate.is_quorum(noes | silent),
+        op.voter_list.is_fast_quorum(leading_votes | silent),
+        op.voter_list.is_quorum(noes | silent),
         _is_quorum(op, promised | silent),
     )
     return Step(op) if any(reachable) else _yield(op, now_s, rng)
@@ -370,23 +370,23 @@ def _decided(op: Proposer) -> Step[Proposer] | None:
             return _done(op, op.verdict, op.proposal, yes=accepted, chosen=Chosen(op.ballot, op.proposal))
     elif op.stood is not None:
         yes = tally.votes(states, op.base.ballot, op.stood)
-        if op.electorate.is_fast_quorum(yes, at_least=op.order.at_least):
+        if op.voter_list.is_fast_quorum(yes, at_least=op.order.at_least):
             chosen = Chosen(op.base.ballot.fast, op.stood)
             return _done(
-                op, Verdict.WON, op.stood, yes=yes, required=op.electorate.fast_quorum, chosen=chosen
+                op, Verdict.WON, op.stood, yes=yes, required=op.voter_list.fast_quorum, chosen=chosen
             )
     return None
 
 
 def _unless_outbid(op: Proposer, outbid: frozenset[bytes], now_s: float, rng: Randomness) -> Step[Proposer]:
     """Keep waiting while the voters that have promised nothing higher can form a quorum; else back off."""
-    others = frozenset(e.voter for e in op.electorate.voters) - outbid
+    others = frozenset(e.voter for e in op.voter_list.voters) - outbid
     return Step(op) if _is_quorum(op, others) else _yield(op, now_s, rng)
 
 
 def _is_quorum(op: Proposer, ids: Collection[bytes]) -> bool:
     """Return whether `ids` are a quorum, and at least as many voters as the order demands."""
-    return op.electorate.is_quorum(ids, at_least=op.order.at_least)
+    return op.voter_list.is_quorum(ids, at_least=op.order.at_least)
 
 
 def _done(
@@ -400,7 +400,7 @@ def _done(
     chosen: Chosen | None = None,
 ) -> Step[Proposer]:
     states = dict(op.states)
-    silent = tuple(e.node for e in op.electorate.voters if e.voter not in states)
+    silent = tuple(e.node for e in op.voter_list.voters if e.voter not in states)
     if tenure is not None:
         tenure = verdicts.own_tenure(op.order, tenure) or tenure
     outcome = Outcome(
@@ -409,8 +409,8 @@ def _done(
         previous_holder=op.previous_holder,
         yes=yes,
         no=no,
-        required=max(op.electorate.current.q if required is None else required, op.order.at_least),
-        population=len(op.electorate.voters),
+        required=max(op.voter_list.current.q if required is None else required, op.order.at_least),
+        population=len(op.voter_list.voters),
         round_trips=op.round_trips,
         silent=silent if verdict in (Verdict.NO_QUORUM, Verdict.UNKNOWN) else (),
         chosen=chosen,

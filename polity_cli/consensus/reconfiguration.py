@@ -57,7 +57,6 @@ from collections.abc import Collection
 
 from polity_cli.consensus import carry_over, inventory, lease_list, next_record
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
@@ -70,6 +69,7 @@ from polity_cli.consensus.reconfiguration_steps import (
     offer_missing,
     offer_pages,
 )
+from polity_cli.consensus.voter_list import VoterList, VoterSet
 
 Next = Step[Reconfiguration]
 
@@ -83,7 +83,7 @@ LIST_ASKS = 3
 
 
 def start(
-    electorate: Electorate,
+    voter_list: VoterList,
     target: VoterSet | None,
     *,
     node: str,
@@ -100,10 +100,10 @@ def start(
     keeps trying while too few voters are alive. `message_bytes` limits the size of a message about several
     roles; 0 means one message for each role.
     """
-    everyone = frozenset(e.voter for e in electorate.voters)
+    everyone = frozenset(e.voter for e in voter_list.voters)
     alive = everyone if alive is None else frozenset(alive)
-    change = Reconfiguration(electorate, target, rng.id(), node, alive, retry, message_bytes)
-    if electorate.is_joint:
+    change = Reconfiguration(voter_list, target, rng.id(), node, alive, retry, message_bytes)
+    if voter_list.is_joint:
         return _list(change, now_s, rng, codec)
     if change.is_as_wanted:
         # This node may have missed a change, so ask the voters.
@@ -137,13 +137,13 @@ def _dispatch(
         return next_record.on_page(change, reply, now_s, rng, codec)
     if change.phase is Phase.DONE or not change.is_answered_by(reply):
         return Step(change)
-    is_listed = change.electorate.node_of(reply.voter) == node
+    is_listed = change.voter_list.node_of(reply.voter) == node
     match reply:
         case m.Refusal(reason=m.OLD_EPOCH):
             if change.phase is Phase.ENTER:
                 return _count_if_entered(change, node, reply, now_s, rng, codec)
             return (
-                finish(change, Verdict.OVERTAKEN) if reply.epoch > change.electorate.epoch else Step(change)
+                finish(change, Verdict.OVERTAKEN) if reply.epoch > change.voter_list.epoch else Step(change)
             )
         case m.Refusal(reason=m.BEHIND | m.UNFOUNDED) if is_listed:
             return offer_missing(change, reply, codec)
@@ -165,7 +165,7 @@ def _dispatch(
             return _on_leases(change, reply, now_s, rng, codec)
         case m.Lease() if is_listed and change.phase is Phase.LEASE:
             change = change.with_done(reply.voter)
-            is_known = change.electorate.is_quorum(change.asking.done_by)
+            is_known = change.voter_list.is_quorum(change.asking.done_by)
             return next_record.prepare(change, now_s, rng, codec) if is_known else Step(change)
     return Step(change)
 
@@ -179,10 +179,10 @@ def wake(
     change = change._replace(alive=change.alive if alive is None else frozenset(alive))
     change = change.with_asking(has_offered=False)
     if change.phase is Phase.YIELD:
-        lists_again = change.inherited.needs_new_lists(change.electorate)
+        lists_again = change.inherited.needs_new_lists(change.voter_list)
         return (_list if lists_again else next_record.prepare)(change, now_s, rng, codec)
     asks, done_by = change.asking.asks, change.asking.done_by
-    if not change.retry and asks >= ENTER_ASKS and not change.electorate.is_quorum(change.alive):
+    if not change.retry and asks >= ENTER_ASKS and not change.voter_list.is_quorum(change.alive):
         return give_up(change)
     if (
         change.roles.is_ahead
@@ -195,7 +195,7 @@ def wake(
     if change.phase is Phase.CARRY:
         step = carry_over.wake(change.with_asking(asks=asks + 1), now_s, rng)
         return _after_carry(step, now_s, rng, codec)
-    if asks >= LIST_ASKS and change.electorate.is_quorum(change.alive):
+    if asks >= LIST_ASKS and change.voter_list.is_quorum(change.alive):
         # Too few voters understand the message, because the others run an earlier version.
         if change.phase is Phase.LIST and change.message_bytes:
             return _list(change._replace(message_bytes=0), now_s, rng, codec)
@@ -218,10 +218,10 @@ def give_up(change: Reconfiguration) -> Next:
     if change.phase is Phase.DONE:
         return Step(change)
     if change.phase is Phase.ENTER:
-        change = change._replace(electorate=change.successor)
-        is_in_force = not change.electorate.is_joint and change.electorate.is_quorum(change.asking.done_by)
+        change = change._replace(voter_list=change.successor)
+        is_in_force = not change.voter_list.is_joint and change.voter_list.is_quorum(change.asking.done_by)
         return finish(change, Verdict.CHANGED if is_in_force else Verdict.UNFINISHED)
-    if change.electorate.is_joint:
+    if change.voter_list.is_joint:
         return finish(change, Verdict.UNFINISHED)
     return finish(change, Verdict.UNKNOWN if change.proposal.is_sent else Verdict.NO_QUORUM)
 
@@ -244,8 +244,8 @@ def _count_if_entered(
 
 def _after_entering(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
     alive = frozenset(e.voter for e in change.successor.voters)  # until `wake` gets Serf's view
-    change = change._replace(electorate=change.successor, alive=alive).with_proposal(record=None, attempts=0)
-    return _list(change, now_s, rng, codec) if change.electorate.is_joint else finish(change, Verdict.CHANGED)
+    change = change._replace(voter_list=change.successor, alive=alive).with_proposal(record=None, attempts=0)
+    return _list(change, now_s, rng, codec) if change.voter_list.is_joint else finish(change, Verdict.CHANGED)
 
 
 # Listing the roles and carrying them over.
@@ -283,7 +283,7 @@ def _after_page(
     rounds = [answer.promised.round for answer in lists.values() if isinstance(answer, m.BallotList)]
     change = change._replace(
         highest_round=max([change.highest_round, *rounds]),
-        inherited=change.inherited.after_lists(change.electorate, lists),
+        inherited=change.inherited.after_lists(change.voter_list, lists),
     ).with_roles(waiting=(*change.roles.waiting, *page.roles), leased_s=leased_s)
     if page.cut is not None:
         return _list(change, now_s, rng, codec, page.cut)
@@ -334,7 +334,7 @@ def _on_leases(
 ) -> Next:
     leases = lease_list.latest((*change.roles.leases, *answer.leases))
     change = change.with_roles(leases=leases).with_done(answer.voter)
-    old = change.electorate.current
+    old = change.voter_list.current
     if old.count(change.asking.done_by) < old.q:
         return Step(change)
     if not leases:

@@ -6,11 +6,11 @@ from typing import Any, NamedTuple
 from polity_cli.consensus import epochs, horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.inventory import Waiting
 from polity_cli.consensus.machine import Progress
 from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
 
 Registers = dict[str, m.Register]
 
@@ -61,14 +61,14 @@ class ReconfigurationVerdict(Enum):
 class ReconfigurationOutcome(NamedTuple):
     """The result of a membership change.
 
-    `electorate` is the newest record known to be chosen. `may_take_effect` means that a proposed record is or
+    `voter_list` is the newest record known to be chosen. `may_take_effect` means that a proposed record is or
     may be chosen, but is not known to be in force. `carried` are the roles that were decided again, without
     the forgotten ones, which `tombstones` counts. `silent` are the nodes whose voters did not reply to the
     last message.
     """
 
     verdict: ReconfigurationVerdict
-    electorate: Electorate
+    voter_list: VoterList
     may_take_effect: bool = False
     carried: tuple[str, ...] = ()
     silent: tuple[str, ...] = ()
@@ -123,8 +123,8 @@ class Proposal(NamedTuple):
     attempts: int = 0
     states: tuple[tuple[bytes, m.State], ...] = ()
     record_fetch: epochs.RecordFetch | None = None
-    found: tuple[tuple[bytes, Electorate], ...] = ()
-    record: Electorate | None = None
+    found: tuple[tuple[bytes, VoterList], ...] = ()
+    record: VoterList | None = None
     digest: bytes = b""
     is_sent: bool = False
 
@@ -157,13 +157,13 @@ class Roles(NamedTuple):
 class Reconfiguration(NamedTuple):
     """The state of a membership change; see `reconfiguration.py`.
 
-    `electorate` is the record of the current epoch. `target` is the wanted voter set; without a target the
+    `voter_list` is the record of the current epoch. `target` is the wanted voter set; without a target the
     operation only completes a change in progress. `message_bytes` limits the size of a message about several
     roles; 0 means one message for each role. `highest_round` is the highest round that is known to be
     promised in the membership register.
     """
 
-    electorate: Electorate
+    voter_list: VoterList
     target: VoterSet | None
     claim: bytes
     node: str
@@ -205,18 +205,18 @@ class Reconfiguration(NamedTuple):
         return self.roles.carries
 
     @property
-    def successor(self) -> Electorate:
+    def successor(self) -> VoterList:
         """The record that is proposed, or known to be chosen."""
         assert self.proposal.record is not None
         return self.proposal.record
 
     @property
-    def deciding(self) -> Electorate:
+    def deciding(self) -> VoterList:
         """The record whose quorums carry roles over: the joint record, even before it is proposed."""
         if not self.roles.is_ahead:
-            return self.electorate
+            return self.voter_list
         assert self.target is not None
-        return self.electorate.joint_with(self.target)
+        return self.voter_list.joint_with(self.target)
 
     @property
     def has_room(self) -> bool:
@@ -226,11 +226,11 @@ class Reconfiguration(NamedTuple):
     @property
     def is_as_wanted(self) -> bool:
         """True if the current record already has the wanted voter set."""
-        return self.target in (None, self.electorate.current)
+        return self.target in (None, self.voter_list.current)
 
     def has_successor(self, state: m.State) -> bool:
         """Return whether this voter has accepted a record that follows the current record."""
-        return state.accepted != ZERO and state.tenure.term == self.electorate.epoch + 1
+        return state.accepted != ZERO and state.tenure.term == self.voter_list.epoch + 1
 
     @property
     def answered(self) -> frozenset[bytes]:
@@ -246,14 +246,14 @@ class Reconfiguration(NamedTuple):
 
     @property
     def voters(self) -> tuple[Enrolled, ...]:
-        return self.electorate.voters
+        return self.voter_list.voters
 
     @property
     def progress(self) -> Progress:
         silent = tuple(e.node for e in self.voters if e.voter not in self.answered)
         if self.phase is ReconfigurationPhase.YIELD:
             silent = ()
-        needed = max(voter_set.q for voter_set in self.electorate.voter_sets)
+        needed = max(voter_set.q for voter_set in self.voter_list.voter_sets)
         return Progress(self.phase.value, len(self.answered), needed, silent)
 
     def is_answered_by(self, reply: m.Reply) -> bool:
@@ -263,4 +263,4 @@ class Reconfiguration(NamedTuple):
         return reply.attempt == self.attempt
 
     def counts(self, node: str, reply: m.Reply) -> bool:
-        return self.is_answered_by(reply) and self.electorate.node_of(reply.voter) == node
+        return self.is_answered_by(reply) and self.voter_list.node_of(reply.voter) == node

@@ -6,7 +6,7 @@ from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import PhaseRequest, Reconfiguration, ReconfigurationOutcome
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
 
 _YIELD_S = (0.5, 2.0)
 """The back-off range: one to four resend intervals, enough for another coordinator to finish its step."""
@@ -16,12 +16,12 @@ _MAX_YIELD_FACTOR = 4
 
 def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
     """Return the messages of the current phase."""
-    head = (change.attempt, change.electorate.polity, change.electorate.epoch)
+    head = (change.attempt, change.voter_list.polity, change.voter_list.epoch)
     match change.phase:
         case Phase.READ:
-            return (m.Read(*head, ELECTORATE),)
+            return (m.Read(*head, VOTER_LIST),)
         case Phase.PREPARE:
-            return (m.Prepare(*head, ELECTORATE, change.proposal.ballot),)
+            return (m.Prepare(*head, VOTER_LIST, change.proposal.ballot),)
         case Phase.LEARN:
             assert change.proposal.record_fetch is not None
             return (change.proposal.record_fetch.message,)
@@ -29,9 +29,9 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
             delta = _delta(change, codec) if change.asking.asks == 1 else None
             return _pages(change, codec) if delta is None else (delta,)
         case Phase.ACCEPT:
-            known = horizon.packed(change.inherited.sent_in(change.electorate))
-            value = Tenure(change.electorate.epoch + 1, change.proposal.digest.hex(), change.claim, known)
-            return (m.Accept(*head, ELECTORATE, change.proposal.ballot, value),)
+            known = horizon.packed(change.inherited.sent_in(change.voter_list))
+            value = Tenure(change.voter_list.epoch + 1, change.proposal.digest.hex(), change.claim, known)
+            return (m.Accept(*head, VOTER_LIST, change.proposal.ballot, value),)
         case Phase.LIST:
             # The change waits for the new voters' lists only if it asks for ballots. It needs those lists,
             # because a promise without an acceptance makes a voter refuse a horizon.
@@ -46,7 +46,7 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
         case Phase.LEASE if change.roles.leases:
             return (m.RenewMany(*head, lease_list.fitting(change.roles.leases, change.message_bytes)),)
         case Phase.LEASE:
-            return (m.Renew(*head, ELECTORATE, change.node, 0, change.roles.leased_s),)
+            return (m.Renew(*head, VOTER_LIST, change.node, 0, change.roles.leased_s),)
     raise AssertionError(f"nothing is asked while {change.phase.value}")
 
 
@@ -58,7 +58,7 @@ def _pages(change: Reconfiguration, codec: Codec) -> tuple[m.Offer, ...]:
 def _delta(change: Reconfiguration, codec: Codec) -> m.Delta | None:
     """Return the next record as one message, for voters that have the current record, as most do."""
     is_chosen = change.phase is Phase.ENTER
-    return epochs.delta(change.attempt, change.electorate, change.successor, codec, chosen=is_chosen)
+    return epochs.delta(change.attempt, change.voter_list, change.successor, codec, chosen=is_chosen)
 
 
 def enter(change: Reconfiguration, phase: Phase, now_s: float, codec: Codec) -> Step[Reconfiguration]:
@@ -75,7 +75,7 @@ def offer_missing(change: Reconfiguration, refusal: m.Refusal, codec: Codec) -> 
     if refusal.reason == m.NO_RECORD:
         offered = _pages(change, codec)
     else:
-        offered = epochs.offers(refusal.attempt, change.electorate, codec, chosen=True)
+        offered = epochs.offers(refusal.attempt, change.voter_list, codec, chosen=True)
     return _offer_once(change, (*offered, *messages(change, codec)))
 
 
@@ -103,7 +103,7 @@ def back_off(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Rec
 
 def finish(change: Reconfiguration, verdict: Verdict) -> Step[Reconfiguration]:
     """Finish the operation with this verdict."""
-    silent = tuple(e.node for e in change.electorate.voters if e.voter not in change.answered)
+    silent = tuple(e.node for e in change.voter_list.voters if e.voter not in change.answered)
     if change.asking.asks <= 1 or change.phase is Phase.YIELD:
         silent = ()  # the voters had no time to reply
     is_in_doubt = verdict in (Verdict.UNFINISHED, Verdict.UNKNOWN)
@@ -111,7 +111,7 @@ def finish(change: Reconfiguration, verdict: Verdict) -> Step[Reconfiguration]:
     forgotten = set(change.roles.forgotten)
     outcome = ReconfigurationOutcome(
         verdict,
-        change.electorate,
+        change.voter_list,
         may_take_effect=is_in_doubt or (verdict is Verdict.OVERTAKEN and change.proposal.is_sent),
         carried=tuple(role for role in dict.fromkeys(change.roles.carried) if role not in forgotten),
         silent=silent if is_undecided else (),

@@ -15,9 +15,9 @@ other voters did not vote.
 
 from collections.abc import Mapping
 
-from polity_cli.consensus.electorate import VoterSet
 from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import VoterSet
 
 
 def recover(promises: Mapping[bytes, State | Register], voter_set: VoterSet) -> Tenure:

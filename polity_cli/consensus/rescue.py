@@ -39,13 +39,12 @@ from typing import NamedTuple
 from polity_cli.consensus import history, horizon, uses
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.machine import Codec, Randomness
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import (
-    ELECTORATE,
+    VOTER_LIST,
     Tenure,
     exited_claim,
     forgetting_claim,
@@ -53,6 +52,7 @@ from polity_cli.consensus.tenure import (
     rescued_claim,
 )
 from polity_cli.consensus.term_floor import cluster_id_with, floor_of
+from polity_cli.consensus.voter_list import Enrolled, VoterList, first_record
 from polity_cli.consensus.work_locks import is_lock
 
 TERM_JUMP = 1_000_000
@@ -70,12 +70,12 @@ PROMISED = "promised"
 class Rescue(NamedTuple):
     """The content of the new ledger.
 
-    `me` has entered `electorate`, whose bytes are `record`. `registers` has the membership register, and
+    `me` has entered `voter_list`, whose bytes are `record`. `registers` has the membership register, and
     the register of each role by name.
     """
 
     me: VoterIdentity
-    electorate: Electorate
+    voter_list: VoterList
     record: bytes
     registers: tuple[tuple[str, Register], ...]
 
@@ -103,7 +103,7 @@ def merged(ledgers: Iterable[Mapping[str, Register]]) -> dict[str, Register]:
 
 def _merge(role: str, one: Register, other: Register) -> Register:
     promised = max(one.promised, other.promised)
-    if role == ELECTORATE:
+    if role == VOTER_LIST:
         common = horizon.merged(horizon.accepted(one), horizon.accepted(other))
         return Register(promised, confirmed_ballot=common)
     # At one fast ballot, voters may have accepted different tenures. A confirmed one is the winner.
@@ -143,8 +143,8 @@ def job_log(logs: Iterable[Sequence[HistoryEntry]], register: Register) -> list[
 
 def successor_id(registers: Mapping[str, Register], floor: int, jump: int, rng: Randomness) -> bytes:
     """Return a cluster ID whose floor is at least `jump` above the old `floor` and all known terms."""
-    terms = [_highest_term(register) for role, register in registers.items() if role != ELECTORATE]
-    known = horizon.accepted(registers.get(ELECTORATE, Register()))
+    terms = [_highest_term(register) for role, register in registers.items() if role != VOTER_LIST]
+    known = horizon.accepted(registers.get(VOTER_LIST, Register()))
     return cluster_id_with(max(floor, horizon.term_of(known), *terms) + jump, rng.id())
 
 
@@ -170,14 +170,14 @@ def rescue(
     """
     voter, claim, proposer = (rng.id() for _ in range(3))
     polity = polity or successor_id(registers, floor, jump, rng)
-    electorate = first_record(polity, [Enrolled(voter, node)], RESCUE_RULE)
-    data = codec.encode_record(electorate)
+    voter_list = first_record(polity, [Enrolled(voter, node)], RESCUE_RULE)
+    data = codec.encode_record(voter_list)
     digest = codec.digest(data)
     rounds = [b.round for r in registers.values() for b in (r.promised, r.confirmed_ballot)]
     ballot = Ballot(max(rng.round_floor(), *rounds, _HORIZON_ROUND) + 1, proposer)
-    known = horizon.accepted(registers.get(ELECTORATE, Register()))
+    known = horizon.accepted(registers.get(VOTER_LIST, Register()))
     roles = {role: horizon.applied(None, known, known) for role in also} | {
-        role: register for role, register in registers.items() if role != ELECTORATE
+        role: register for role, register in registers.items() if role != VOTER_LIST
     }
     decided = {}
     for role, register in sorted(roles.items()):
@@ -186,12 +186,12 @@ def rescue(
             role, register, ballot, leased_claim(claim) if is_leased else claim, floor, jump
         )
     # The same register as after a normal bootstrap.
-    founded = Register(ballot, ballot, Tenure(electorate.epoch, digest.hex(), claim))
+    founded = Register(ballot, ballot, Tenure(voter_list.epoch, digest.hex(), claim))
     if is_group or floor or known != ZERO:  # the terms of unknown and forgotten roles jump too
         above = horizon.at(max(known.round, _HORIZON_ROUND), floor_of(polity))
         founded = founded._replace(confirmed_ballot=above, confirmed=horizon.vacancy(above))
-    identity = VoterIdentity(voter, electorate.polity, electorate.epoch, digest)
-    return Rescue(identity, electorate, data, ((ELECTORATE, founded), *decided.items()))
+    identity = VoterIdentity(voter, voter_list.polity, voter_list.epoch, digest)
+    return Rescue(identity, voter_list, data, ((VOTER_LIST, founded), *decided.items()))
 
 
 def _decided(role: str, register: Register, ballot: Ballot, claim: bytes, floor: int, jump: int) -> Register:

@@ -22,11 +22,11 @@ from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
 from typing import NamedTuple
 
-from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rescue import RESCUE_RULE
 from polity_cli.consensus.term_floor import floor_of
+from polity_cli.consensus.voter_list import VoterList, VoterSet
 
 _KEPT_SUCCESSIONS = 16
 _KEPT_PREDECESSORS = 64
@@ -96,7 +96,7 @@ class Survivor(NamedTuple):
     """A node that answers. `notes` is None if it cannot take part, as with an agent of version 0.5.0."""
 
     voter: bytes
-    electorate: Electorate | None
+    voter_list: VoterList | None
     notes: RescueNotes | None = None
     has_quorum: bool = False
     has_work: bool = False
@@ -105,7 +105,7 @@ class Survivor(NamedTuple):
 
     @property
     def polity(self) -> bytes:
-        return self.electorate.polity if self.electorate else NO_POLITY
+        return self.voter_list.polity if self.voter_list else NO_POLITY
 
 
 class Census(NamedTuple):
@@ -116,9 +116,9 @@ class Census(NamedTuple):
     replaceable: frozenset[str] = frozenset()
 
     @property
-    def clusters(self) -> dict[bytes, Electorate]:
+    def clusters(self) -> dict[bytes, VoterList]:
         """The newest voter list of each cluster that a survivor belongs to."""
-        lists = [each.electorate for each in self.survivors.values() if each.electorate]
+        lists = [each.voter_list for each in self.survivors.values() if each.voter_list]
         return {each.polity: each for each in sorted(lists, key=lambda each: each.epoch)}
 
     @property
@@ -130,30 +130,30 @@ class Census(NamedTuple):
                 merged = learn(merged, succession)
         return {each.polity: each for each in merged.successions}
 
-    def responding(self, electorate: Electorate) -> set[bytes]:
-        return {each.voter for node, each in self.survivors.items() if electorate.node_of(each.voter) == node}
+    def responding(self, voter_list: VoterList) -> set[bytes]:
+        return {each.voter for node, each in self.survivors.items() if voter_list.node_of(each.voter) == node}
 
     def has_quorum(self, polity: bytes) -> bool:
         """Return whether a quorum of this cluster has answered, or a survivor hears from one."""
-        electorate = self.clusters[polity]
+        voter_list = self.clusters[polity]
         is_reported = any(each.has_quorum for each in self.survivors.values() if each.polity == polity)
-        return is_reported or electorate.is_quorum(self.responding(electorate))
+        return is_reported or voter_list.is_quorum(self.responding(voter_list))
 
     def decisive_silent_voters(self, polity: bytes) -> list[str]:
         """Return the silent voters of a cluster if they would complete a quorum. They may only be slow."""
-        electorate = self.clusters[polity]
-        silent = {entry.voter: entry.node for entry in electorate.voters if entry.node in self.silent}
-        is_decisive = electorate.is_quorum(self.responding(electorate) | silent.keys())
+        voter_list = self.clusters[polity]
+        silent = {entry.voter: entry.node for entry in voter_list.voters if entry.node in self.silent}
+        is_decisive = voter_list.is_quorum(self.responding(voter_list) | silent.keys())
         return sorted(silent.values()) if is_decisive else []
 
-    def permanent_voters(self, electorate: Electorate) -> list[str]:
+    def permanent_voters(self, voter_list: VoterList) -> list[str]:
         """Return the listed voters that are not known to be replaceable."""
-        succession = self.successions.get(electorate.polity)
+        succession = self.successions.get(voter_list.polity)
         stand_ins = {succession.rescuer} if succession and succession.is_stand_in else set()
-        return sorted({entry.node for entry in electorate.voters} - self.replaceable - stand_ins)
+        return sorted({entry.node for entry in voter_list.voters} - self.replaceable - stand_ins)
 
 
-def main_cluster(census: Census, node: str) -> Electorate | None:
+def main_cluster(census: Census, node: str) -> VoterList | None:
     """Return the voter list that a rescue on `node` continues: its own, unless that has a successor."""
     clusters = census.clusters
     own = census.survivors[node].polity

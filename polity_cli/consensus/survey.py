@@ -5,9 +5,9 @@ from typing import NamedTuple
 
 from polity_cli.consensus import epochs
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.machine import Codec, Progress, Randomness, Step
 from polity_cli.consensus.operation import RetryTiming
+from polity_cli.consensus.voter_list import Enrolled, VoterList
 
 Head = tuple[bytes, bytes, int]
 """The first fields of a request: attempt, polity and epoch."""
@@ -32,7 +32,7 @@ class SurveyOutcome(NamedTuple):
 class Survey(NamedTuple):
     """The state of a survey. `ask` builds the request from its first fields."""
 
-    electorate: Electorate
+    voter_list: VoterList
     ask: Callable[[Head], m.Query]
     kind: type[Answer]
     alive: frozenset[bytes]
@@ -48,28 +48,28 @@ class Survey(NamedTuple):
 
     @property
     def question(self) -> m.Query:
-        return self.ask((self.attempt, self.electorate.polity, self.electorate.epoch))
+        return self.ask((self.attempt, self.voter_list.polity, self.voter_list.epoch))
 
     @property
     def voters(self) -> tuple[Enrolled, ...]:
-        return self.electorate.voters
+        return self.voter_list.voters
 
     @property
     def progress(self) -> Progress:
         answered = dict(self.answers)
         silent = tuple(e.node for e in self.voters if e.voter not in answered)
-        return Progress("answers", len(answered), self.electorate.current.q, silent)
+        return Progress("answers", len(answered), self.voter_list.current.q, silent)
 
     def counts(self, node: str, reply: m.Reply) -> bool:
         if self.record_fetch is not None and reply.attempt == self.record_fetch.attempt:
             return True
-        return reply.attempt == self.attempt and self.electorate.node_of(reply.voter) == node
+        return reply.attempt == self.attempt and self.voter_list.node_of(reply.voter) == node
 
 
 def start(
     ask: Callable[[Head], m.Query],
     kind: type[Answer],
-    electorate: Electorate,
+    voter_list: VoterList,
     *,
     alive: Collection[bytes],
     now_s: float,
@@ -77,7 +77,7 @@ def start(
     pace: RetryTiming = RetryTiming(),  # noqa: B008 - immutable
 ) -> Step[Survey]:
     """Ask all voters; `kind` is the type of their replies."""
-    return _enter_epoch(Survey(electorate, ask, kind, frozenset(alive), pace), electorate, now_s, rng)
+    return _enter_epoch(Survey(voter_list, ask, kind, frozenset(alive), pace), voter_list, now_s, rng)
 
 
 def on_reply(
@@ -94,14 +94,14 @@ def on_reply(
             rng,
             codec,
         )
-    if reply.attempt != survey.attempt or survey.electorate.node_of(reply.voter) != node:
+    if reply.attempt != survey.attempt or survey.voter_list.node_of(reply.voter) != node:
         return Step(survey)
     answers = dict(survey.answers)
     if reply.voter not in answers:  # other voters may reply soon
         survey = survey._replace(wake_at_s=max(survey.wake_at_s, now_s + survey.pace.ask_again_s))
     answers[reply.voter] = reply
     survey = survey._replace(answers=tuple(answers.items()))
-    return _done(survey) if survey.electorate.is_quorum(answers) else Step(survey)
+    return _done(survey) if survey.voter_list.is_quorum(answers) else Step(survey)
 
 
 def wake(
@@ -111,7 +111,7 @@ def wake(
     survey = survey._replace(has_offered=False, alive=survey.alive if alive is None else frozenset(alive))
     if (fetch := epochs.fetch_again(survey, now_s + survey.pace.ask_again_s)) is not None:
         return fetch
-    if survey.asks >= 2 and not survey.electorate.is_quorum(survey.alive):
+    if survey.asks >= 2 and not survey.voter_list.is_quorum(survey.alive):
         return _done(survey)
     return _ask(survey._replace(record_fetch=None, fetches=0), now_s)
 
@@ -130,8 +130,8 @@ def wait_factor(asks: int) -> int:
     return min(2 ** max(0, asks - QUICK_ASKS), _MAX_WAIT_FACTOR)
 
 
-def _enter_epoch(survey: Survey, electorate: Electorate, now_s: float, rng: Randomness) -> Step[Survey]:
-    return _ask(survey._replace(electorate=electorate, attempt=rng.id(), answers=(), asks=0), now_s)
+def _enter_epoch(survey: Survey, voter_list: VoterList, now_s: float, rng: Randomness) -> Step[Survey]:
+    return _ask(survey._replace(voter_list=voter_list, attempt=rng.id(), answers=(), asks=0), now_s)
 
 
 def _ask(survey: Survey, now_s: float) -> Step[Survey]:
@@ -142,5 +142,5 @@ def _ask(survey: Survey, now_s: float) -> Step[Survey]:
 
 def _done(survey: Survey) -> Step[Survey]:
     answers = dict(survey.answers)
-    outcome = SurveyOutcome(tuple(answers.values()), survey.electorate.is_quorum(answers))
+    outcome = SurveyOutcome(tuple(answers.values()), survey.voter_list.is_quorum(answers))
     return Step(survey._replace(outcome=outcome))

@@ -10,10 +10,10 @@ from typing import NamedTuple
 
 from polity_cli.consensus.acceptor import is_no
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Accept, Prepare, Register, RoleList, RoleQuery, Stand, State
 from polity_cli.consensus.recovery import recover
 from polity_cli.consensus.tenure import NO_CLAIM, Tenure
+from polity_cli.consensus.voter_list import VoterList
 
 States = Mapping[bytes, State]
 
@@ -48,7 +48,7 @@ def confirmed(states: Iterable[State | Register]) -> Chosen | None:
     return None if newest.confirmed.claim == NO_CLAIM else Chosen(newest.confirmed_ballot, newest.confirmed)
 
 
-def settled(states: Mapping[bytes, State | Register], electorate: Electorate) -> Chosen | None:
+def settled(states: Mapping[bytes, State | Register], voter_list: VoterList) -> Chosen | None:
     """Return the role's tenure at some instant after the reads were sent, or None if it is not known.
 
     The tenure is known if a quorum accepted the same ballot (a fast quorum, if the ballot is fast), or if the
@@ -62,11 +62,11 @@ def settled(states: Mapping[bytes, State | Register], electorate: Electorate) ->
     """
     chosen = []
     newest = confirmed(states.values())
-    if newest and electorate.is_quorum({v for v, s in states.items() if s.accepted <= newest.ballot}):
+    if newest and voter_list.is_quorum({v for v, s in states.items() if s.accepted <= newest.ballot}):
         chosen.append(newest)
     for accepted in {Chosen(s.accepted, s.tenure) for s in states.values()}:
         same = frozenset(v for v, s in states.items() if (s.accepted, s.tenure) == accepted)
-        is_enough = electorate.is_fast_quorum if accepted.ballot.is_fast else electorate.is_quorum
+        is_enough = voter_list.is_fast_quorum if accepted.ballot.is_fast else voter_list.is_quorum
         if is_enough(same):
             chosen.append(accepted)
     return max(chosen, key=lambda c: c.ballot, default=None)
@@ -109,21 +109,21 @@ def acceptances(states: States, ballot: Ballot) -> frozenset[bytes]:
     return select(states, lambda s: s.accepted == ballot)
 
 
-def is_void(states: States, electorate: Electorate, ballot: Ballot, tenure: Tenure) -> bool:
+def is_void(states: States, voter_list: VoterList, ballot: Ballot, tenure: Tenure) -> bool:
     """Return whether the tenure of a stand that sent no accept can no longer be chosen or recovered.
 
     More than 2n - q - f voters have promised the stand's ballot without voting for the tenure, so they never
     will vote for it. That leaves fewer than f + q - n votes. Even with n - q voters unseen, a recovery cannot
     count f votes.
     """
-    if electorate.is_joint:
+    if voter_list.is_joint:
         return False
-    voter_set = electorate.current
+    voter_set = voter_list.current
     lost = select(states, lambda s: s.promised == ballot and s.tenure != tenure)
     return voter_set.count(lost) > 2 * voter_set.n - voter_set.q - voter_set.f
 
 
-def current_of(states: Mapping[bytes, State | Register], electorate: Electorate, ballot: Ballot) -> Tenure:
+def current_of(states: Mapping[bytes, State | Register], voter_list: VoterList, ballot: Ballot) -> Tenure:
     """Return the current tenure, recovered from a quorum of voters that promised `ballot`.
 
     In a joint epoch the tenure is recovered from the old voters, unless a new voter accepted a tenure at a
@@ -133,13 +133,13 @@ def current_of(states: Mapping[bytes, State | Register], electorate: Electorate,
     voter's fast votes of earlier epochs count nowhere.
     """
     promised = {v: s for v, s in states.items() if s.promised == ballot}
-    old = {v: s for v, s in promised.items() if electorate.current.node_of(v) is not None}
-    if electorate.is_joint:
-        classic = [s for v, s in promised.items() if electorate.node_of(v) and not s.accepted.is_fast]
+    old = {v: s for v, s in promised.items() if voter_list.current.node_of(v) is not None}
+    if voter_list.is_joint:
+        classic = [s for v, s in promised.items() if voter_list.node_of(v) and not s.accepted.is_fast]
         newest = max(classic, key=lambda s: s.accepted, default=None)
         if newest is not None and newest.accepted > max(s.accepted for s in old.values()):
             return newest.tenure
-    return recover(old, electorate.current)
+    return recover(old, voter_list.current)
 
 
 def listed(answers: Iterable[RoleList]) -> tuple[set[str], str | None]:

@@ -22,7 +22,7 @@ MAX_NODE_BYTES = 128
 MAX_TERM = 2**62
 MAX_REASON_BYTES = 100
 
-ELECTORATE = ""
+VOTER_LIST = ""
 """The name of the register that decides the membership records. No role can have this name."""
 
 FORGOTTEN = bytes(4)
@@ -257,3 +257,7 @@ def usable_reason(reason: str) -> str:
 def is_joint_epoch(epoch: int) -> bool:
     """Return whether the membership record of this epoch is a joint record."""
     return epoch > 0 and epoch % 2 == 0
+
+
+ELECTORATE = VOTER_LIST
+"""The name in 0.8.0, for the files that its running processes import late."""

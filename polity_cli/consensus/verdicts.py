@@ -44,7 +44,7 @@ def pending_terms(op: Proposer) -> tuple[int, int] | None:
         terms += [t.term for t in (op.stood, op.proposal) if t is not None and t.claim == op.order.claim]
     elif op.phase is OperationPhase.STAND:
         assert op.stood is not None
-        if not tally.is_void(dict(op.states), op.electorate, op.ballot, op.stood):
+        if not tally.is_void(dict(op.states), op.voter_list, op.ballot, op.stood):
             terms.append(op.stood.term)
     return (min(terms), max(terms)) if terms else None
 

@@ -6,8 +6,8 @@ to remove, and is applied to whichever voter set is current at the time.
 
 from typing import NamedTuple
 
-from polity_cli.consensus.electorate import Enrolled, VoterSet
 from polity_cli.consensus.quorum import QuorumRule, classic_quorum
+from polity_cli.consensus.voter_list import Enrolled, VoterSet
 
 MOST_VOTERS = 100
 """The maximum number of voters. Other nodes with the voter tag are added when a voter is removed."""

@@ -17,7 +17,6 @@ from polity_cli.doctor.address import check_address, configured_address, join_co
 from polity_cli.doctor.agent_process import check_agent_process
 from polity_cli.doctor.agent_version import check_agent_version
 from polity_cli.doctor.direct import check_direct
-from polity_cli.doctor.electorate import check_electorate
 from polity_cli.doctor.exposure import check_encryption, check_tags_file
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.doctor.handlers import check_handlers
@@ -38,6 +37,7 @@ from polity_cli.doctor.serf_unit import serf_failure
 from polity_cli.doctor.stop_order import check_stop_order
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
 from polity_cli.doctor.units import check_units
+from polity_cli.doctor.voter_list import check_voter_list
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
 from polity_cli.membership.unused_ledgers import find_unused_ledgers
 from polity_cli.operations.founding import known_record
@@ -85,7 +85,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
 def _check_without_disk(client: Client) -> Iterator[Finding]:
     """Run the checks that do not need the local disk."""
     with client.session() as session:
-        findings = list(check_electorate(session, False, (), client.settings.reconcile.max_voters))
+        findings = list(check_voter_list(session, False, (), client.settings.reconcile.max_voters))
         yield from findings
         yield from check_holders(session, has_quorum=_has_quorum(findings))
 
@@ -158,7 +158,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
         client.read_disk(node)
         with client.session() as session:
             findings = list(
-                check_electorate(session, votes, former_names(settings, node), settings.reconcile.max_voters)
+                check_voter_list(session, votes, former_names(settings, node), settings.reconcile.max_voters)
             )
             findings += _check_unused_ledgers(settings, session, members)
             findings += check_notify(settings, session)

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterator
 
-from polity_cli.consensus.electorate import VoterSet
+from polity_cli.consensus.voter_list import VoterSet
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.membership.placement import VoterPlacement, positions_of
 from polity_cli.membership.policy import nodes_of

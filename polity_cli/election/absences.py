@@ -32,14 +32,14 @@ class AbsenceTimer:
 
     def observe(self, deadline: Deadline) -> None:
         """Read the status of the voters and the holders from Serf."""
-        electorate = self._session.electorate(deadline=deadline)
-        statuses = self._session.status_of(self._holders | {voter.node for voter in electorate.voters})
+        voter_list = self._session.voter_list(deadline=deadline)
+        statuses = self._session.status_of(self._holders | {voter.node for voter in voter_list.voters})
         self._present = {node for node, status in statuses.items() if status in PRESENT}
         now_s = boottime_s()
         earlier = self._gone_since_s if now_s - self._observed_s <= MAX_BLIND_S else {}
         self._observed_s = now_s
         # A Serf agent that has lost most voters is probably isolated itself.
-        gone = self._holders - self._present if electorate.has_quorum_on(self._present) else set()
+        gone = self._holders - self._present if voter_list.has_quorum_on(self._present) else set()
         self._gone_since_s = {node: earlier.get(node, now_s) for node in gone}
 
     def is_present(self, holder: str) -> bool:

@@ -85,7 +85,7 @@ def _bootstrap_if_necessary(
         session.check_not_leaving(session.node)
     session.name_of(request.role, deadline=deadline)
     try:
-        session.electorate(deadline=deadline)
+        session.voter_list(deadline=deadline)
         return
     except NotFounded:
         # Imported here, so that ordinary elections do not load code that is needed once per cluster.
@@ -99,7 +99,7 @@ def _explain(session: Session, request: ElectionRequest, outcome: Outcome) -> El
     error = error_of(
         (Purpose.ELECT, request.role),
         outcome,
-        session.electorate(),
+        session.voter_list(),
         session.last_members,
         suggests_take_over=request.suggests_take_over,
     )

@@ -23,12 +23,12 @@ from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.fitness import FitnessCheck
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.election.timing import SETTLE_S
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
 from polity_cli.failover import policy as rules
@@ -86,7 +86,7 @@ class FailoverManager:
         self._uses: dict[str, _KnownUse] = {}
         self.schedule = QuerySchedule(self._policies, settings.reconcile.tend_every_s)
         self._alive: frozenset[str] = frozenset()
-        self._fetched_voters: Electorate | None = None
+        self._fetched_voters: VoterList | None = None
         self._next_fetch_s = float("-inf")
         self._members_read_s = self._nodes_counted_at_s = float("-inf")
         self._quorum_since_s = boottime_s() - (SETTLE_S if is_settled else 0.0)
@@ -284,13 +284,13 @@ class FailoverManager:
 
     def _may_lack_quorum(self, session: Session, alive: frozenset[str]) -> bool:
         """Compare the live nodes with the voter list, which is fetched if the ledger is unreadable."""
-        electorate = own_voter.electorate(session)
+        voter_list = own_voter.voter_list(session)
         if not own_voter.is_unreadable(session):
-            return electorate is not None and not electorate.has_quorum_on(alive)
+            return voter_list is not None and not voter_list.has_quorum_on(alive)
         # A fetch may cost a Serf query, so it is repeated only while the list delays failovers.
         if not self._has_fetched_quorum(alive) and boottime_s() >= self._next_fetch_s:
             with suppress(NoQuorum, NotFounded):
-                self._fetched_voters = session.electorate(deadline=Deadline(ANSWER_S))
+                self._fetched_voters = session.voter_list(deadline=Deadline(ANSWER_S))
             self._next_fetch_s = boottime_s() + RETRY_S
         return not self._has_fetched_quorum(alive)
 

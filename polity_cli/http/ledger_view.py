@@ -10,8 +10,8 @@ from contextlib import closing, suppress
 from typing import NamedTuple, TypeVar
 
 from polity_cli.client.local import entered_record, known_roles
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.names import as_seen, composed
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import LedgerError
 from polity_cli.http.held_roles import HeldRolesFile
 from polity_cli.http.holding import TenureReading
@@ -26,7 +26,7 @@ _PAUSE_S = 0.25
 
 
 class _Contents(NamedTuple):
-    electorate: Electorate | None
+    voter_list: VoterList | None
     roles: Sequence[str]
 
 
@@ -35,7 +35,7 @@ class LedgerView:
 
     Attributes:
         node: This node's name; empty until `load` has read the ledger.
-        electorate: The voter list that this node's voter uses.
+        voter list: The voter list that this node's voter uses.
         role_count: The number of roles in the ledger.
         names: The names by which clients may ask for the roles in the ledger.
         beyond_ascii: The names in the ledger that are not plain ASCII.
@@ -43,7 +43,7 @@ class LedgerView:
 
     def __init__(self, loop: EventLoop) -> None:
         self.node = ""
-        self.electorate: Electorate | None = None
+        self.voter_list: VoterList | None = None
         self.role_count = 0
         self.names: set[str] = set()
         self.beyond_ascii: list[str] = []
@@ -101,7 +101,7 @@ class LedgerView:
             reloaded.set_result(None)
 
     def _update_cache(self, contents: _Contents) -> None:
-        self.electorate = contents.electorate
+        self.voter_list = contents.voter_list
         self.role_count = len(contents.roles)
         self.beyond_ascii = [role for role in contents.roles if not role.isascii()]
         self.names = {*contents.roles, *map(composed, self.beyond_ascii), *map(as_seen, self.beyond_ascii)}

@@ -106,16 +106,16 @@ def _histogram(durations: Durations) -> Metric:
 
 
 def _cluster_metrics(status: dict[str, Any]) -> Iterator[Metric]:
-    electorate, has_roles = status["electorate"], status["outcome"] == "told"
+    voter_list, has_roles = status["electorate"], status["outcome"] == "told"
     info = _gauge("info", "The version, and the node that reports these metrics.", labels=("version", "node"))
     info.add_metric([__version__, status["node"] or ""], 1)
     yield info
-    has_quorum = has_roles or bool(electorate and electorate["has_quorum"])  # listing many roles may time out
+    has_quorum = has_roles or bool(voter_list and voter_list["has_quorum"])  # listing many roles may time out
     if has_roles and any(row["kind"] == "no_writes" for row in status["work"]["problems"]):
         has_quorum = False
     yield _gauge("has_quorum", "Whether this node can reach a quorum of the voters.", has_quorum)
-    if electorate is not None:
-        yield from _voter_metrics(electorate)
+    if voter_list is not None:
+        yield from _voter_metrics(voter_list)
     if has_roles:
         yield from _role_metrics(status["roles"])
         yield _slot_metric(status["slots"])
@@ -157,17 +157,17 @@ def _mirrors(services: list[dict[str, Any]]) -> Metric:
     return synced
 
 
-def _voter_metrics(electorate: dict[str, Any]) -> Iterator[Metric]:
-    yield _gauge("quorum_voters", "Number of votes needed for a quorum.", electorate["quorum"])
+def _voter_metrics(voter_list: dict[str, Any]) -> Iterator[Metric]:
+    yield _gauge("quorum_voters", "Number of votes needed for a quorum.", voter_list["quorum"])
     yield _gauge(
         "voters_may_fail",
         "Number of additional voter failures that the cluster can tolerate.",
-        electorate["may_fail"],
+        voter_list["may_fail"],
     )
     up = _gauge("voter_up", "Whether a voter is responding.", labels=("voter",))
     states = dict.fromkeys(("answers", "silent", "rolled_back"), 0)
     answers: dict[str, bool] = {}  # a node has two voters while a new ledger replaces a lost one
-    for voter in electorate["voters"]:
+    for voter in voter_list["voters"]:
         if voter["enrolled"]:
             state = "rolled_back" if voter["set_back"] else "answers" if voter["answers"] else "silent"
             states[state] += 1
@@ -179,7 +179,7 @@ def _voter_metrics(electorate: dict[str, Any]) -> Iterator[Metric]:
         "voter_can_write", "Whether a voter can write to disk, if its node reports this.", labels=("voter",)
     )
     for node, can_write in {
-        row["node"]: row["can_write"] for row in electorate["voters"] if row["enrolled"]
+        row["node"]: row["can_write"] for row in voter_list["voters"] if row["enrolled"]
     }.items():
         if can_write is not None:
             writes.add_metric([node], can_write)

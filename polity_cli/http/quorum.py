@@ -133,6 +133,6 @@ class Quorum:
         if boottime_s() >= self._reloaded_s + _VIEW_MAX_AGE_S:
             wait([self._view.reload()], _RELOAD_S)
             self._reloaded_s = boottime_s()
-        electorate = self._view.electorate
-        holding = electorate and HolderTerms(self._view.node, electorate, _SERF_FALLBACK_S)
+        voter_list = self._view.voter_list
+        holding = voter_list and HolderTerms(self._view.node, voter_list, _SERF_FALLBACK_S)
         return self._client.session(self._stop, TIMEOUT_S, holding=holding)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import roles_in
 from polity_cli.consensus.places import is_place
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
 from polity_cli.consensus.work_locks import is_lock
 from polity_cli.errors import NoQuorum, StillWorking
 from polity_cli.hints import WAIT_LONGER
@@ -70,9 +70,9 @@ class LeavingCommands:
             answers = session.leases.running(deadline=Deadline(ANSWER_S))
             listed = [lease for leases in answers for lease in leases]
             # A truncated listing replaces the shortest leases, which are the ones needed here, with one entry
-            # for ELECTORATE.
-            is_complete = all(lease.role != ELECTORATE for lease in listed)
-        named = [lease for lease in listed if lease.role != ELECTORATE]
+            # for VOTER_LIST.
+            is_complete = all(lease.role != VOTER_LIST for lease in listed)
+        named = [lease for lease in listed if lease.role != VOTER_LIST]
         for lease in named:
             if lease.node == self._node and not (is_place(lease.role) or is_lock(lease.role)):
                 self._seen.add((lease.role, lease.term))

@@ -99,7 +99,7 @@ class Drain:
         """Resolve the node's name, and fail immediately if no quorum is possible without the node."""
         tenures = session.holders(deadline=operation_deadline())
         self._tenures_at_start = tenures
-        known = {voter.node for voter in session.electorate().voters}
+        known = {voter.node for voter in session.voter_list().voters}
         known |= {member.name for member in session.members()}
         known |= {tenure.holder for tenure in tenures.values() if tenure.holder and not tenure.is_paused}
         self.node = _node_named(session, self.node, known)
@@ -119,7 +119,7 @@ def undrain(session: Session, node: str | None, reason: str, deadline: Deadline)
     """Remove a node's mark. Return the node's name, and whether it was drained. Raises PolityError."""
     given_name = _checked_name(node)
     known = {member.name for member in session.members()}
-    known |= {voter.node for voter in session.electorate(deadline=deadline).voters}
+    known |= {voter.node for voter in session.voter_list(deadline=deadline).voters}
     if given_name and given_name not in known:  # Serf forgets a node after a day
         known |= drained_in(session.holders(deadline=deadline)).keys()
     name = _node_named(session, given_name, known)

@@ -14,10 +14,10 @@ from typing import NoReturn
 from polity_cli.client.session import Session
 from polity_cli.config.settings import FEWEST_VOTERS, Settings
 from polity_cli.consensus.drain_marks import roles_in
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.voter_change import VoterChange
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NotFounded, Pinned, StillWorking, Unfit
 from polity_cli.hints import WAIT_LONGER
@@ -31,8 +31,8 @@ from polity_cli.membership.reconcile import reconcile
 from polity_cli.membership.voters import answering_voters, carry_out
 from polity_cli.operations import leave_tags
 from polity_cli.operations.active_roles import ActiveRoleReader
-from polity_cli.operations.electorate import reread_electorate
 from polity_cli.operations.log_copy import wait_for_log_copies
+from polity_cli.operations.voter_list import reread_voter_list
 from polity_cli.run.spread import services_in
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.manual import manual_page
@@ -105,7 +105,7 @@ class NodeRetirement:
             self.evacuation = LeaveEvacuation(self.node)
         with suppress(NotFounded):
             self._check_work(session, local_node)
-            self.was_voter = self._is_on_voter_list(session.electorate())
+            self.was_voter = self._is_on_voter_list(session.voter_list())
         leave_tags.announce(session)
 
     def _check_work(self, session: Session, local_node: Node) -> None:
@@ -170,10 +170,10 @@ class NodeRetirement:
             tenures = self._roles.read(session, operation_deadline())
         except NotFounded:
             return None
-        electorate = session.electorate()
+        voter_list = session.voter_list()
         work_obstacle = self._release_roles(session, tenures)
         # The vote does not wait for the work, because the node may be terminated before a job ends.
-        vote_obstacle = self._hand_over_vote(session, electorate)
+        vote_obstacle = self._hand_over_vote(session, voter_list)
         return work_obstacle or vote_obstacle
 
     def _release_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
@@ -193,15 +193,15 @@ class NodeRetirement:
             return Obstacle(f"{self.node} has just started to run {', '.join(running)}", _DRAIN_HINT)
         return None
 
-    def _hand_over_vote(self, session: Session, electorate: Electorate) -> Obstacle | None:
-        if not self._is_on_voter_list(electorate):
+    def _hand_over_vote(self, session: Session, voter_list: VoterList) -> Obstacle | None:
+        if not self._is_on_voter_list(voter_list):
             return None
         self.was_voter = True
-        if not self._settle_deadline.left_s() and self._change_voters(session, electorate):
-            electorate = reread_electorate(session)
-        return self._why_still_listed(electorate) if self._is_on_voter_list(electorate) else None
+        if not self._settle_deadline.left_s() and self._change_voters(session, voter_list):
+            voter_list = reread_voter_list(session)
+        return self._why_still_listed(voter_list) if self._is_on_voter_list(voter_list) else None
 
-    def _change_voters(self, session: Session, electorate: Electorate) -> bool:
+    def _change_voters(self, session: Session, voter_list: VoterList) -> bool:
         """Make the change in this process, since the agents may be stopped, older or configured not to.
 
         Returns True if the voter list was changed. It does not sleep until this node's turn, because services
@@ -214,9 +214,9 @@ class NodeRetirement:
         def is_too_early(seconds: float) -> bool:
             nonlocal turn_s
             turn_s += seconds
-            return monotonic() < self._due_since_s.setdefault(electorate.epoch, monotonic()) + turn_s
+            return monotonic() < self._due_since_s.setdefault(voter_list.epoch, monotonic()) + turn_s
 
-        voters = electorate.current
+        voters = voter_list.current
         must_shrink_to_one = voters.rule(1) == 1 and not can_shrink(voters)
         settings = self._settings
         return reconcile(
@@ -228,13 +228,13 @@ class NodeRetirement:
             may_shrink_to_one=must_shrink_to_one and not self._spare_deadline.left_s(),
         )
 
-    def _is_on_voter_list(self, electorate: Electorate) -> bool:
-        return any(entry.node == self.node for entry in electorate.voters)
+    def _is_on_voter_list(self, voter_list: VoterList) -> bool:
+        return any(entry.node == self.node for entry in voter_list.voters)
 
-    def _why_still_listed(self, electorate: Electorate) -> Obstacle:
-        voters = electorate.current
+    def _why_still_listed(self, voter_list: VoterList) -> Obstacle:
+        voters = voter_list.current
         state = f"{self.node} wins no elections until you run `polity leave --cancel`"
-        if electorate.is_joint or can_shrink(voters):
+        if voter_list.is_joint or can_shrink(voters):
             hint = f"`polity voters` shows which voters are down or drained; {WAIT_LONGER}. {state}"
             return Obstacle(f"{self.node} has not been removed from the voter list yet", hint)
         reason = f"fewer than {FEWEST_VOTERS} voters would remain"

@@ -13,7 +13,7 @@ from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.arrival import REJOIN_S
 from polity_cli.maintenance.refusals import enforce, refusal
 from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline
-from polity_cli.membership.voters import VoterStatus, voter_list
+from polity_cli.membership.voters import VoterStatus, read_voter_status
 from polity_cli.operations.seats import seat_name
 from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.system.clock import Deadline
@@ -32,9 +32,9 @@ MUST_STAY_UP = "is drained, but must stay up"
 
 def check_quorum_without_node(session: Session, node: str, state: str, more_hint: str = "") -> None:
     """Raise StillWorking if the other voters cannot form a quorum even when all of them respond."""
-    electorate = session.electorate()
-    others = {voter.voter for voter in electorate.voters if voter.node != node}
-    if not (electorate.is_joint or electorate.is_quorum(others)):
+    voter_list = session.voter_list()
+    others = {voter.voter for voter in voter_list.voters if voter.node != node}
+    if not (voter_list.is_joint or voter_list.is_quorum(others)):
         raise StillWorking(
             f"{node} {state}: the cluster would lose its quorum without it",
             hint="add more voters first, so that the others can form a quorum without this node" + more_hint,
@@ -96,13 +96,13 @@ class NodeChecks:
         The drain marks in `tenures` must have been read before this method polls the voters.
         """
         drained = drained_in(tenures)
-        voter_status = voter_list(session, deadline=operation_deadline())
+        voter_status = read_voter_status(session, deadline=operation_deadline())
         listed = [voter for voter in voter_status.voters if voter.enrolled]
         if all(voter.node != self._node for voter in listed):
             return None
         others = [voter for voter in listed if voter.node != self._node]
         present = [voter for voter in others if voter.counts and voter.node not in drained]
-        if voter_status.electorate.is_quorum({bytes.fromhex(voter.voter) for voter in present}):
+        if voter_status.voter_list.is_quorum({bytes.fromhex(voter.voter) for voter in present}):
             return None
         causes = ["too few other voters are available for a quorum"]
         causes += [_why_unavailable(voter, drained) for voter in others if voter not in present]

@@ -86,7 +86,7 @@ class Pause:
                 hint="rename that node",
             )
         self.role, outcome = session.who_is_meant(self.role, deadline=operation_deadline())
-        if answered(self.role, outcome, session.electorate()).is_unused and not self._force:
+        if answered(self.role, outcome, session.voter_list()).is_unused and not self._force:
             error = never_held(self.role)
             error.hint += Hint(
                 "; --force pauses a role before its first run",
@@ -260,7 +260,7 @@ def _active_resource_obstacle(session: Session, seat: str) -> Obstacle | None:
 def resume(session: Session, role: str, reason: str, deadline: Deadline) -> tuple[str, bool]:
     """End a pause. Return the role's name, and whether it was paused. Raises PolityError."""
     role, outcome = session.who_is_meant(check_role(role), deadline=deadline)
-    if answered(role, outcome, session.electorate()).is_unused:
+    if answered(role, outcome, session.voter_list()).is_unused:
         raise never_held(role)
     _check_resumable(session, role, deadline)
     was_paused = False

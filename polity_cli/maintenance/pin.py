@@ -366,7 +366,7 @@ class Unpinning:
 def _known_name(session: Session, role: str) -> str:
     """Return the role's name as the voters know it. A seat name resolves to its role."""
     name, outcome = session.who_is_meant(role, deadline=operation_deadline())
-    if answered(name, outcome, session.electorate()).is_unused:
+    if answered(name, outcome, session.voter_list()).is_unused:
         raise never_held(name)
     if session.tenure_of(lock_of(name), deadline=operation_deadline()).is_unused and not _has_supervisor(
         session, name

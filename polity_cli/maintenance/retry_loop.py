@@ -141,7 +141,7 @@ def operation_deadline() -> Deadline:
 
 def tenure_or_raise(session: Session, purpose: Purpose, role: str, outcome: Outcome) -> Tenure:
     """Return the tenure that a quorum reported in `outcome`. Raises NoQuorum, OutcomeUnknown."""
-    error = error_of((purpose, role), outcome, session.electorate())
+    error = error_of((purpose, role), outcome, session.voter_list())
     if isinstance(error, NoQuorum | OutcomeUnknown):
         raise error
     assert outcome.tenure is not None

@@ -1,36 +1,42 @@
 """Builds the JSON output of `polity voters`, and advice on any problems with the voters."""
 
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
 from polity_cli.client.sightings import STILL_HEARD
 from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.membership.fault_tolerance import advice
-from polity_cli.membership.voters import VoterList
 from polity_cli.serf.member_status import MemberStatus
 
+if TYPE_CHECKING:  # a running agent of 0.8.0 imports this file late, and lacks this name
+    from polity_cli.membership.voters import VoterListStatus
 
-def summary(voter_list: VoterList) -> dict[str, object]:
+
+def summary(voter_status: VoterListStatus) -> dict[str, object]:
     """Return the voters and how many may fail, with the keys of docs/reference/json.md."""
     return {
-        "polity": voter_list.electorate.polity.hex(),
-        "epoch": voter_list.electorate.epoch,
-        "quorum": voter_list.quorum,
-        "population": voter_list.population,
-        "may_fail": max(0, voter_list.quorum_margin),
-        "may_fail_at_most": voter_list.may_fail,
-        "has_quorum": voter_list.quorum_margin >= 0,
-        "is_changing": voter_list.electorate.is_joint,
-        "rule": str(voter_list.electorate.current.rule),
-        "voters": [row._asdict() for row in voter_list.voters],
-        "spares": list(voter_list.spares),
-        "zones": _zones(voter_list),
-        "hint": advice_on_voters(voter_list),
+        "polity": voter_status.electorate.polity.hex(),
+        "epoch": voter_status.electorate.epoch,
+        "quorum": voter_status.quorum,
+        "population": voter_status.population,
+        "may_fail": max(0, voter_status.quorum_margin),
+        "may_fail_at_most": voter_status.may_fail,
+        "has_quorum": voter_status.quorum_margin >= 0,
+        "is_changing": voter_status.electorate.is_joint,
+        "rule": str(voter_status.electorate.current.rule),
+        "voters": [row._asdict() for row in voter_status.voters],
+        "spares": list(voter_status.spares),
+        "zones": _zones(voter_status),
+        "hint": advice_on_voters(voter_status),
     }
 
 
-def _zones(voter_list: VoterList) -> list[dict[str, object]]:
-    zones = voter_list.zones
-    voters = sorted({entry.node for entry in voter_list.electorate.voters} & zones.keys())
-    spares = [node for node in voter_list.spares if node in zones]
+def _zones(voter_status: VoterListStatus) -> list[dict[str, object]]:
+    zones = voter_status.zones
+    voters = sorted({entry.node for entry in voter_status.electorate.voters} & zones.keys())
+    spares = [node for node in voter_status.spares if node in zones]
     return [
         {
             "zone": zone,
@@ -41,13 +47,13 @@ def _zones(voter_list: VoterList) -> list[dict[str, object]]:
     ]
 
 
-def advice_on_voters(voter_list: VoterList) -> str:
+def advice_on_voters(voter_status: VoterListStatus) -> str:
     """Return advice on voters that are unresponsive, unlisted or damaged, and on a change in progress."""
-    quorum_margin = voter_list.quorum_margin
-    listed = {row.node: row for row in voter_list.voters if row.enrolled}
+    quorum_margin = voter_status.quorum_margin
+    listed = {row.node: row for row in voter_status.voters if row.enrolled}
     node_of = {row.voter: row.node for row in listed.values()}
-    others = [row for row in voter_list.voters if not row.enrolled and not row.set_back]
-    rolled_back = [row.node for row in voter_list.voters if row.set_back]
+    others = [row for row in voter_status.voters if not row.enrolled and not row.set_back]
+    rolled_back = [row.node for row in voter_status.voters if row.set_back]
     copies = [row.node for row in others if row.voter in node_of]
     replaced = [row.node for row in others if row.node in listed and row.voter not in node_of]
     new = [row.node for row in others if row.node not in listed and row.voter not in node_of]
@@ -57,24 +63,24 @@ def advice_on_voters(voter_list: VoterList) -> str:
         row.node
         for row in absent
         if row.status == MemberStatus.ALIVE
-        and row.node not in (*replaced, *rolled_back, *voter_list.disk_faults)
+        and row.node not in (*replaced, *rolled_back, *voter_status.disk_faults)
     ]
     parts = []
-    if voter_list.electorate.is_joint:
+    if voter_status.electorate.is_joint:
         parts.append(
             "A change to the voter list is in progress. Run `polity voters sync` on any node to complete it."
         )
-    if voter_list.silent_spares:
+    if voter_status.silent_spares:
         parts.append(
-            f"{', '.join(voter_list.silent_spares)}: the polity agent does not answer, so the node does not "
-            "count as a spare. Run `polity doctor` there."
+            f"{', '.join(voter_status.silent_spares)}: the polity agent does not answer, so the node does "
+            "not count as a spare. Run `polity doctor` there."
         )
     if rolled_back:
         parts.append(f"{rollback_advice(rolled_back)}.")
     parts += [
         f"{node} cannot write to its disk, so its vote does not count: {fault}. Free some space or repair "
         "the disk with polity's state directory. Do not delete the ledger, which stores the node's votes."
-        for node, fault in voter_list.disk_faults.items()
+        for node, fault in voter_status.disk_faults.items()
     ]
     if copies:
         parts.append(
@@ -83,8 +89,8 @@ def advice_on_voters(voter_list: VoterList) -> str:
         )
     if replaced:
         remedy = "run `polity voters sync` to add the node again"
-        if quorum_margin < 0 and not voter_list.is_quorum_heard:
-            remedy = f"and too few voters remain for a quorum, {voter_list.rescue_advice}"
+        if quorum_margin < 0 and not voter_status.is_quorum_heard:
+            remedy = f"and too few voters remain for a quorum, {voter_status.rescue_advice}"
         parts.append(
             f"{', '.join(replaced)}: the ledger has been replaced, so its vote does not count. If the "
             f"original was moved, move it back; if it is lost, {remedy}. Never restore a ledger from a "
@@ -99,12 +105,12 @@ def advice_on_voters(voter_list: VoterList) -> str:
         parts.append(
             f"{', '.join(silent)}: alive in Serf, but polity does not answer. Run `polity doctor` there."
         )
-    if gone and voter_list.is_quorum_heard:
+    if gone and voter_status.is_quorum_heard:
         parts.append(f"{', '.join(gone)}: not reachable from this node, but {STILL_HEARD}.")
     elif gone and quorum_margin <= 0:
-        remedy = voter_list.rescue_advice if quorum_margin < 0 else "use `polity voters remove`"
+        remedy = voter_status.rescue_advice if quorum_margin < 0 else "use `polity voters remove`"
         parts.append(_advice_on_gone(gone, remedy))
-    return " ".join(parts) or advice(voter_list.electorate)
+    return " ".join(parts) or advice(voter_status.electorate)
 
 
 def _advice_on_gone(nodes: list[str], remedy: str) -> str:

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Collection
 
 from polity_cli.client.session import Session
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumRule
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import FoundingRefused
 from polity_cli.membership.founding import expected_voters, found, future_voters, has_plan
 from polity_cli.operations.existing_cluster import ExistingCluster, find_existing_cluster, join_cluster
@@ -26,21 +26,21 @@ def found_or_join(
     deadline: Deadline,
     default_rule: QuorumRule | None = None,
     give_way: Callable[[], None] = lambda: None,
-) -> tuple[Electorate, bool]:
+) -> tuple[VoterList, bool]:
     """Like `found`, but first look for a cluster that a non-voter knows.
 
     `give_way` is called once the voters' tags have arrived, and so show whether another node should
     bootstrap. It may wait for that node, or raise an error.
     """
 
-    def existing() -> Electorate | None:
+    def existing() -> VoterList | None:
         give_way()
         return known_record(session) or _join_existing(session, deadline)
 
     return found(session, default_rule=default_rule, deadline=deadline, automatic=True, existing=existing)
 
 
-def found_if_planned(session: Session, *, deadline: Deadline) -> Electorate | None:
+def found_if_planned(session: Session, *, deadline: Deadline) -> VoterList | None:
     """Bootstrap the cluster if the voters that `polity init` expects have joined.
 
     Returns the voter list if this call created it, and otherwise None.
@@ -48,8 +48,8 @@ def found_if_planned(session: Session, *, deadline: Deadline) -> Electorate | No
     members = session.members()
     if not has_plan(members) or len(future_voters(members)) < max(expected_voters(members), MIN_VOTERS):
         return None
-    electorate, is_new = found_or_join(session, deadline=deadline)
-    return electorate if is_new else None
+    voter_list, is_new = found_or_join(session, deadline=deadline)
+    return voter_list if is_new else None
 
 
 def are_expected_agents_up(members: Collection[Node]) -> bool:
@@ -69,7 +69,7 @@ def second_cluster_error(existing: ExistingCluster) -> SecondClusterRefused:
     return error
 
 
-def _join_existing(session: Session, deadline: Deadline) -> Electorate | None:
+def _join_existing(session: Session, deadline: Deadline) -> VoterList | None:
     """Join the cluster that the non-voters know, and return its voter list. Raises FoundingRefused."""
     existing = find_existing_cluster(session, deadline)
     if existing is None:

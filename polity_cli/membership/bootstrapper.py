@@ -34,11 +34,11 @@ from polity_cli.membership.auto_bootstrap import (
 )
 from polity_cli.membership.founding import TAG_SPREAD_S, expected_voters
 from polity_cli.membership.unused_ledgers import find_unused_ledgers
-from polity_cli.operations.electorate import ask_for_electorate, fetch_electorate
 from polity_cli.operations.existing_cluster import find_existing_cluster
 from polity_cli.operations.founding import known_record
 from polity_cli.operations.group_start import bootstrap_ballot
 from polity_cli.operations.starting_agents import MIN_VOTERS
+from polity_cli.operations.voter_list import ask_for_voter_list, fetch_voter_list
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger, occurrence
@@ -225,14 +225,14 @@ def _check_turn(session: Session, line: _InLine) -> None:
 
 def _bootstrap(session: Session, line: _InLine) -> None:
     with suppress(NotFounded):
-        fetch_electorate(session, Deadline(DEFAULT_TIMEOUT_S))
+        fetch_voter_list(session, Deadline(DEFAULT_TIMEOUT_S))
         return
     give_way = partial(_check_turn, session, line)
-    electorate, is_new = found_or_join(session, deadline=Deadline(_ATTEMPT_S), give_way=give_way)
+    voter_list, is_new = found_or_join(session, deadline=Deadline(_ATTEMPT_S), give_way=give_way)
     if is_new:
-        logger.info("bootstrapped the cluster with %d voters", len(electorate.voters))
+        logger.info("bootstrapped the cluster with %d voters", len(voter_list.voters))
     else:
-        logger.info("joined the existing cluster %s", electorate.polity.hex())
+        logger.info("joined the existing cluster %s", voter_list.polity.hex())
 
 
 def _log_coordinator(line: _InLine) -> None:
@@ -249,7 +249,7 @@ def _log_next_step(session: Session, members: Sequence[Node]) -> None:
         return
     is_new_group = is_large_group(members) and all_await_cluster(members)
     try:
-        if not is_new_group and ask_for_electorate(session, Deadline(DEFAULT_TIMEOUT_S)):
+        if not is_new_group and ask_for_voter_list(session, Deadline(DEFAULT_TIMEOUT_S)):
             return
     except NoQuorum as error:
         logger.warning("this node belongs to no cluster yet: %s; %s", error, error.hint)

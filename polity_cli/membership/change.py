@@ -19,7 +19,7 @@ def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> Polit
 
     `in_doubt` says that an earlier attempt of the same change may still take effect.
     """
-    voter_set = outcome.electorate.current
+    voter_set = outcome.voter_list.current
     silent = f"; no answer from {', '.join(outcome.silent)}" if outcome.silent else ""
     prepared = len(outcome.carried) + outcome.tombstones
     match outcome.verdict:

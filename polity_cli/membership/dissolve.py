@@ -22,8 +22,8 @@ from polity_cli.membership.founding import blocked_bootstrap
 from polity_cli.membership.recovery.notes import NoteStore
 from polity_cli.membership.rescue import archive_before_following, reports_on
 from polity_cli.operations import own_voter
-from polity_cli.operations.electorate import roll_call
 from polity_cli.operations.reports import alive_nodes
+from polity_cli.operations.voter_list import roll_call
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
@@ -111,9 +111,9 @@ def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
     pages = roll_call(session, deadline.within(_ROLL_CALL_S))
     same = tuple(sorted(name for name, page in pages.items() if page.polity == me.polity))
     others = tuple(sorted(n for n, page in pages.items() if page.polity not in (me.polity, NO_POLITY)))
-    electorate = session.electorate(deadline=deadline)
-    present = {page.voter for name, page in pages.items() if electorate.node_of(page.voter) == name}
-    has_quorum = electorate.polity == me.polity and electorate.is_quorum(frozenset(present))
+    voter_list = session.voter_list(deadline=deadline)
+    present = {page.voter for name, page in pages.items() if voter_list.node_of(page.voter) == name}
+    has_quorum = voter_list.polity == me.polity and voter_list.is_quorum(frozenset(present))
     return Inventory(me.polity, me.epoch, _roles(session, deadline, ask=has_quorum), same, others)
 
 

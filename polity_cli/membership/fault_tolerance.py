@@ -1,11 +1,11 @@
 """Gives advice for a cluster that cannot tolerate the failure of any voter."""
 
-from polity_cli.consensus.electorate import Electorate, VoterSet
+from polity_cli.consensus.voter_list import VoterList, VoterSet
 
 
-def advice(electorate: Electorate) -> str:
+def advice(voter_list: VoterList) -> str:
     """Return advice if the cluster cannot tolerate a voter failure, or else an empty string."""
-    voter_set = electorate.current
+    voter_set = voter_list.current
     if voter_set.may_fail:
         return ""
     return (

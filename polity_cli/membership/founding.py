@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterable, Mapping
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.quorum import QuorumRule, SimpleMajority
 from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import (
     BadInput,
     FoundingRefused,
@@ -26,7 +26,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.waits import waiting_for
 from polity_cli.transport.direct import MEMBERS_CACHE_S
 from polity_cli.transport.port import GOSSIP_TICK_S, Node
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 
 DEFAULT_MIN_VOTES = 2
 """A cluster that shrinks to three voters can still lose one, and a single voter never decides alone."""
@@ -48,8 +48,8 @@ def found(
     default_rule: QuorumRule | None = None,
     deadline: Deadline,
     automatic: bool = False,
-    existing: Callable[[], Electorate | None] = lambda: None,
-) -> tuple[Electorate, bool]:
+    existing: Callable[[], VoterList | None] = lambda: None,
+) -> tuple[VoterList, bool]:
     """Bootstrap the cluster with all nodes that have the voter tag.
 
     Returns the voter list, and whether this call created it. There must be at least `expect` voters; the
@@ -81,9 +81,9 @@ def found(
     if rule is None and planned:
         rule = rule_for(min(planned, len(candidates)))
     rule = rule or default_rule or rule_for(len(candidates))
-    if len(candidates) > electorate_codec.MAX_VOTERS:
+    if len(candidates) > voter_list_codec.MAX_VOTERS:
         raise BadInput(
-            f"{len(candidates)} nodes have the voter tag, but the maximum is {electorate_codec.MAX_VOTERS}",
+            f"{len(candidates)} nodes have the voter tag, but the maximum is {voter_list_codec.MAX_VOTERS}",
             hint="remove the tag from some nodes; they can still hold roles",
         )
     # Every candidate takes part, because two bootstraps exclude each other only if their voters overlap.

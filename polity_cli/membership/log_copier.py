@@ -60,7 +60,7 @@ class LogCopier:
         with self._open() as (_, store):
             copy = store.pending()
         # A change must not compete with the copy for the CPU, unless a node is about to disappear.
-        if copy is None or (copy.electorate.is_joint and not self._is_awaited):
+        if copy is None or (copy.voter_list.is_joint and not self._is_awaited):
             return
         with self._client.session(self._stop) as session:
             if copy_logs(session):

@@ -1,7 +1,7 @@
 """Runs the agent's membership loops, which reconnect to missing voters and update the voter list.
 
-In identifiers, the voter list is the `electorate`. A voter is *replaceable* (`Node.auto`) if it was started
-with `polity agent --vote`, so that a spare may take its place. All others are *permanent*.
+A voter is *replaceable* (`Node.auto`) if it was started with `polity agent --vote`, so that a spare may take
+its place. All others are *permanent*.
 """
 
 import threading
@@ -23,8 +23,8 @@ from polity_cli.membership.policy import REPLACE_AFTER_S, failures_tolerated, no
 from polity_cli.membership.reconcile import is_due, reconcile, try_lock
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
 from polity_cli.membership.voter_watch import VoterWatch
-from polity_cli.operations.electorate import fetch_electorate, is_voter, reread_electorate
 from polity_cli.operations.founding import known_record
+from polity_cli.operations.voter_list import fetch_voter_list, is_voter, reread_voter_list
 from polity_cli.system.clock import Deadline, backoff_s, time, uniform
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop, Wakeup
@@ -188,7 +188,7 @@ class MembershipMaintainer:
                     )
                 self._stopping.wait(RETRY_S)
 
-    def reconcile_electorate(self) -> None:
+    def reconcile_voter_list(self) -> None:
         """Keep the voter list up to date, unless this node is a non-voter or a spare.
 
         A cluster of permanent voters is checked at regular intervals. Replaceable nodes can come and go
@@ -253,8 +253,8 @@ class MembershipMaintainer:
                 health=self.voter_watch.health,
             )
         except NotFounded:
-            if electorate := found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S)):
-                logger.info("bootstrapped the cluster with %d voters", len(electorate.voters))
+            if voter_list := found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S)):
+                logger.info("bootstrapped the cluster with %d voters", len(voter_list.voters))
             return True
         return self._review_fault_tolerance(session)
 
@@ -277,14 +277,14 @@ class MembershipMaintainer:
             is_outdated = False
         if is_outdated:
             with suppress(NoQuorum):  # this node is alone
-                fetch_electorate(session, Deadline(DEFAULT_TIMEOUT_S))
-                has_quorum = has_live_quorum(members, session.electorate())
+                fetch_voter_list(session, Deadline(DEFAULT_TIMEOUT_S))
+                has_quorum = has_live_quorum(members, session.voter_list())
                 self._list_state = _ListState.CURRENT if has_quorum else _ListState.UNVERIFIED
 
     def _review_fault_tolerance(self, session: Session) -> bool:
         """Log the fault tolerance, and schedule the next replacement. Returns False if a change is due."""
-        electorate = reread_electorate(session)
-        facts = observe(session, electorate, self._settings.state_dir, time(), self.voter_watch.health)
+        voter_list = reread_voter_list(session)
+        facts = observe(session, voter_list, self._settings.state_dir, time(), self.voter_watch.health)
         absent = sorted(nodes_of(facts.voters) & facts.absent.keys())
         is_at_risk = bool(absent or facts.unable) and failures_tolerated(facts.voters, facts.responding) == 0
         if is_at_risk and not self._is_at_risk:
@@ -302,4 +302,4 @@ class MembershipMaintainer:
             REPLACE_AFTER_S - facts.absent[node].seconds for node in absent if node in facts.replaceable
         ]
         self._schedule.expect_replacement(min((seconds for seconds in left_s if seconds > 0), default=inf))
-        return not is_due(electorate, facts, self._settings.reconcile)
+        return not is_due(voter_list, facts, self._settings.reconcile)

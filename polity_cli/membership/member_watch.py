@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Mapping
 from math import inf
 from typing import NamedTuple
 
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import SerfError
 from polity_cli.serf.member_snapshot import SnapshotClient
 from polity_cli.serf.member_status import MemberStatus
@@ -55,7 +55,7 @@ class MemberWatch:
 
     def __init__(
         self,
-        relies_on: Callable[[], Electorate | None],
+        relies_on: Callable[[], VoterList | None],
         on_change: Callable[[MemberChanges], None],
     ) -> None:
         self._relies_on = relies_on
@@ -102,14 +102,14 @@ class MemberWatch:
 
     def _relevant_nodes(self, node: str) -> set[str] | None:
         """Return the nodes that matter, or None if all do."""
-        electorate = self._relies_on()
-        if electorate is None:
+        voter_list = self._relies_on()
+        if voter_list is None:
             return None
-        voters = {entry.node: entry.voter for entry in electorate.voters}
+        voters = {entry.node: entry.voter for entry in voter_list.voters}
         if node in voters:
             return None
         alive = _alive([self._members[name] for name in voters if name in self._members])
-        return {node, *voters} if electorate.is_quorum({voters[name] for name in alive}) else None
+        return {node, *voters} if voter_list.is_quorum({voters[name] for name in alive}) else None
 
 
 def _alive(members: Collection[Member]) -> set[str]:

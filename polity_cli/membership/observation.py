@@ -13,20 +13,20 @@ from polity_cli.client.session import Session
 from polity_cli.client.sightings import heard_by_voters
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus.drain_marks import mark_of
-from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.voter_change import VoterChange
+from polity_cli.consensus.voter_list import VoterList, VoterSet
 from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.placement import positions_of
 from polity_cli.membership.policy import ROLLING_REBOOT, Absence, VoterFacts, next_change, nodes_of
 from polity_cli.membership.voter_health import NO_FINDINGS, ObservedHealth
-from polity_cli.membership.voters import VoterList
+from polity_cli.membership.voters import VoterListStatus
 from polity_cli.operations import own_voter
 from polity_cli.operations.departures import has_left
 from polity_cli.operations.drains import is_drained, list_drained, seemingly_drained
-from polity_cli.operations.electorate import identify
 from polity_cli.operations.reports import alive_nodes, read_reports
+from polity_cli.operations.voter_list import identify
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
@@ -34,7 +34,7 @@ from polity_cli.transport.port import Node
 
 def observe(
     session: Session,
-    electorate: Electorate,
+    voter_list: VoterList,
     state_dir: str,
     now_s: float,
     health: ObservedHealth = NO_FINDINGS,
@@ -44,11 +44,11 @@ def observe(
     Every live node is assumed to respond, unless the agent's `health` shows that it has long failed to.
     """
     members = session.members()
-    listed = {entry.node for entry in electorate.voters}
+    listed = {entry.node for entry in voter_list.voters}
     memory = VoterMemory(state_dir, session.namespace, session.node)
     absences = memory.absences(members, listed, now_s)
     own = own_voter.identity(session)
-    facts = assumed_facts(electorate.goal, members, {session.node: own.voter} if own else {})
+    facts = assumed_facts(voter_list.goal, members, {session.node: own.voter} if own else {})
     unable = {node: health.unable[node] for node in health.overdue & listed}
     may_change = listed.union(facts.candidates)
     facts = facts._replace(
@@ -59,7 +59,7 @@ def observe(
         returned=absences.returned(now_s),
         replaceable=memory.replaceable(members, listed),
         drained=seemingly_drained(session, may_change),
-        may_trim=electorate.epoch == 1 and is_automatic(electorate.polity),
+        may_trim=voter_list.epoch == 1 and is_automatic(voter_list.polity),
     )
     logs = {node: own_voter.history(session, mark_of(node), 1) for node in facts.drained & listed}
     return facts._replace(rebooting=frozenset(node for node in logs if _is_rolling_reboot(logs[node])))
@@ -71,7 +71,7 @@ def ask_about_unknown_voters(session: Session, state_dir: str) -> None:
     Otherwise a dead voter would become permanent once all nodes that saw it alive have been replaced.
     """
     members = session.members()
-    listed = {entry.node for entry in session.electorate().voters}
+    listed = {entry.node for entry in session.voter_list().voters}
     memory = VoterMemory(state_dir, session.namespace, session.node)
     if unknown := listed - {node.name for node in members} - memory.replaceable(members, listed):
         reports = read_reports(session, listed.intersection(alive_nodes(session)), roles=())
@@ -96,25 +96,25 @@ def assumed_facts(voters: VoterSet, members: Collection[Node], known_ids: dict[s
 def verified_change(
     session: Session,
     facts: VoterFacts,
-    voter_list: VoterList,
+    voter_status: VoterListStatus,
     settings: ReconcileSettings,
     deadline: Deadline,
 ) -> VoterChange | None:
     """Return the change that is due, after checking each node that it affects. Raises PolityError.
 
-    `facts` come from `observe`, and `voter_list` shows which voters really respond.
+    `facts` come from `observe`, and `voter_status` shows which voters really respond.
     """
-    responding = voter_list.dependable
-    unasked = {node: facts.responding[node] for node in voter_list.spares if node in facts.responding}
+    responding = voter_status.dependable
+    unasked = {node: facts.responding[node] for node in voter_status.spares if node in facts.responding}
     facts = _with_reports(session, facts._replace(responding=unasked | responding), deadline)
     # A voter that has sent its report has a working link to this node, so it needs no second opinion.
     reported = set(facts.candidates) - facts.unreported
     if silent := facts.unable.keys() - responding.keys() - reported:
-        facts = facts._replace(heard=heard_by_voters(session, voter_list.electorate, silent))
+        facts = facts._replace(heard=heard_by_voters(session, voter_status.voter_list, silent))
     if facts.leaving:
         facts = facts._replace(drained=facts.drained.union(list_drained(session, deadline)))
     checked: set[str] = set()
-    if awaits_trim(voter_list.electorate, settings):
+    if awaits_trim(voter_status.voter_list, settings):
         # One query to all nodes is enough for those that were never drained, instead of one for each.
         roles = set(session.roles(deadline=deadline))
         removable = nodes_of(facts.voters) & facts.replaceable & responding.keys()
@@ -129,7 +129,7 @@ def verified_change(
             if is_drained(session, node, deadline):
                 facts = _with_drain(session, facts, node, deadline)
             elif node in added and node not in responding:
-                facts = _with_identity(session, facts, node, voter_list.electorate, deadline)
+                facts = _with_identity(session, facts, node, voter_status.voter_list, deadline)
             elif node not in facts.replaceable and _is_departure_in_doubt(session, node, facts.absent[node]):
                 facts = facts._replace(absent={**facts.absent, node: Absence(MemberStatus.FAILED, 0.0)})
     return change
@@ -171,11 +171,11 @@ def _is_rolling_reboot(drain_log: list[HistoryEntry]) -> bool:
 
 
 def _with_identity(
-    session: Session, facts: VoterFacts, spare: str, electorate: Electorate, deadline: Deadline
+    session: Session, facts: VoterFacts, spare: str, voter_list: VoterList, deadline: Deadline
 ) -> VoterFacts:
     responding = {node: voter for node, voter in facts.responding.items() if node != spare}
     page = identify(session, spare, deadline)
-    if page is not None and page.polity in (NO_POLITY, electorate.polity):
+    if page is not None and page.polity in (NO_POLITY, voter_list.polity):
         responding[spare] = page.voter
     return facts._replace(responding=responding)
 

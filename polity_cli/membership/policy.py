@@ -28,8 +28,8 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.config.settings import FEWEST_VOTERS, ReconcileSettings
-from polity_cli.consensus.electorate import Enrolled, VoterSet
 from polity_cli.consensus.voter_change import VoterChange, change_for
+from polity_cli.consensus.voter_list import Enrolled, VoterSet
 from polity_cli.membership.placement import NodePosition, VoterPlacement
 from polity_cli.serf.member_status import MemberStatus
 

@@ -19,21 +19,21 @@ from polity_cli.config.paths import file_of
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus.ballot import round_of_time
 from polity_cli.consensus.carry_over import ROLES_AT_ONCE
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.consensus.voter_change import VoterChange, can_remove_any
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import NoQuorum
 from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.change import error_of_change
 from polity_cli.membership.observation import is_departure_confirmed, observe, verified_change
 from polity_cli.membership.policy import VoterFacts, next_change, nodes_of
 from polity_cli.membership.voter_health import NO_FINDINGS, ObservedHealth
-from polity_cli.membership.voters import VoterList, voter_list
+from polity_cli.membership.voters import VoterListStatus, read_voter_status
 from polity_cli.operations import own_voter
 from polity_cli.operations.drains import is_drained
-from polity_cli.operations.electorate import reread_electorate
 from polity_cli.operations.reconfigure import reconfigure
+from polity_cli.operations.voter_list import reread_voter_list
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system import locks
 from polity_cli.system.clock import Deadline, time
@@ -74,41 +74,41 @@ def reconcile(
     def next_deadline() -> Deadline:
         return deadline or Deadline(_TIMEOUT_S)
 
-    def observe_now(electorate: Electorate) -> VoterFacts:
-        facts = observe(session, electorate, state_dir, time(), health)
+    def observe_now(voter_list: VoterList) -> VoterFacts:
+        facts = observe(session, voter_list, state_dir, time(), health)
         return facts._replace(may_shrink_to_one=may_shrink_to_one)
 
-    electorate = session.electorate(deadline=next_deadline())
+    voter_list = session.voter_list(deadline=next_deadline())
     is_changed = False
     while True:
-        facts = observe_now(electorate)
+        facts = observe_now(voter_list)
         _log_absences(facts)
-        if not is_due(electorate, facts, limits):
+        if not is_due(voter_list, facts, limits):
             return is_changed
-        if not may_shrink_to_one and not _wait_for_turn(session, electorate, facts, limits, wait):
+        if not may_shrink_to_one and not _wait_for_turn(session, voter_list, facts, limits, wait):
             return is_changed
         if not may_shrink_to_one and _are_roles_being_copied(session):
             return is_changed  # the change stays due, so the caller checks again
         # A plan is valid for one list only, so start again whenever another node has changed it.
-        if (newest := reread_electorate(session)).epoch != electorate.epoch:
-            electorate = newest
+        if (newest := reread_voter_list(session)).epoch != voter_list.epoch:
+            voter_list = newest
             continue
-        voter_status = voter_list(session, deadline=next_deadline())
-        if voter_status.electorate.epoch != electorate.epoch:
-            electorate = voter_status.electorate
-        elif electorate.is_joint:
-            is_changed |= _apply_change(session, electorate, None, next_deadline())
-            electorate = reread_electorate(session)
+        voter_status = read_voter_status(session, deadline=next_deadline())
+        if voter_status.voter_list.epoch != voter_list.epoch:
+            voter_list = voter_status.voter_list
+        elif voter_list.is_joint:
+            is_changed |= _apply_change(session, voter_list, None, next_deadline())
+            voter_list = reread_voter_list(session)
         else:
-            change = _plan(session, observe_now(electorate), voter_status, limits, next_deadline())
+            change = _plan(session, observe_now(voter_list), voter_status, limits, next_deadline())
             return (
-                change is not None and _apply_change(session, electorate, change, next_deadline())
+                change is not None and _apply_change(session, voter_list, change, next_deadline())
             ) or is_changed
 
 
-def is_due(electorate: Electorate, facts: VoterFacts, limits: ReconcileSettings) -> bool:
+def is_due(voter_list: VoterList, facts: VoterFacts, limits: ReconcileSettings) -> bool:
     """Return whether a change has to be made or completed."""
-    return electorate.is_joint or next_change(facts, limits) is not None
+    return voter_list.is_joint or next_change(facts, limits) is not None
 
 
 def _are_roles_being_copied(session: Session) -> bool:
@@ -117,7 +117,7 @@ def _are_roles_being_copied(session: Session) -> bool:
     Copying thousands of roles outlasts all turns, and the voter list does not show it. Each node that joined
     in would copy them all again. A ballot's round is its time, so a wrong clock only brings that waste back.
     """
-    if (view := own_voter.view(session, ELECTORATE)) is None:
+    if (view := own_voter.view(session, VOTER_LIST)) is None:
         return False
     _, membership = view
     after_last_change = membership.accepted.round + 1
@@ -135,15 +135,15 @@ def _log_absences(facts: VoterFacts) -> None:
 
 def _wait_for_turn(
     session: Session,
-    electorate: Electorate,
+    voter_list: VoterList,
     facts: VoterFacts,
     limits: ReconcileSettings,
     wait: Callable[[float], bool],
 ) -> bool:
     """Give nodes with an earlier turn time to make the change. Returns False if the caller wants to stop."""
     turn = _turn_number(session, facts)
-    delay_s = _CHANGE_S if electorate.is_joint else 0.0
-    if awaits_trim(electorate, limits):
+    delay_s = _CHANGE_S if voter_list.is_joint else 0.0
+    if awaits_trim(voter_list, limits):
         delay_s += _TRIM_TURN_S * turn  # nodes that shared a last turn would all connect to one another
     else:
         delay_s += _TURN_S * min(turn, _MAX_TURNS)
@@ -153,7 +153,7 @@ def _wait_for_turn(
     for _ in range(ceil(delay_s / _POLL_S)):
         if wait(_POLL_S):
             return False
-        if reread_electorate(session).epoch != electorate.epoch:
+        if reread_voter_list(session).epoch != voter_list.epoch:
             break
     return True
 
@@ -172,7 +172,7 @@ def _turn_number(session: Session, facts: VoterFacts) -> int:
 def _plan(
     session: Session,
     facts: VoterFacts,
-    voter_status: VoterList,
+    voter_status: VoterListStatus,
     limits: ReconcileSettings,
     deadline: Deadline,
 ) -> VoterChange | None:
@@ -195,20 +195,20 @@ def _plan(
 
 
 def _apply_change(
-    session: Session, electorate: Electorate, change: VoterChange | None, deadline: Deadline
+    session: Session, voter_list: VoterList, change: VoterChange | None, deadline: Deadline
 ) -> bool:
     """Make a change, or complete the one in progress. Returns False if another node was faster."""
-    target = None if change is None else change.applied_to(electorate.current)
+    target = None if change is None else change.applied_to(voter_list.current)
     check = None if change is None else partial(_check_not_leaving, session, change)
-    outcome = reconfigure(session, electorate, target, deadline=deadline, retry=False, check=check)
+    outcome = reconfigure(session, voter_list, target, deadline=deadline, retry=False, check=check)
     if outcome.verdict in (ReconfigurationVerdict.OVERTAKEN, ReconfigurationVerdict.NOTHING):
         return False
     if outcome.verdict is not ReconfigurationVerdict.CHANGED:
         raise error_of_change(outcome, in_doubt=outcome.may_take_effect)
     logger.info(
         "voter list version %d: %s; %d roles carried over",
-        outcome.electorate.epoch,
-        ", ".join(entry.node for entry in outcome.electorate.voters),
+        outcome.voter_list.epoch,
+        ", ".join(entry.node for entry in outcome.voter_list.voters),
         len(outcome.carried),
     )
     return True
@@ -245,13 +245,13 @@ def reconcile_until_settled(
 
     def awaits_departed_voter() -> bool:
         """Return whether a voter has left, may still come back, and is removed if it does not."""
-        electorate = reread_electorate(session)
+        voter_list = reread_voter_list(session)
         may_return = frozenset(
             node
-            for node, absence in observe(session, electorate, state_dir, time()).absent.items()
+            for node, absence in observe(session, voter_list, state_dir, time()).absent.items()
             if absence.status == MemberStatus.LEFT and absence.seconds < limits.leave_grace_s
         )
-        return can_remove_any(electorate.goal, may_return)
+        return can_remove_any(voter_list.goal, may_return)
 
     def own_polity() -> bytes:
         return me.polity if (me := own_voter.identity(session)) else b""

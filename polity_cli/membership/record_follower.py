@@ -2,7 +2,7 @@
 
 Voters receive each new list from the node that makes the change. A non-voter fetches it when its agent
 starts, when it receives a message from a later epoch, and when a voter rejoins, because a partition may have
-hidden that message. Each change ends with such a message (`operations/electorate.py`), and each announcement
+hidden that message. Each change ends with such a message (`operations/voter_list.py`), and each announcement
 is one too. At other times a non-voter sends nothing.
 """
 
@@ -12,7 +12,7 @@ from collections.abc import Callable
 from polity_cli.client.client import Client
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.errors import PolityError, TwoPolities
-from polity_cli.operations.electorate import fetch_electorate
+from polity_cli.operations.voter_list import fetch_voter_list
 from polity_cli.system.clock import Deadline, backoff_s, uniform
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
@@ -71,5 +71,5 @@ class RecordFollower:
         with self._client.session(self._stop) as session:
             if not may_query or not any(node.is_live_voter for node in session.members()):
                 session.avoid_serf()
-            fetch_electorate(session, Deadline(DEFAULT_TIMEOUT_S))
+            fetch_voter_list(session, Deadline(DEFAULT_TIMEOUT_S))
         self._on_learned()

@@ -26,8 +26,8 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import NamedTuple
 
-from polity_cli.client.local import find_agent, node_name, stored_electorate
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.client.local import find_agent, node_name, stored_voter_list
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import BadInput, SerfRequestError, SerfTimeout
 from polity_cli.membership.absences import VoterMemory
 from polity_cli.serf.client import SerfClient
@@ -71,12 +71,12 @@ _LOCK_TIMEOUT_S = 0.1
 
 
 class SerfView(NamedTuple):
-    """The cluster as the Serf agent of `node` shows it. `electorate` is None if the node knows none."""
+    """The cluster as the Serf agent of `node` shows it. `voter_list` is None if the node knows none."""
 
     node: str
     members: Sequence[Member]
     namespace: str
-    electorate: Electorate | None
+    voter_list: VoterList | None
 
     @property
     def alive(self) -> dict[str, str]:
@@ -87,7 +87,7 @@ class SerfView(NamedTuple):
 
     @property
     def listed_voters(self) -> set[str]:
-        return {e.node for e in self.electorate.voters} if self.electorate else set()
+        return {e.node for e in self.voter_list.voters} if self.voter_list else set()
 
     @property
     def voters(self) -> set[str]:
@@ -100,7 +100,7 @@ class SerfView(NamedTuple):
         return self.is_quorum(self.alive)
 
     def is_quorum(self, nodes: Collection[str]) -> bool:
-        return self.electorate is not None and self.electorate.has_quorum_on(nodes)
+        return self.voter_list is not None and self.voter_list.has_quorum_on(nodes)
 
     @property
     def nodes(self) -> list[Node]:
@@ -109,7 +109,7 @@ class SerfView(NamedTuple):
     @property
     def should_reconnect(self) -> bool:
         """Whether this node contacts absent voters, according to the rules at the top of this file."""
-        if self.node in spares_in(self.nodes, self.electorate):
+        if self.node in spares_in(self.nodes, self.voter_list):
             return False
         return self.node in self.voters or self.voters.isdisjoint(self.alive)
 
@@ -170,8 +170,8 @@ class Rejoiner:
 
     def view(self) -> SerfView:
         """Return the current view of the cluster. Raises SerfError."""
-        electorate = stored_electorate(self._ledger_path, self._node)
-        return SerfView(self._node, self._serf.members(), self._namespace, electorate)
+        voter_list = stored_voter_list(self._ledger_path, self._node)
+        return SerfView(self._node, self._serf.members(), self._namespace, voter_list)
 
     def reconnect_absent(self) -> bool:
         """Update the address book, and try once to reach absent nodes. Returns whether there were any.

@@ -32,22 +32,22 @@ from polity_cli.consensus import rescue as rules
 from polity_cli.consensus import uses
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.drain_marks import is_reserved
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.names import composed, forms_of
 from polity_cli.consensus.places import is_place
 from polity_cli.consensus.shell import shell_word
-from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, Tenure, check_role
+from polity_cli.consensus.tenure import MAX_TERM, VOTER_LIST, Tenure, check_role
 from polity_cli.consensus.term_floor import floor_of
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import BadInput, LedgerError, PolityError, Unfit
 from polity_cli.hints import option_or_variable
 from polity_cli.system import files
 from polity_cli.voter.backup import copy_ledger
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.ledger_files import check_not_remote, ledgers_in, stored_node_name
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 
 _TIMESTAMP_FORMAT = "%Y%m%dT%H%M%SZ"
 _FOLLOWED = ".before-following-"
@@ -76,7 +76,7 @@ class LedgerContent(NamedTuple):
     path: str
     node: str
     me: VoterIdentity
-    electorate: Electorate
+    voter_list: VoterList
     roles: tuple[LatestTenure, ...]
 
 
@@ -85,7 +85,7 @@ class Inheritance(NamedTuple):
 
     polity: bytes
     """The ID of the new cluster."""
-    old: Electorate
+    old: VoterList
     floor: int
     registers: Mapping[str, Register]
     leased_s: int
@@ -165,7 +165,7 @@ def check_exists(path: str, node: str) -> None:
 
 def show(path: str, node: str) -> LedgerContent:
     """Read a ledger. Raises Unfit if there is none, or if it belongs to no cluster."""
-    with closing(_open(path, node)) as ledger, ledger.transaction(ELECTORATE):
+    with closing(_open(path, node)) as ledger, ledger.transaction(VOTER_LIST):
         return _read_content(ledger, node)
 
 
@@ -186,7 +186,7 @@ def carry_out(
     """
     also = [check_role(role) for role in also]
     rng = rng or SystemRandomness()
-    with closing(_open(path, node)) as ledger, ledger.transaction(ELECTORATE) as transaction:
+    with closing(_open(path, node)) as ledger, ledger.transaction(VOTER_LIST) as transaction:
         check()
         now = gmtime()
         registers = all_registers(ledger)
@@ -211,7 +211,7 @@ def carry_out(
             polity=polity,
             is_group=inheritance is not None,
             rng=rng,
-            codec=electorate_codec,
+            codec=voter_list_codec,
         )
         suffix = f"rescue-{strftime(_TIMESTAMP_FORMAT, now)}-{new.me.polity.hex()}"
         kept, record = f"{path}.before-{suffix}", f"{path.removesuffix('.ledger')}.{suffix}.json"
@@ -223,7 +223,7 @@ def carry_out(
                 transaction.replace_history(job, rules.job_log(logs, registers[job]))
             leased_s = max(inheritance.leased_s, _leased_s(ledger)) if inheritance else None
             transaction.reset_to(new.me, new.record, dict(new.registers), leased_s=leased_s)
-            tenures = {role: register.tenure for role, register in new.registers if role != ELECTORATE}
+            tenures = {role: register.tenure for role, register in new.registers if role != VOTER_LIST}
             after = _read_content(ledger, node)
             rescued = Rescued(before, after, kept, record, tenures, ledger.leased_s(), inheritance)
             _write(record, _report(rescued, strftime("%Y-%m-%dT%H:%M:%SZ", now)))
@@ -237,31 +237,31 @@ def carry_out(
 
 def _check_may_rescue_alone(content: LedgerContent) -> None:
     node = content.node
-    if content.electorate.node_of(content.me.voter) != node:
-        voters = ", ".join(e.node for e in content.electorate.voters)
+    if content.voter_list.node_of(content.me.voter) != node:
+        voters = ", ".join(e.node for e in content.voter_list.voters)
         raise Unfit(
             f"{node} is not one of the voters ({voters}), so its ledger may be far out of date",
             hint="run the rescue on a voter; use `polity voters rescue --show` on each to compare "
             "their ledgers. Other nodes can run it only if all voters are known to have used `polity agent "
             "--vote`",
         )
-    if [e.voter for e in content.electorate.voters] == [content.me.voter]:
+    if [e.voter for e in content.voter_list.voters] == [content.me.voter]:
         raise Unfit(
             f"{node} is already the only voter, so no rescue is needed",
             hint="to add voters, use `polity voters add`",
         )
 
 
-def follow(ledger: Ledger, voter: bytes, successor: Electorate, rng: Randomness) -> str | None:
+def follow(ledger: Ledger, voter: bytes, successor: VoterList, rng: Randomness) -> str | None:
     """Archive the ledger, and reset it for a new voter of the rescued cluster. Raises LedgerError.
 
     Returns the archive's path, or None if the ledger no longer belongs to `voter`. The ledger is never
     without a cluster, so it can neither take part in a bootstrap nor fetch the old voter list again.
     """
-    record = electorate_codec.encode_record(successor)
-    identity = VoterIdentity(rng.id(), successor.polity, successor.epoch, electorate_codec.digest(record))
+    record = voter_list_codec.encode_record(successor)
+    identity = VoterIdentity(rng.id(), successor.polity, successor.epoch, voter_list_codec.digest(record))
     kept = f"{ledger.path}{_FOLLOWED}{strftime(_TIMESTAMP_FORMAT, gmtime())}-{successor.polity.hex()}"
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         if transaction.me.voter != voter:
             return None
         try:
@@ -334,7 +334,7 @@ def _open(path: str, node: str) -> Ledger:
 
 def all_registers(ledger: Ledger) -> dict[str, Register]:
     """Return the membership register, and the registers of all roles."""
-    return {role: ledger.register(role) for role in (ELECTORATE, *ledger.roles(limit=-1))}
+    return {role: ledger.register(role) for role in (VOTER_LIST, *ledger.roles(limit=-1))}
 
 
 def _read_content(ledger: Ledger, node: str) -> LedgerContent:
@@ -352,12 +352,12 @@ def _read_content(ledger: Ledger, node: str) -> LedgerContent:
             hint="run the rescue on another voter",
         )
     roles = _latest_tenures(all_registers(ledger))
-    return LedgerContent(ledger.path, node, me, electorate_codec.decode_record(data), roles)
+    return LedgerContent(ledger.path, node, me, voter_list_codec.decode_record(data), roles)
 
 
 def _latest_tenures(registers: Mapping[str, Register]) -> tuple[LatestTenure, ...]:
     rows = []
-    for role in sorted(registers.keys() - {ELECTORATE}, key=lambda role: (is_reserved(role), role.encode())):
+    for role in sorted(registers.keys() - {VOTER_LIST}, key=lambda role: (is_reserved(role), role.encode())):
         register = registers[role]
         tenure, known = rules.newest(register)
         # List drains and work locks too. They survive a rescue, and would otherwise keep the only remaining
@@ -382,7 +382,7 @@ def _report(rescued: Rescued, when: str) -> dict[str, object]:
         "old_voter": before.me.voter.hex(),
         "old_polity": before.me.polity.hex(),
         "old_epoch": before.me.epoch,
-        "old_voters": [{"node": e.node, "voter": e.voter.hex()} for e in before.electorate.voters],
+        "old_voters": [{"node": e.node, "voter": e.voter.hex()} for e in before.voter_list.voters],
         "kept": rescued.kept,
         "sources": rescued.sources,
         "roles": [

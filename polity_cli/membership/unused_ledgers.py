@@ -4,7 +4,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.system.disks import is_on_network
 from polity_cli.voter.ledger import ledger_path
 from polity_cli.voter.ledger_files import ledgers_in
@@ -38,13 +38,13 @@ class UnusedLedgers(NamedTuple):
 
 
 def find_unused_ledgers(
-    settings: Settings, members: Collection[str], electorate: Electorate | None
+    settings: Settings, members: Collection[str], voter_list: VoterList | None
 ) -> UnusedLedgers | None:
     """Return the ledgers that belong to none of Serf's `members`, and to no voter. Raises LedgerError."""
     state_dir, namespace = settings.state_dir, settings.namespace
-    if electorate is not None and electorate.epoch > _TRIMMED_EPOCH and is_on_network(state_dir):
+    if voter_list is not None and voter_list.epoch > _TRIMMED_EPOCH and is_on_network(state_dir):
         return None  # in a shared directory, every replaced node leaves its ledger
-    voters = [entry.node for entry in electorate.voters] if electorate else []
+    voters = [entry.node for entry in voter_list.voters] if voter_list else []
     in_use = {ledger_path(state_dir, namespace, node) for node in (*members, *voters)}
     nodes = tuple(node for node, path in ledgers_in(state_dir, namespace).items() if path not in in_use)
     return UnusedLedgers(state_dir, nodes) if nodes else None

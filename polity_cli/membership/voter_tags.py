@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 
 from polity_cli.client.local import entered_record
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.membership.leave_record import LeaveRecord, LeaveStage
 from polity_cli.serf.config import read_serf_config
@@ -131,7 +131,7 @@ class VoterTags:
 
     def _label(self, tags: Mapping[str, str]) -> str:
         try:
-            return cluster_label(self._electorate())
+            return cluster_label(self._voter_list())
         except LedgerError:
             # The tag needs some value, or the node would become a permanent voter.
             label = tags.get(self._auto_tag, NO_CLUSTER)
@@ -140,7 +140,7 @@ class VoterTags:
     def _wanted_expect_tag(self, tags: Mapping[str, str]) -> dict[str, str]:
         name = expect_tag(self._settings.namespace)
         try:
-            awaits_cluster = self._expect and self._electorate() is None
+            awaits_cluster = self._expect and self._voter_list() is None
         except LedgerError:
             return {}
         if awaits_cluster:
@@ -159,17 +159,17 @@ class VoterTags:
         if self._auto_tag not in tags:
             return {}
         namespace = self._settings.namespace
-        electorate = None
+        voter_list = None
         with suppress(LedgerError):
-            electorate = self._electorate()
-        is_spare = electorate is not None and all(entry.node != self._node for entry in electorate.voters)
+            voter_list = self._voter_list()
+        is_spare = voter_list is not None and all(entry.node != self._node for entry in voter_list.voters)
         config = read_serf_config(self._settings.rpc_addr)
         is_configured = namespace in config.tags() and not config.text("tags_file")
         if is_spare and not is_configured:
             return {self._auto_tag: "", namespace: ""}
         return {self._auto_tag: ""}
 
-    def _electorate(self) -> Electorate | None:
+    def _voter_list(self) -> VoterList | None:
         """Return None if the node belongs to no cluster. Raises LedgerError if that is unknown."""
         path = ledger_path(self._settings.state_dir, self._settings.namespace, self._node)
         ledger = Ledger.open_existing(path, self._node)

@@ -13,7 +13,6 @@ from polity_cli.client.lost_majority import MANUAL_RESCUE, rescue_advice
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import is_quorum_heard
 from polity_cli.client.stale_nodes import describe_stale, in_other_clusters
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule
@@ -21,13 +20,14 @@ from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.shell import shell_word
 from polity_cli.consensus.voter_change import VoterChange, change_for
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.membership.change import blocked, change_in_doubt, error_of_change
 from polity_cli.membership.placement import VoterPlacement, positions_of
 from polity_cli.membership.policy import nodes_of, size_with_spares
-from polity_cli.operations.electorate import identify, newest_electorate, rolled_back_voters
 from polity_cli.operations.reconfigure import reconfigure
 from polity_cli.operations.reports import read_reports
+from polity_cli.operations.voter_list import identify, newest_voter_list, rolled_back_voters
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.wire.report import NodeReport
@@ -59,14 +59,14 @@ class VoterStatus(NamedTuple):
         return self.enrolled and self.answers and not self.disk_fault
 
 
-class VoterList(NamedTuple):
+class VoterListStatus(NamedTuple):
     """The voter list and the state of each voter.
 
     `present` has the nodes that answered, with their voter ids. `spares` are the live replaceable nodes that
     are not on the list. They are normally not asked. `zones` has the zone of each node that has one.
     """
 
-    electorate: Electorate
+    voter_list: VoterList
     quorum: int
     population: int
     may_fail: int
@@ -83,10 +83,15 @@ class VoterList(NamedTuple):
     """The nodes that `check_spares` has removed from `spares`."""
 
     @property
+    def electorate(self) -> VoterList:
+        """The name of `voter_list` in 0.8.0, for the files that its running processes import late."""
+        return self.voter_list
+
+    @property
     def quorum_margin(self) -> int:
         """How many more voters answer and can write than a quorum needs; negative if too few do."""
         present = {bytes.fromhex(row.voter) for row in self.voters if row.counts}
-        return min(voter_set.count(present) - voter_set.q for voter_set in self.electorate.voter_sets)
+        return min(voter_set.count(present) - voter_set.q for voter_set in self.voter_list.voter_sets)
 
     @property
     def disk_faults(self) -> dict[str, str]:
@@ -101,7 +106,7 @@ class VoterList(NamedTuple):
         excluded = {row.node for row in self.voters if row.disk_fault or row.status == MemberStatus.LEFT}
         return {node: voter for node, voter in self.present if node not in excluded}
 
-    def with_reports(self, reports: Mapping[str, NodeReport]) -> "VoterList":
+    def with_reports(self, reports: Mapping[str, NodeReport]) -> "VoterListStatus":
         faults = {node: report.disk_fault for node, report in reports.items()}
         rows = (
             row._replace(can_write=not faults[row.node], disk_fault=faults[row.node])
@@ -115,7 +120,7 @@ class VoterList(NamedTuple):
 class VoterSetPlan(NamedTuple):
     """The effect of a change: the current and the new voter set, and how many voters of each reply now."""
 
-    electorate: Electorate
+    voter_list: VoterList
     target: VoterSet
     additions: tuple[str, ...]
     removals: tuple[str, ...]
@@ -124,7 +129,7 @@ class VoterSetPlan(NamedTuple):
 
     @property
     def is_empty(self) -> bool:
-        return not self.electorate.is_joint and self.target == self.electorate.current
+        return not self.voter_list.is_joint and self.target == self.voter_list.current
 
     @property
     def lacks(self) -> int:
@@ -135,47 +140,51 @@ class VoterSetPlan(NamedTuple):
 class Changed(NamedTuple):
     """The voter list after a change, and the roles that were carried over to it."""
 
-    electorate: Electorate
+    voter_list: VoterList
     carried: tuple[str, ...]
 
 
-def voter_list(session: Session, *, deadline: Deadline, awaited: Collection[str] = ()) -> VoterList:
+def read_voter_status(
+    session: Session, *, deadline: Deadline, awaited: Collection[str] = ()
+) -> VoterListStatus:
     """Like `answering_voters`, but also check whether each voter that replies can write to its disk."""
-    voter_list = answering_voters(session, deadline=deadline, awaited=awaited)
-    return voter_list.with_reports(
-        read_reports(session, dict(voter_list.present), roles=(), deadline=deadline)
+    voter_status = answering_voters(session, deadline=deadline, awaited=awaited)
+    return voter_status.with_reports(
+        read_reports(session, dict(voter_status.present), roles=(), deadline=deadline)
     )
 
 
-def check_spares(session: Session, voter_list: VoterList, deadline: Deadline) -> VoterList:
+def check_spares(session: Session, voter_status: VoterListStatus, deadline: Deadline) -> VoterListStatus:
     """Keep only the spares whose agents answer, because Serf keeps the tags of a dead agent."""
-    if not (voter_list.spares and session.has_agent):
-        return voter_list
-    reports = read_reports(session, voter_list.spares, roles=(), fresh_s=None, deadline=deadline)
-    unheard = set(voter_list.spares) - reports.keys()
+    if not (voter_status.spares and session.has_agent):
+        return voter_status
+    reports = read_reports(session, voter_status.spares, roles=(), fresh_s=None, deadline=deadline)
+    unheard = set(voter_status.spares) - reports.keys()
     # An agent that has published no port has either stopped, or answers only through Serf.
     for node in sorted(unheard - session.agent_nodes()):
         if identify(session, node, deadline):
             unheard.remove(node)
-    spares = tuple(node for node in voter_list.spares if node not in unheard)
-    return voter_list._replace(spares=spares, silent_spares=tuple(sorted(unheard)))
+    spares = tuple(node for node in voter_status.spares if node not in unheard)
+    return voter_status._replace(spares=spares, silent_spares=tuple(sorted(unheard)))
 
 
-def answering_voters(session: Session, *, deadline: Deadline, awaited: Collection[str] = ()) -> VoterList:
+def answering_voters(
+    session: Session, *, deadline: Deadline, awaited: Collection[str] = ()
+) -> VoterListStatus:
     """Return the newest voter list, with the status of each voter's node and whether the voter answers.
 
     Waits longer for the answers of the nodes `awaited`.
     """
-    electorate, pages = newest_electorate(session, deadline, awaited)
-    stale = in_other_clusters(electorate.polity, {node: page.polity for node, page in pages.items()}).keys()
+    voter_list, pages = newest_voter_list(session, deadline, awaited)
+    stale = in_other_clusters(voter_list.polity, {node: page.polity for node, page in pages.items()}).keys()
     pages = {node: page for node, page in pages.items() if node not in stale}
     set_back = rolled_back_voters(session)
     members = session.members()
     status = {node.name: node.status for node in members}
-    listed = {e.node for e in electorate.voters}
+    listed = {e.node for e in voter_list.voters}
     non_voters = {node.name for node in members if node.auto or not node.votes} - listed
     spares = sorted({node.name for node in members if node.may_be_spare} - listed - stale)
-    old, new = electorate.current, electorate.goal
+    old, new = voter_list.current, voter_list.goal
     voters = [
         VoterStatus(
             e.node,
@@ -187,25 +196,25 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
             new.node_of(e.voter) is None,
             set_back.get(e.node) == e.voter,
         )
-        for e in electorate.voters
+        for e in voter_list.voters
     ]
     voters += [
         VoterStatus(node, page.voter.hex(), status.get(node, "unknown"), False, True)
         for node, page in sorted(pages.items())
-        if electorate.node_of(page.voter) != node and node not in non_voters
+        if voter_list.node_of(page.voter) != node and node not in non_voters
     ]
     voters += [
         VoterStatus(node, voter.hex(), status.get(node, "unknown"), False, False, set_back=True)
         for node, voter in sorted(set_back.items())
-        if electorate.node_of(voter) != node and node not in non_voters
+        if voter_list.node_of(voter) != node and node not in non_voters
     ]
     present = tuple(sorted((node, page.voter) for node, page in pages.items()))
-    may_fail = min(voter_set.may_fail for voter_set in electorate.voter_sets)
+    may_fail = min(voter_set.may_fail for voter_set in voter_list.voter_sets)
     zones = {node.name: node.zone for node in members if node.zone}
-    result = VoterList(
-        electorate,
+    result = VoterListStatus(
+        voter_list,
         old.q,
-        len(electorate.voters),
+        len(voter_list.voters),
         may_fail,
         tuple(voters),
         present,
@@ -216,33 +225,33 @@ def answering_voters(session: Session, *, deadline: Deadline, awaited: Collectio
     if result.quorum_margin < 0:
         answers = dict(present) | dict.fromkeys(stale, b"")
         return result._replace(
-            is_quorum_heard=is_quorum_heard(session, electorate, answers),
-            rescue_advice=rescue_advice(session, electorate),
+            is_quorum_heard=is_quorum_heard(session, voter_list, answers),
+            rescue_advice=rescue_advice(session, voter_list),
         )
     return result
 
 
-def plan(change: VoterChange, voter_list: VoterList) -> VoterSetPlan:
+def plan(change: VoterChange, voter_status: VoterListStatus) -> VoterSetPlan:
     """Return the effect of a change. Raises BadInput if the quorum rule is unsafe for the result."""
-    electorate = voter_list.electorate
-    target = change.applied_to(electorate.goal)
-    present = {voter for node, voter in voter_list.present if electorate.node_of(voter) in (None, node)}
-    present |= {entry.voter for entry in change.add if entry.node in voter_list.spares}  # asked separately
-    present -= {bytes.fromhex(row.voter) for row in voter_list.voters if row.disk_fault}
-    current_voters = set(electorate.current.voters)
+    voter_list = voter_status.voter_list
+    target = change.applied_to(voter_list.goal)
+    present = {voter for node, voter in voter_status.present if voter_list.node_of(voter) in (None, node)}
+    present |= {entry.voter for entry in change.add if entry.node in voter_status.spares}  # asked separately
+    present -= {bytes.fromhex(row.voter) for row in voter_status.voters if row.disk_fault}
+    current_voters = set(voter_list.current.voters)
     return VoterSetPlan(
-        electorate,
+        voter_list,
         target,
         tuple(sorted(e.node for e in set(target.voters) - current_voters)),
         tuple(sorted(e.node for e in current_voters - set(target.voters))),
-        electorate.current.count(present),
+        voter_list.current.count(present),
         target.count(present),
     )
 
 
-def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList) -> VoterChange:
+def change_to_add(session: Session, nodes: Iterable[str], voter_status: VoterListStatus) -> VoterChange:
     """Return the change that adds these nodes. Raises BadInput or Unfit unless each replies as a voter."""
-    present = dict(voter_list.present)
+    present = dict(voter_status.present)
     members = {node.name: node for node in session.members()}
     add = []
     for name in (known_as(node, members) for node in nodes):
@@ -255,10 +264,10 @@ def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList)
             raise Unfit(
                 f"{name} is leaving the cluster", hint="to undo that, run `polity leave --cancel` there"
             )
-        if name in voter_list.stale:
+        if name in voter_status.stale:
             text, hint = describe_stale(name)
             raise Unfit(text, hint=hint)
-        if name not in present and any(row.set_back and row.node == name for row in voter_list.voters):
+        if name not in present and any(row.set_back and row.node == name for row in voter_status.voters):
             raise Unfit(f"the ledger of {name} was rolled back", hint=rollback_advice([name]))
         if name not in present:
             raise Unfit(
@@ -267,14 +276,14 @@ def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList)
                 f"`polity serf-config`) with the tag {session.namespace}=voter; `polity doctor` on that node "
                 "shows what is missing",
             )
-        if fault := voter_list.disk_faults.get(name):
+        if fault := voter_status.disk_faults.get(name):
             raise Unfit(
                 f"{name} cannot write to its disk, so it cannot vote: {fault}",
                 hint="free space on the disk with polity's state directory, or repair it, and then try "
                 f"again; `polity doctor` on {name} shows the path",
             )
-        same = [node for node, voter in voter_list.present if voter == present[name] and node != name]
-        elsewhere = voter_list.electorate.node_of(present[name]) or next(iter(same), None)
+        same = [node for node, voter in voter_status.present if voter == present[name] and node != name]
+        elsewhere = voter_status.voter_list.node_of(present[name]) or next(iter(same), None)
         if elsewhere not in (None, name):
             raise Unfit(
                 f"{name} answers with the voter id of {elsewhere}: its ledger is a copy",
@@ -285,14 +294,14 @@ def change_to_add(session: Session, nodes: Iterable[str], voter_list: VoterList)
 
 
 def change_to_remove(
-    nodes: Collection[str], voter_list: VoterList, members: Collection[str] = ()
+    nodes: Collection[str], voter_status: VoterListStatus, members: Collection[str] = ()
 ) -> VoterChange:
     """Return the change that removes these nodes from the voter list.
 
     Raises BadInput for a name that is neither on the voter list nor among Serf's `members`. An interrupted
     command may have removed a member already.
     """
-    listed = sorted(e.node for e in voter_list.electorate.voters)
+    listed = sorted(e.node for e in voter_status.voter_list.voters)
     names = frozenset(known_as(node, listed) for node in nodes)
     for name in names:
         if name not in listed and known_as(name, members) not in members:
@@ -300,24 +309,29 @@ def change_to_remove(
     return VoterChange(remove=names)
 
 
-def change_to_replace(session: Session, old: str, new: str, voter_list: VoterList) -> VoterChange:
+def change_to_replace(session: Session, old: str, new: str, voter_status: VoterListStatus) -> VoterChange:
     """Return the change that replaces the voter `old` with `new`. `new` may be `old` with a new ledger."""
-    old = known_as(old, [e.node for e in voter_list.electorate.voters])
+    old = known_as(old, [e.node for e in voter_status.voter_list.voters])
     members = [node.name for node in session.members()]
     new = known_as(new, members)
-    if new != old and {old, new} <= {e.node for e in voter_list.electorate.goal.voters}:
+    if new != old and {old, new} <= {e.node for e in voter_status.voter_list.goal.voters}:
         raise BadInput(
             f"{new} is already a voter, so it cannot replace {old}",
             hint=f"to remove {old} only, use `polity voters remove {shell_word(old)}`",
         )
-    change = change_to_add(session, [new], voter_list)
-    may_be_repeated = any(e.node == new for e in voter_list.electorate.goal.voters)
-    removal = change_to_remove([old], voter_list, members if may_be_repeated else ())
+    change = change_to_add(session, [new], voter_status)
+    may_be_repeated = any(e.node == new for e in voter_status.voter_list.goal.voters)
+    removal = change_to_remove([old], voter_status, members if may_be_repeated else ())
     return change._replace(remove=removal.remove - {new})
 
 
 def change_to_sync(
-    session: Session, voter_status: VoterList, *, gone: Collection[str], max_voters: int, deadline: Deadline
+    session: Session,
+    voter_status: VoterListStatus,
+    *,
+    gone: Collection[str],
+    max_voters: int,
+    deadline: Deadline,
 ) -> VoterChange:
     """Return the change that adds the tagged members that answer, and removes the nodes `gone`.
 
@@ -326,7 +340,7 @@ def change_to_sync(
     members = session.members()
     tagged = {node.name for node in members if node.is_live_voter and not node.is_leaving}
     tagged -= {*voter_status.disk_faults, *voter_status.spares}
-    current_list = voter_status.electorate
+    current_list = voter_status.voter_list
     answering = {
         node: voter
         for node, voter in voter_status.present
@@ -341,7 +355,7 @@ def change_to_sync(
         spare = placement.best_spare(unasked, staying | added.keys())
         unasked.remove(spare)
         with suppress(Unfit):
-            asked = voter_list(session, deadline=deadline, awaited=[spare])
+            asked = read_voter_status(session, deadline=deadline, awaited=[spare])
             added[spare] = change_to_add(session, [spare], asked).add[0].voter
     if current_list.goal.n > 1 or size_with_spares(len(staying), len(added), size) > 1:
         answering |= added
@@ -351,7 +365,7 @@ def change_to_sync(
 def carry_out(
     session: Session,
     change: VoterChange,
-    voter_status: VoterList,
+    voter_status: VoterListStatus,
     *,
     deadline: Deadline,
     retry: bool = False,
@@ -359,7 +373,7 @@ def carry_out(
 ) -> Changed:
     """Change the voter list, or complete a change in progress. A quorum always confirms the result.
 
-    `voter_status` is a recent `voter_list`, which is read again if other nodes change the voter list
+    `voter_status` is a recent `voter_status`, which is read again if other nodes change the voter list
     meanwhile. Raises NoQuorum if the change cannot take effect, and OutcomeUnknown if it may, or if it is
     incomplete. Raises Unfit if too few of the new voters answer, unless the change `may_block`, and BadInput
     if the quorum rule does not fit the number of voters.
@@ -367,9 +381,9 @@ def carry_out(
     carried: tuple[str, ...] = ()
     in_doubt = has_waited = False
     while True:
-        electorate = voter_status.electorate
+        voter_list = voter_status.voter_list
         target = None
-        if not electorate.is_joint:
+        if not voter_list.is_joint:
             planned = plan(change, voter_status)
             target = planned.target
             if planned.lacks and not may_block and not planned.is_empty:
@@ -379,22 +393,22 @@ def carry_out(
                     voter_status = _await_voters(session, [e.node for e in target.voters], deadline)
                     continue
                 raise (change_in_doubt() if in_doubt else blocked(planned.answer_after, target.n, target.q))
-        outcome = reconfigure(session, electorate, target, deadline=deadline, retry=retry)
+        outcome = reconfigure(session, voter_list, target, deadline=deadline, retry=retry)
         carried = outcome.carried or carried
         # Once the next epoch has a record, no proposal of this epoch can take effect.
-        in_doubt = outcome.may_take_effect or (in_doubt and outcome.electorate.epoch == electorate.epoch)
+        in_doubt = outcome.may_take_effect or (in_doubt and outcome.voter_list.epoch == voter_list.epoch)
         if outcome.verdict in (ReconfigurationVerdict.CHANGED, ReconfigurationVerdict.NOTHING):
-            if change.applied_to(outcome.electorate.current) == outcome.electorate.current:
-                return Changed(outcome.electorate, carried)
+            if change.applied_to(outcome.voter_list.current) == outcome.voter_list.current:
+                return Changed(outcome.voter_list, carried)
         elif outcome.verdict is not ReconfigurationVerdict.OVERTAKEN:
             raise error_of_change(outcome, in_doubt=in_doubt)
-        voter_status = voter_list(session, deadline=deadline)
-        in_doubt = in_doubt and voter_status.electorate.epoch == electorate.epoch
+        voter_status = read_voter_status(session, deadline=deadline)
+        in_doubt = in_doubt and voter_status.voter_list.epoch == voter_list.epoch
 
 
-def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) -> VoterList:
+def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) -> VoterListStatus:
     """Query these nodes again, and retry while Serf reports a live quorum but no quorum replies."""
-    voter_status = voter_list(session, deadline=deadline, awaited=nodes)
+    voter_status = read_voter_status(session, deadline=deadline, awaited=nodes)
     alive = sum(
         row.enrolled and row.status == MemberStatus.ALIVE and not row.disk_fault
         for row in voter_status.voters
@@ -405,7 +419,7 @@ def _await_voters(session: Session, nodes: Collection[str], deadline: Deadline) 
         and deadline.left_s()
         and not session.stop.is_set()
     ):
-        again = voter_list(session, deadline=deadline, awaited=nodes)
+        again = read_voter_status(session, deadline=deadline, awaited=nodes)
         voter_status = max(
             again, voter_status, key=lambda each: each.quorum_margin
         )  # the deadline may have cut the last one short

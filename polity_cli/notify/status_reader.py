@@ -134,13 +134,13 @@ def _retries(view: StatusView) -> dict[str, Retries]:
 
 def _count_voters(view: StatusView) -> int:
     """Return the number of voters, or of all nodes if that is unknown because two clusters have met."""
-    electorate = view.data["electorate"]
-    return int(electorate["population"]) if electorate else len(view.data["nodes"])
+    voter_list = view.data["electorate"]
+    return int(voter_list["population"]) if voter_list else len(view.data["nodes"])
 
 
 def _has_hooks(view: StatusView) -> bool:
     """Return whether any voter responds without sending a report, which means that it runs as a hook."""
-    electorate = view.data["electorate"]
-    if view.work is None or electorate is None:
+    voter_list = view.data["electorate"]
+    if view.work is None or voter_list is None:
         return False
-    return any(voter["answers"] and voter["can_write"] is None for voter in electorate["voters"])
+    return any(voter["answers"] and voter["can_write"] is None for voter in voter_list["voters"])

@@ -27,12 +27,12 @@ class ActiveRoleReader:
         return tenures
 
     def _read_short_list(self, session: Session, deadline: Deadline) -> dict[str, Tenure] | None:
-        electorate = session.electorate(deadline=deadline)
+        voter_list = session.voter_list(deadline=deadline)
         try:
-            listed = queries.list_active(session.voters, electorate, deadline=deadline)
+            listed = queries.list_active(session.voters, voter_list, deadline=deadline)
         except NoQuorum:
             return None  # The voters may be too old to list registers, which `holders` copes with.
-        session.records.follow(electorate)
+        session.records.follow(voter_list)
         if listed is None:
             self._needs_full_lists = True
             return None

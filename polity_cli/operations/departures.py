@@ -19,16 +19,16 @@ _TIMEOUTS_S = (1.0, 10.0)
 
 def has_left(session: Session, name: str) -> bool:
     """Return whether a quorum saw the node `name` leave, and not come back. Raises PolityError."""
-    electorate = session.electorate()
+    voter_list = session.voter_list()
     alive = {node.name for node in session.members() if node.status == MemberStatus.ALIVE}
     query = query_name(session.namespace)
     payload = name.encode(errors="surrogateescape")
-    voters = alive.intersection(entry.node for entry in electorate.voters)
+    voters = alive.intersection(entry.node for entry in voter_list.voters)
     answers = payloads(session.ask_agents(voters, DEPARTURES, {"payload": payload}, Deadline(ANSWER_S)))
 
     def is_quorum(*, if_silent: bytes) -> bool:
         agree = {node for node in alive if answers.get(node, if_silent) == YES}
-        return electorate.has_quorum_on(agree)
+        return voter_list.has_quorum_on(agree)
 
     if is_quorum(if_silent=NO):
         return True

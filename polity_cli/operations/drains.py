@@ -90,12 +90,12 @@ def list_drained(session: Session, deadline: Deadline) -> dict[str, Tenure]:
 
     The result is empty if the voters are too old to support lists. Raises NoQuorum.
     """
-    electorate = session.electorate(deadline=deadline)
+    voter_list = session.electorate(deadline=deadline)
     prefix = drain_marks.PREFIX
     listed = queries.list_holders(
-        session.voters, electorate, deadline=deadline, after=prefix, until=f"{prefix}\x7f"
+        session.voters, voter_list, deadline=deadline, after=prefix, until=f"{prefix}\x7f"
     )
-    session.records.follow(electorate)
+    session.records.follow(voter_list)
     tenures, unsettled = listed or ({}, [])
     for name in unsettled:
         if drain_marks.is_mark(name):

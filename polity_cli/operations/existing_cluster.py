@@ -5,8 +5,8 @@ from typing import NamedTuple
 
 from polity_cli.client.agent_records import first_pages, whole_record
 from polity_cli.client.session import Session
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, AskEnd, RunEnd
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.transport.endpoint import events_tag
@@ -21,7 +21,7 @@ class ExistingCluster(NamedTuple):
     """The nodes that belong to a cluster. `record` is None unless they agree on it, and one has sent it."""
 
     nodes: tuple[str, ...]
-    record: Electorate | None = None
+    record: VoterList | None = None
 
 
 def find_existing_cluster(session: Session, deadline: Deadline) -> ExistingCluster | None:
@@ -47,7 +47,7 @@ def find_existing_cluster(session: Session, deadline: Deadline) -> ExistingClust
     return ExistingCluster(tuple(sorted(known)), record)
 
 
-def join_cluster(session: Session, record: Electorate) -> None:
+def join_cluster(session: Session, record: VoterList) -> None:
     """Switch the session and the local voter to this cluster."""
     session.records.adopt(record)
 

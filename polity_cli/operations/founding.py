@@ -11,8 +11,8 @@ from polity_cli.client.first_list import is_automatic as is_automatic
 from polity_cli.client.session import Session
 from polity_cli.consensus import bootstrap
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumRule
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import (
     FoundingRefused,
     NoQuorum,
@@ -23,7 +23,7 @@ from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire import codec
 
 
-def known_record(session: Session) -> Electorate | None:
+def known_record(session: Session) -> VoterList | None:
     """Return the locally known voter list, or None if there is none. Raises Unfit if that is unknown."""
     record = session.records.stored()
     if record is None:
@@ -44,7 +44,7 @@ def found_with(
     return outcome
 
 
-def record_of_others(session: Session, deadline: Deadline) -> Electorate:
+def record_of_others(session: Session, deadline: Deadline) -> VoterList:
     """Return the voter list of an existing cluster that a bootstrap attempt found. Raises NoQuorum."""
     record = session.records.find(deadline)
     if record is None:

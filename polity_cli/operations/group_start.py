@@ -12,9 +12,9 @@ from polity_cli.client.first_list import SMALL_GROUP, awaits_trim
 from polity_cli.client.large_groups import all_await_cluster, awaits_cluster, may_become_large
 from polity_cli.client.session import Session
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import FoundingRefused, LedgerError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
@@ -35,7 +35,7 @@ def bootstrap_ballot(session: Session) -> Ballot:
     """Return the ballot of the latest bootstrap attempt that has reached this node, or ZERO if unknown."""
     with suppress(LedgerError):
         if session.ledger is not None:
-            return session.ledger.register(ELECTORATE).promised
+            return session.ledger.register(VOTER_LIST).promised
     return ZERO
 
 
@@ -59,16 +59,16 @@ def wait_for_group_start(session: Session, limit: Deadline, deadline: Deadline) 
     _wait_for_bootstrap(session, limit, deadline)
     if session.records.stored() is None and all_await_cluster(session.members()):
         return True
-    electorate = _local_list(session, deadline) or session.records.find(deadline)
+    voter_list = _local_list(session, deadline) or session.records.find(deadline)
     with waiting_for("the agents to choose the voters of the new cluster"):
-        while awaits_trim(electorate, session.connections.settings.reconcile):
+        while awaits_trim(voter_list, session.connections.settings.reconcile):
             if not limit.left_s() or session.stop.wait(_POLL_S):
                 break
             session.records.current = None  # the election must not use the list from before the wait
-            electorate = _local_list(session, deadline) or electorate
+            voter_list = _local_list(session, deadline) or voter_list
     # Fetching the list again would go to every node, until the agent's links have caught up with the trim.
-    if session.ledger is None and electorate and not may_be_from_stale_node(session.voters, electorate):
-        session.records.current = electorate
+    if session.ledger is None and voter_list and not may_be_from_stale_node(session.voters, voter_list):
+        session.records.current = voter_list
     return True
 
 
@@ -82,7 +82,7 @@ def check_time_for_bootstrap(session: Session, deadline: Deadline) -> None:
         )
 
 
-def _local_list(session: Session, deadline: Deadline) -> Electorate | None:
+def _local_list(session: Session, deadline: Deadline) -> VoterList | None:
     """Return this node's voter list. Another user's command, or one older than the ledger, asks the agent."""
     if session.ledger is not None:
         return session.records.stored()

@@ -45,10 +45,10 @@ def retire(session: Session) -> None:
 def cancel(session: Session) -> None:
     """Let the node take work and vote again. With an unreadable ledger, this needs another voter."""
     namespace = session.namespace
-    electorate = session.records.stored()
-    if electorate is None and own_voter.is_unreadable(session):
-        electorate = session.electorate()
-    label = cluster_label(electorate)
+    voter_list = session.records.stored()
+    if voter_list is None and own_voter.is_unreadable(session):
+        voter_list = session.voter_list()
+    label = cluster_label(voter_list)
     _change(session, {namespace: VOTER_TAG, auto_tag(namespace): label, leave_time_tag(namespace): ""})
 
 

@@ -37,9 +37,9 @@ def wait_for_log_copies(session: Session, deadline: Deadline) -> list[str]:
     deadline = deadline.within(LOG_COPY_S)
     copying: set[str] = set()
     with suppress(PolityError):
-        electorate = session.electorate(deadline=deadline)
-        asked = {entry.node for entry in electorate.goal.voters}.intersection(alive_nodes(session))
-        body = {"epoch": electorate.epoch}
+        voter_list = session.electorate(deadline=deadline)
+        asked = {entry.node for entry in voter_list.goal.voters}.intersection(alive_nodes(session))
+        body = {"epoch": voter_list.epoch}
         is_first_round = True
         while asked and deadline.left_s():
             answers = dict(session.ask_agents(asked, LOGS_COPIED, body, deadline.within(ANSWER_S)))
@@ -68,7 +68,7 @@ def copy_logs(session: Session) -> bool:
     if store is None or (copy := store.pending()) is None:
         return False
     if not _copy_from_agents(session, store, copy):
-        _copy_from_quorum(session, store, copy.electorate.polity)
+        _copy_from_quorum(session, store, copy.voter_list.polity)
         # A former voter may only have been slow, or this agent may not have known its port yet.
         _copy_from_agents(session, store, copy)
     if session.stop.is_set():
@@ -84,7 +84,7 @@ def _copy_from_agents(session: Session, store: LogStore, copy: PendingCopy) -> b
     # If several voters leave at once, those that were replaced first may be the only ones with a full log.
     nodes += [node.name for node in session.members() if node.is_leaving]
     sources = [node for node in dict.fromkeys(nodes) if node in alive][:_MAX_SOURCES]
-    answered = _copy_pages(session, store, copy.electorate.polity, sources)
+    answered = _copy_pages(session, store, copy.voter_list.polity, sources)
     return 2 * len(answered) > len(sources) and any(page.is_complete for page in answered)
 
 

@@ -53,14 +53,14 @@ def _read_lists(
     session: Session, role: str, deadline: Deadline, *, is_quorum_enough: bool
 ) -> list[Sequence[Place]]:
     """Return one list of places for each voter that answers."""
-    electorate = session.electorate(deadline=deadline)
+    voter_list = session.electorate(deadline=deadline)
     # Only the local list is complete if the queue is too long for a reply.
     local = queue_of(session, role, deadline=deadline) if has_local_queues(session, deadline) else None
     by_voter: dict[bytes, Sequence[Place]] = {}
     for voter, places in places_by_voter(session, role, deadline.within(ANSWER_S) if local else deadline):
         by_voter[voter] = places
         is_agreed = bool(places) and all(other == places for other in by_voter.values())
-        if (is_agreed or is_quorum_enough) and electorate.is_quorum(set(by_voter)):
+        if (is_agreed or is_quorum_enough) and voter_list.is_quorum(set(by_voter)):
             break
     return [local.places, *by_voter.values()] if local else list(by_voter.values())
 

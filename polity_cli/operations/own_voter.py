@@ -8,11 +8,11 @@ from contextlib import suppress
 from polity_cli.client.local import entered_record, known_roles, stored_name, tenure_in
 from polity_cli.client.session import Session
 from polity_cli.consensus.acceptor import VoterIdentity
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.messages import Leased, Register
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.tenure import MAX_TERM, VACANT, Tenure
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import LedgerError
 
 
@@ -30,7 +30,7 @@ def identity(session: Session) -> VoterIdentity | None:
     return session.ledger_reader.read(lambda ledger: ledger.me(), None)
 
 
-def electorate(session: Session) -> Electorate | None:
+def voter_list(session: Session) -> VoterList | None:
     return session.ledger_reader.read(entered_record, None)
 
 

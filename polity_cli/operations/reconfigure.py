@@ -5,39 +5,39 @@ from collections.abc import Callable
 from polity_cli.client.broadcast import Broadcaster, warning
 from polity_cli.client.session import Session
 from polity_cli.consensus import reconfiguration
-from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.reconfiguration_state import (
     Reconfiguration,
     ReconfigurationOutcome,
     ReconfigurationVerdict,
 )
-from polity_cli.operations.electorate import gossip_epoch
+from polity_cli.consensus.voter_list import VoterList, VoterSet
+from polity_cli.operations.voter_list import gossip_epoch
 from polity_cli.system.clock import Deadline, monotonic
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 
 
 def reconfigure(
     session: Session,
-    electorate: Electorate,
+    voter_list: VoterList,
     target: VoterSet | None,
     *,
     deadline: Deadline,
     retry: bool,
     check: Callable[[], None] | None = None,
 ) -> ReconfigurationOutcome:
-    """Call `change_electorate`, and switch the session to the resulting voter list."""
-    outcome = change_electorate(
-        session.voters, electorate, target, node=session.node, deadline=deadline, retry=retry, check=check
+    """Call `change_voter_list`, and switch the session to the resulting voter list."""
+    outcome = change_voter_list(
+        session.voters, voter_list, target, node=session.node, deadline=deadline, retry=retry, check=check
     )
-    session.records.adopt(outcome.electorate)
+    session.records.adopt(outcome.voter_list)
     if outcome.verdict is ReconfigurationVerdict.CHANGED:
-        gossip_epoch(session, outcome.electorate)
+        gossip_epoch(session, outcome.voter_list)
     return outcome
 
 
-def change_electorate(
+def change_voter_list(
     voters: Broadcaster,
-    electorate: Electorate,
+    voter_list: VoterList,
     target: VoterSet | None,
     *,
     node: str,
@@ -53,19 +53,19 @@ def change_electorate(
     if target is not None:
         voters.recipients.update(entry.node for entry in target.voters)
     first = reconfiguration.start(
-        electorate,
+        voter_list,
         target,
         node=node,
-        alive=voters.alive(electorate.voters),
+        alive=voters.alive(voter_list.voters),
         now_s=monotonic(),
         rng=voters.rng,
-        codec=electorate_codec,
+        codec=voter_list_codec,
         retry=retry,
         message_bytes=voters.network.message_bytes,
     )
 
     def adjust(change: Reconfiguration) -> Reconfiguration:
-        if check is not None and not change.proposal.is_sent and change.electorate == electorate:
+        if check is not None and not change.proposal.is_sent and change.voter_list == voter_list:
             check()
         if change.proposal.record is not None:
             voters.recipients.update(entry.node for entry in change.proposal.record.voters)
@@ -77,13 +77,13 @@ def change_electorate(
         reconfiguration,
         first,
         deadline,
-        polity=electorate.polity,
+        polity=voter_list.polity,
         adjust=adjust,
         advice="see `polity voters`",
     ).outcome
     assert outcome is not None
-    voters.electorate = outcome.electorate
-    voters.check_cluster_ids(electorate.polity, _describe_outcome(outcome))
+    voters.voter_list = outcome.voter_list
+    voters.check_cluster_ids(voter_list.polity, _describe_outcome(outcome))
     return outcome
 
 
@@ -92,6 +92,6 @@ def _describe_outcome(outcome: ReconfigurationOutcome) -> str:
     if outcome.verdict is ReconfigurationVerdict.CHANGED:
         return (
             "the change was completed in the cluster that received it: voter list version "
-            f"{outcome.electorate.epoch}; "
+            f"{outcome.voter_list.epoch}; "
         )
     return warning(outcome.may_take_effect)

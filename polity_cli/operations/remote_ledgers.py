@@ -11,10 +11,10 @@ from polity_cli.client import queries
 from polity_cli.client.agent_records import first_pages, whole_record
 from polity_cli.client.session import Session
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.succession import Survivor
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire import codec
@@ -64,13 +64,13 @@ def identify_through_serf(session: Session, nodes: set[str]) -> dict[str, Surviv
     return _survivors(session, {node: page for node, page in pages.items() if node in nodes})
 
 
-def read_ledger(session: Session, node: str, electorate: Electorate) -> LedgerExtract | None:
+def read_ledger(session: Session, node: str, voter_list: VoterList) -> LedgerExtract | None:
     """Read a node's ledger. Returns None if the node is silent, or no longer uses this voter list."""
-    head = session.voters.rng.id(), electorate.polity, electorate.epoch
-    state = _query(session, node, m.Read(*head, ELECTORATE))
+    head = session.voters.rng.id(), voter_list.polity, voter_list.epoch
+    state = _query(session, node, m.Read(*head, VOTER_LIST))
     if not isinstance(state, m.State):
         return None
-    registers = {ELECTORATE: m.Register(state.promised, confirmed_ballot=state.confirmed_ballot)}
+    registers = {VOTER_LIST: m.Register(state.promised, confirmed_ballot=state.confirmed_ballot)}
     after = ""
     while True:
         page = _query(session, node, m.ListRegisters(*head, after))
@@ -112,9 +112,9 @@ def _log_pages(session: Session, nodes: set[str], polity: bytes, after: str) -> 
 def _survivors(session: Session, pages: dict[str, m.Page]) -> dict[str, Survivor]:
     survivors = {}
     for node, page in sorted(pages.items()):
-        electorate = whole_record(session.connections.send_to_agents, node, page, Deadline(ANSWER_S))
-        if electorate is not None or page.polity == m.NO_POLITY:
-            survivors[node] = Survivor(page.voter, electorate)
+        voter_list = whole_record(session.connections.send_to_agents, node, page, Deadline(ANSWER_S))
+        if voter_list is not None or page.polity == m.NO_POLITY:
+            survivors[node] = Survivor(page.voter, voter_list)
     return survivors
 
 

@@ -86,15 +86,15 @@ def check_has_joined(session: Session) -> None:
 
     A process that cannot read the node's ledger gets its voter list from whichever voter answers first.
     """
-    electorate = session.records.current
-    if session.ledger is not None or not session.has_agent or electorate is None:
+    voter_list = session.records.current
+    if session.ledger is not None or not session.has_agent or voter_list is None:
         return
-    if not floor_of(electorate.polity):
+    if not floor_of(voter_list.polity):
         return
     own = _own_page(session)
-    if own is not None and own.polity not in (electorate.polity, NO_POLITY):
-        voters = {entry.node: electorate.polity for entry in electorate.voters}
-        raise multiple_clusters_error(electorate.polity, voters | {session.node: own.polity})
+    if own is not None and own.polity not in (voter_list.polity, NO_POLITY):
+        voters = {entry.node: voter_list.polity for entry in voter_list.voters}
+        raise multiple_clusters_error(voter_list.polity, voters | {session.node: own.polity})
 
 
 def _own_page(session: Session) -> Page | None:

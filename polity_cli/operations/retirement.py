@@ -68,7 +68,7 @@ def silent_nodes(session: Session, reports: Mapping[str, NodeReport], deadline: 
     """Return the other nodes for which there is no usable report. Raises PolityError."""
     # A node that has left may only be rebooting. A node whose disk hangs cannot list its jobs.
     known = {member.name for member in remaining_members(session)}
-    known |= {voter.node for voter in session.electorate(deadline=deadline).voters}
+    known |= {voter.node for voter in session.voter_list(deadline=deadline).voters}
     heard = {session.node, *(node for node, report in reports.items() if report.pending_s < HUNG_S)}
     return sorted(known - heard)
 

@@ -100,13 +100,13 @@ def seat_names(session: Session, role: str, seats: int, deadline: Deadline) -> l
 
 def read_seats(session: Session, role: str, names: Sequence[str], deadline: Deadline) -> Seating:
     """Read the seats with these `seat_names` from a quorum in one list query. Raises query errors."""
-    electorate = session.electorate(deadline=deadline)
+    voter_list = session.electorate(deadline=deadline)
     stem = composed(role)
     # In byte order, all seats come after the name without its last character, and before ROLE$.
     listed = queries.list_holders(
-        session.voters, electorate, deadline=deadline, after=stem[:-1].rstrip(), until=f"{stem}$"
+        session.voters, voter_list, deadline=deadline, after=stem[:-1].rstrip(), until=f"{stem}$"
     )
-    session.records.follow(electorate)
+    session.records.follow(voter_list)
     tenures, unsettled = listed or ({}, names)
     result = []
     for number, name in enumerate(names, 1):

@@ -11,7 +11,7 @@ from polity_cli.consensus import bootstrap
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import ELECTORATE as VOTER_LIST
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 
@@ -42,7 +42,7 @@ def _read_registers(session: Session, nodes: Collection[str]) -> dict[str, m.Sta
     voters.start()
     voters.recipients.update(nodes)
     replies: dict[str, m.State] = {}
-    read = m.Read(voters.rng.id(), m.NO_POLITY, 0, ELECTORATE)
+    read = m.Read(voters.rng.id(), m.NO_POLITY, 0, VOTER_LIST)
     for node, reply in voters.answers(read, Deadline(_READ_S), lambda _: not nodes):
         if reply.polity != m.NO_POLITY:
             return {}

@@ -96,11 +96,11 @@ def _may_have_record(session: Session, role: str, deadline: Deadline) -> bool:
 def active_records(session: Session, role: str, deadline: Deadline) -> dict[str, Tenure]:
     """Ask a quorum for the registers that record the current use of a role. Raises PolityError."""
     stem = uses.stem_of(role)
-    electorate = session.electorate(deadline=deadline)
+    voter_list = session.electorate(deadline=deadline)
     listed = queries.list_holders(
-        session.voters, electorate, deadline=deadline, after=stem.rstrip(), until=f"{stem}~"
+        session.voters, voter_list, deadline=deadline, after=stem.rstrip(), until=f"{stem}~"
     )
-    session.records.follow(electorate)
+    session.records.follow(voter_list)
     tenures, unsettled = listed or ({}, session.roles(deadline=deadline))
     for name in unsettled:
         if name.startswith(stem):

@@ -24,12 +24,12 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     """
     if queue := _read_as_voter(session, lambda ledger: ledger.queue(role), deadline):
         return queue
-    electorate = session.electorate(deadline=deadline)
+    voter_list = session.electorate(deadline=deadline)
     sends = 2 if session.has_own_voter(deadline) else 1  # the second one goes to all voters
     session.voters.start()
-    query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
+    query = m.AskQueue(session.voters.rng.id(), voter_list.polity, role)
     for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, sends)):
-        if isinstance(reply, m.Queue) and electorate.node_of(reply.voter) == node:
+        if isinstance(reply, m.Queue) and voter_list.node_of(reply.voter) == node:
             return reply.queue
     return None
 
@@ -38,11 +38,11 @@ def excerpt_of(
     session: Session, role: str, place: Place, *, deadline: Deadline
 ) -> tuple[RoleQueue, int] | None:
     """Ask all voters for `RoleQueue.excerpt`. Returns None if none of them answers. Raises SerfError."""
-    electorate = session.electorate(deadline=deadline)
+    voter_list = session.electorate(deadline=deadline)
     session.voters.start()
-    query = m.AskExcerpt(session.voters.rng.id(), electorate.polity, role, place)
+    query = m.AskExcerpt(session.voters.rng.id(), voter_list.polity, role, place)
     for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, 1)):
-        if isinstance(reply, m.Excerpt) and electorate.node_of(reply.voter) == node:
+        if isinstance(reply, m.Excerpt) and voter_list.node_of(reply.voter) == node:
             return reply.queue, reply.skipped
     return None
 
@@ -51,13 +51,13 @@ def places_by_voter(
     session: Session, role: str, deadline: Deadline
 ) -> Iterator[tuple[bytes, tuple[Place, ...]]]:
     """Ask all voters for the queue of a role, and yield each voter with its places. Raises SerfError."""
-    electorate = session.electorate(deadline=deadline)
+    voter_list = session.electorate(deadline=deadline)
     session.connections.network.own_voter = ""  # otherwise the query would go only to that voter
     session.voters.start()
-    silent = set(session.voters.alive(electorate.voters))
-    query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
+    silent = set(session.voters.alive(voter_list.voters))
+    query = m.AskQueue(session.voters.rng.id(), voter_list.polity, role)
     for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, 1)):
-        if isinstance(reply, m.Queue) and electorate.node_of(reply.voter) == node:
+        if isinstance(reply, m.Queue) and voter_list.node_of(reply.voter) == node:
             yield reply.voter, reply.queue.places
             silent.discard(reply.voter)
             if not silent:
@@ -78,20 +78,20 @@ def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> boo
     Returns None in place of False unless a quorum and that node's voter answer. Voters of earlier versions
     never do.
     """
-    electorate = session.electorate(deadline=deadline)
-    own = next((entry.voter for entry in electorate.voters if entry.node == node), None)
+    voter_list = session.electorate(deadline=deadline)
+    own = next((entry.voter for entry in voter_list.voters if entry.node == node), None)
     if own is None:
         return None
     session.connections.network.own_voter = ""  # otherwise the query would go only to that voter
     session.voters.start()
-    query = m.AskQueue(session.voters.rng.id(), electorate.polity, role)
+    query = m.AskQueue(session.voters.rng.id(), voter_list.polity, role)
     answered = set()
     for sender, reply in session.voters.answers(query, deadline, lambda asks: asks >= 1):
-        if isinstance(reply, m.Queue) and electorate.node_of(reply.voter) == sender:
+        if isinstance(reply, m.Queue) and voter_list.node_of(reply.voter) == sender:
             if any(place.node == node for place in reply.queue.places):
                 return True
             answered.add(reply.voter)
-            if own in answered and electorate.is_quorum(answered):
+            if own in answered and voter_list.is_quorum(answered):
                 return False
     return None
 

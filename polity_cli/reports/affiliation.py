@@ -6,8 +6,8 @@ from contextlib import closing, suppress
 from polity_cli.client.client import Client
 from polity_cli.client.local import entered_record, open_ledger
 from polity_cli.consensus import work_locks
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import PolityError
 from polity_cli.membership.quorum_probe import hears_quorum
 from polity_cli.reports.store import ReportStore
@@ -32,7 +32,7 @@ class AffiliationReporter:
         self._node = node
         self._report_store = report_store
         self._is_replaceable = is_replaceable
-        self._last_probe: tuple[Electorate | None, bool, Deadline] = None, False, Deadline(_REUSE_S)
+        self._last_probe: tuple[VoterList | None, bool, Deadline] = None, False, Deadline(_REUSE_S)
         self._running_work = RunningWork(client.settings, node)
         with suppress(OSError):
             self._running_work.exists()  # finds what a reboot has left, before the agent locks those files
@@ -45,15 +45,15 @@ class AffiliationReporter:
         """Return the node's state, which can take seconds. Thread-safe. Raises PolityError and OSError."""
         settings = self._client.settings
         with closing(open_ledger(settings.state_dir, settings.namespace, self._node)) as ledger:
-            electorate = entered_record(ledger)
+            voter_list = entered_record(ledger)
             has_stored_pin = _has_pin(ledger, self._node)
         # The probe comes first, so that work which started under the last quorum is seen below.
-        has_quorum = electorate is not None and self._has_quorum(electorate)
+        has_quorum = voter_list is not None and self._has_quorum(voter_list)
         services = self._report_store.connected_services()
         held_roles = self._running_work.roles()
         return Affiliation(
-            polity=electorate.polity if electorate else NO_POLITY,
-            epoch=electorate.epoch if electorate else 0,
+            polity=voter_list.polity if voter_list else NO_POLITY,
+            epoch=voter_list.epoch if voter_list else 0,
             is_replaceable=self._is_replaceable(),
             has_quorum=has_quorum,
             has_work=any(work.may_be_active for work in services) or bool(held_roles),
@@ -67,11 +67,11 @@ class AffiliationReporter:
         except PolityError:  # the voter logs a faulty ledger
             return {}
 
-    def _has_quorum(self, electorate: Electorate) -> bool:
+    def _has_quorum(self, voter_list: VoterList) -> bool:
         probed, has_quorum, validity = self._last_probe
-        if probed != electorate or not validity.left_s():
-            has_quorum = hears_quorum(self._client, self._node, electorate)
-            self._last_probe = electorate, has_quorum, Deadline(_REUSE_S)
+        if probed != voter_list or not validity.left_s():
+            has_quorum = hears_quorum(self._client, self._node, voter_list)
+            self._last_probe = voter_list, has_quorum, Deadline(_REUSE_S)
         return has_quorum
 
 

@@ -194,7 +194,7 @@ def _is_ended_block(session: Session, record: RunRecord, deadline: Deadline) -> 
     if not record.free_in or not record.term:
         return False
     # Terms of different clusters are unrelated.
-    return record.free_in == session.electorate(deadline=deadline).polity
+    return record.free_in == session.voter_list(deadline=deadline).polity
 
 
 def _recall(session: Session, record: RunRecord, deadline: Deadline) -> bool:

@@ -51,7 +51,7 @@ class Candidacy:
         if taken := self._first_seen_held.get(job.role):
             # Only read the role, because an election would win it if the holder has finished.
             outcome = session.query(job.role, deadline=deadline)
-            current = answered(job.role, outcome, session.electorate())
+            current = answered(job.role, outcome, session.voter_list())
             if current.term == taken.term:
                 return self._take_over_or_lose(session, job, lock, outcome)
             if current.holder != session.node and not _was_abandoned(session, job, taken, current):
@@ -242,7 +242,7 @@ def _tenure_after_transfer(session: Session, job: Job, outcome: Outcome) -> Tenu
     """Return the tenure that a transfer acquired, or None if it has already ended. Raises PolityError."""
     if _is_superseded(outcome):
         return None
-    if error := error_of((Purpose.TRANSFER, job.role), outcome, session.electorate()):
+    if error := error_of((Purpose.TRANSFER, job.role), outcome, session.voter_list()):
         raise error
     return outcome.tenure
 
@@ -257,7 +257,7 @@ def lost_election_error(
 ) -> LostElection:
     """Return the error for a job whose role is held by another node according to `outcome`."""
     lost = outcome._replace(verdict=Verdict.LOST)
-    error = error_of((Purpose.ELECT, job.role), lost, session.electorate(), session.last_members)
+    error = error_of((Purpose.ELECT, job.role), lost, session.voter_list(), session.last_members)
     assert isinstance(error, LostElection)
     assert outcome.tenure is not None
     if outcome.tenure.is_paused:

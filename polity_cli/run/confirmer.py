@@ -24,9 +24,9 @@ from math import inf
 from polity_cli.client.client import Client
 from polity_cli.client.follow import Follower
 from polity_cli.client.heartbeats import SentHeartbeat
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import MAX_HEARTBEAT_LEASE_S, MAX_LEASES_PER_HEARTBEAT, RunningLease
 from polity_cli.consensus.tenure import Tenure, is_joint_epoch
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import PolityError
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds
@@ -131,7 +131,7 @@ class Confirmer:
 
     @property
     def _key(self) -> _Key:
-        return self.held.client, self.held.node, self.held.electorate.polity
+        return self.held.client, self.held.node, self.held.voter_list.polity
 
     def goes_on(self) -> bool:
         """Return whether to renew once more. This asks the holder, because a stuck one cannot call `stop`."""
@@ -309,8 +309,8 @@ class _HeartbeatThread:
     def _confirm(self, due: Sequence[Confirmer], follower: Follower) -> None:
         """Send the two heartbeats of a confirmation, and report the result to each role."""
         self._has_seen_agent |= follower.has_agent
-        electorate = self._client.newest(due[0].held.electorate)
-        renewed = [role for role in due if self._can_send_heartbeats(role, electorate)]
+        voter_list = self._client.newest(due[0].held.voter_list)
+        renewed = [role for role in due if self._can_send_heartbeats(role, voter_list)]
         for role in due:
             if role not in renewed and not role.has_renewer:
                 role.ask_now(_NO_HEARTBEATS_REASON)
@@ -320,7 +320,7 @@ class _HeartbeatThread:
             renewed = [role for role in renewed if role.goes_on()]
             if not renewed:
                 break
-            heartbeat = self._sender.send(electorate, [role.lease for role in renewed])
+            heartbeat = self._sender.send(voter_list, [role.lease for role in renewed])
             kept = set(self._await(heartbeat, asked_s, follower))
             is_answered = heartbeat.has_quorum
             renewed = [role for role in renewed if role.lease in kept]
@@ -330,8 +330,8 @@ class _HeartbeatThread:
             else:
                 role.on_failure(is_answered=is_answered)
 
-    def _can_send_heartbeats(self, role: Confirmer, electorate: Electorate) -> bool:
-        if not self._has_seen_agent or is_joint_epoch(electorate.epoch):
+    def _can_send_heartbeats(self, role: Confirmer, voter_list: VoterList) -> bool:
+        if not self._has_seen_agent or is_joint_epoch(voter_list.epoch):
             return False
         return role.bounds.lease_s <= MAX_HEARTBEAT_LEASE_S
 

@@ -8,9 +8,9 @@ from polity_cli.client.client import Client
 from polity_cli.client.connections import HolderTerms
 from polity_cli.client.explain import error_of
 from polity_cli.client.session import Session
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Outcome, Purpose, RetryTiming, Verdict
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown
 from polity_cli.hints import Hint
 from polity_cli.operations.gate import Caller, admitted
@@ -29,7 +29,7 @@ class HeldRole(NamedTuple):
     client: Client
     node: str
     tenure: Tenure
-    electorate: Electorate
+    voter_list: VoterList
     """The voter list under which the tenure was decided."""
     lock: RunLock
     confirmed_s: float = 0.0
@@ -45,7 +45,7 @@ class HeldRole(NamedTuple):
         grace_s = self.job.bounds.grace_s
         pace = RetryTiming(ask_again_s=min(RetryTiming().ask_again_s, grace_s / 5))
         holding = HolderTerms(
-            self.node, self.electorate, serf_limit_s=min(limit_s, grace_s / 4), role=self.job.role, pace=pace
+            self.node, self.voter_list, serf_limit_s=min(limit_s, grace_s / 4), role=self.job.role, pace=pace
         )
         return self.client.session(stop, limit_s, holding=holding)
 
@@ -110,7 +110,7 @@ class HeldRole(NamedTuple):
         Other nodes ask this voter before they start their command. Without the record they wait for the
         lease.
         """
-        self.client.note_end(self.node, self.job.role, self.tenure.term, self.electorate.polity)
+        self.client.note_end(self.node, self.job.role, self.tenure.term, self.voter_list.polity)
 
     def note_survivors(self) -> None:
         """Record that processes of the command may still be running.
@@ -155,7 +155,7 @@ class HeldRole(NamedTuple):
                     )
             finally:  # This comes last, so that the next holder does not wait for the disk write.
                 if released:
-                    session.leases.note_end(role, self.tenure.term, self.electorate.polity)
+                    session.leases.note_end(role, self.tenure.term, self.voter_list.polity)
             check_released(session, role, outcome)
         with suppress(BadConfiguration):  # the agent will find nothing to release, and clear the file
             self.lock.clear()
@@ -173,6 +173,6 @@ def _no_answer_text(outcome: Outcome) -> str:
 def check_released(session: Session, role: str, outcome: Outcome) -> None:
     """Raise the error that explains the outcome of a recall, if the node may still hold the role."""
     if outcome.verdict not in (Verdict.RECALLED, Verdict.VACANT, Verdict.GUARD):
-        error = error_of((Purpose.RECALL, role), outcome, session.electorate())
+        error = error_of((Purpose.RECALL, role), outcome, session.voter_list())
         assert error is not None
         raise error

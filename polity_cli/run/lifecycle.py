@@ -289,7 +289,7 @@ class Run:
     def _resume(self, session: Session, settings: Settings, held: HeldRole) -> HeldRole | None:
         """Continue with a role that an earlier attempt has won. Returns None if its cluster was replaced."""
         deadline = Deadline(self.job.query_timeout_s)
-        if session.electorate(deadline=deadline).polity != held.electorate.polity:
+        if session.voter_list(deadline=deadline).polity != held.voter_list.polity:
             self.held = None  # the run file keeps the term, so the role is released like an abandoned one
             return None
         if (record := held.lock.record()) and record.is_idle:
@@ -485,7 +485,7 @@ class Run:
             self._client,
             session.node,
             tenure,
-            session.electorate(),
+            session.voter_list(),
             lock,
             on_phase=self._reporter.report_phase,
         )
@@ -574,7 +574,7 @@ class Run:
         deadline = Deadline(self.job.query_timeout_s)
         ended_up_to = self._ended_up_to[role]
         wait = wait_for_runs(session, role, held.tenure, ended_up_to=ended_up_to, deadline=deadline)
-        self._rescues.observe(held.electorate.polity)
+        self._rescues.observe(held.voter_list.polity)
         until_s = max(boottime_s() + wait.left_s, self._rescues.rescued_s + self.job.bounds.lease_s)
         # Never extend the wait: an earlier holder that renews its lease from now on learns that it has lost
         # the role, and stops.
@@ -619,7 +619,7 @@ class Run:
         if self.job.slot and is_too_old(self.job.slot):
             raise too_old(self.job.role, self.job.slot)
         check_has_joined(session)
-        held.lock.note_free(self.job.role, held.tenure.term, held.electorate.polity)
+        held.lock.note_free(self.job.role, held.tenure.term, held.voter_list.polity)
         asked_s = boottime_s()
         deadline = Deadline(self.job.query_timeout_s)
         current = held.use_slot(session, deadline) if self.job.slot else held.confirm(session, deadline)

@@ -53,7 +53,7 @@ class Renewals:
         while self._answers:
             asked_s, answer = self._answers.popleft()
             if isinstance(answer, PolityReplaced) and self.holder.is_pinned:
-                self.held = self.held._replace(electorate=answer.electorate)
+                self.held = self.held._replace(voter_list=answer.voter_list)
                 asked_s = -inf  # the new cluster has no lease yet
                 answer = answer.tenure
             if isinstance(answer, PolityError) or not self._save_if_tolerated(answer):

@@ -8,8 +8,8 @@ from contextlib import AbstractContextManager, nullcontext
 from math import inf
 
 from polity_cli.client.session import Session
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.operations import own_voter
 from polity_cli.operations.reports import alive_nodes
@@ -39,9 +39,9 @@ class PolityReplaced(NoQuorum):
     `tenure` is the role's state in that cluster.
     """
 
-    def __init__(self, electorate: Electorate, tenure: Tenure) -> None:
+    def __init__(self, voter_list: VoterList, tenure: Tenure) -> None:
         super().__init__("this node now belongs to a different cluster")
-        self.electorate = electorate
+        self.voter_list = voter_list
         self.tenure = tenure
 
 
@@ -131,22 +131,22 @@ class Renewer:
 
     def _check_polity(self, session: Session, limit_s: float) -> None:
         """Raise PolityReplaced, or another error, if this node has left the cluster that granted the role."""
-        electorate = own_voter.electorate(session)
-        if electorate is None or electorate.polity == self._held.electorate.polity:
+        voter_list = own_voter.voter_list(session)
+        if voter_list is None or voter_list.polity == self._held.voter_list.polity:
             return
-        with self._held._replace(electorate=electorate).session(limit_s, self._stopped) as other:
+        with self._held._replace(voter_list=voter_list).session(limit_s, self._stopped) as other:
             tenure = other.tenure_of(self._held.job.role, deadline=Deadline(limit_s))
-        raise PolityReplaced(electorate, tenure)
+        raise PolityReplaced(voter_list, tenure)
 
     def _limit_serf_queries(self, session: Session) -> None:
         """Rate-limit this role's Serf queries. Raises NoQuorum if no other transport is available.
 
         A partitioned node would otherwise queue its queries, and flood the cluster when it reconnects.
         """
-        electorate = self._held.client.newest(self._held.electorate)
+        voter_list = self._held.client.newest(self._held.voter_list)
         nodes = alive_nodes(session)
-        alive = {entry.voter for entry in electorate.voters if entry.node in nodes}
-        if electorate.is_quorum(alive) and boottime_s() >= self._next_query_s:
+        alive = {entry.voter for entry in voter_list.voters if entry.node in nodes}
+        if voter_list.is_quorum(alive) and boottime_s() >= self._next_query_s:
             self._next_query_s = boottime_s() + _LAPSED_QUERY_EVERY_S
         elif session.has_agent:
             session.avoid_serf()

@@ -531,7 +531,7 @@ class Waiter:
         """Query a single-seat role. Return the error that reports its holder, or None if it is vacant."""
         role = self._job.role
         outcome = session.query(role, deadline=Deadline(self.limited(self._job.query_timeout_s)))
-        tenure = answered(role, outcome, session.electorate())
+        tenure = answered(role, outcome, session.voter_list())
         seats.all[0].note(tenure)
         if tenure.holder == session.node:
             return already_running_error(session, role)

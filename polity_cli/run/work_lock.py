@@ -147,7 +147,7 @@ class WorkLock:
                 name, term=term, released=True, reason=reason, deadline=_query_deadline()
             )
             if outcome.verdict is not Verdict.RECALLED:
-                session.leases.note_end(name, term, held.electorate.polity)
+                session.leases.note_end(name, term, held.voter_list.polity)
             check_released(session, name, outcome)
             if outcome.tenure is not None and outcome.tenure.holder == held.node:
                 free(session, name, reason)  # The service was pinned too late to keep it running.
@@ -216,7 +216,7 @@ class WorkLock:
             client=self._client,
             node=session.node,
             tenure=tenure,
-            electorate=session.electorate(),
+            voter_list=session.electorate(),
             lock=cast(RunLock, None),  # a work lock has no run file
             confirmed_s=boottime_s(),
         )

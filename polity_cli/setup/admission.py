@@ -115,14 +115,14 @@ def _check_polity(
         raise NotFounded(
             f"polity is not set up in the Serf cluster at {seed.short}", hint="run `polity init` there first"
         )
-    if (electorate := machine.electorate(node.name)) is None:
+    if (voter_list := machine.voter_list(node.name)) is None:
         return
     theirs = {m.name for m in admission.members if m.tags.get(namespace) == VOTER_TAG} - {node.name}
-    ours = {voter.node for voter in electorate.voters} - {node.name}
+    ours = {voter.node for voter in voter_list.voters} - {node.name}
     if admission.keys == current_keys(machine):
         is_same = not theirs or not theirs.isdisjoint(ours)
     else:  # one familiar name proves little: that node may be a new installation
-        is_same = len(theirs & ours) >= max(1, min(electorate.current.q, len(ours)))
+        is_same = len(theirs & ours) >= max(1, min(voter_list.current.q, len(ours)))
     if not is_same:
         raise TwoPolities(
             f"{node.name} already belongs to a different cluster from the one at {seed.short}",

@@ -171,9 +171,9 @@ def _voter_settings(machine: LocalMachine, node: NodeSetup, settings: Settings) 
     handlers = [h for h in new.pop("event_handlers", []) if not is_hook_handler(h, settings.namespace)]
     elsewhere = machine.config.without(machine.voter_file).entries("event_handlers")
     # A voter that is still listed must keep answering, or there may be no quorum for its own removal.
-    electorate = machine.electorate(node.name)
+    voter_list = machine.voter_list(node.name)
     must_answer = node.votes or (
-        electorate is not None and any(e.node == node.name for e in electorate.voters)
+        voter_list is not None and any(e.node == node.name for e in voter_list.voters)
     )
     if not node.has_agent and not any(is_hook_handler(h, settings.namespace) for h in elsewhere):
         handlers += event_handlers(settings) if must_answer else [member_handler(settings)]

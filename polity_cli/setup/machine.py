@@ -11,7 +11,7 @@ from polity_cli.client.local import entered_record, node_name
 from polity_cli.config.environment import SYSTEM_CONFIG
 from polity_cli.config.file import read_config
 from polity_cli.config.settings import Settings, load
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import BadConfiguration, SerfAuthError, SerfUnreachable, SerfUntrusted
@@ -85,7 +85,7 @@ class LocalMachine(NamedTuple):
             return []
         return [member for member in self.serf.others if member.status == MemberStatus.ALIVE]
 
-    def electorate(self, node: str) -> Electorate | None:
+    def voter_list(self, node: str) -> VoterList | None:
         """Return the voter list of the cluster that this node's ledger belongs to, or None."""
         if (ledger := own_ledger(self.settings, node)) is None:
             return None

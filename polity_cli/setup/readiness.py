@@ -26,7 +26,7 @@ from polity_cli.errors import (
 )
 from polity_cli.membership import founding, voters
 from polity_cli.membership.auto_bootstrap import found_or_join
-from polity_cli.membership.voters import VoterList
+from polity_cli.membership.voters import VoterListStatus
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Ack
 from polity_cli.setup.addresses import parse
@@ -60,7 +60,7 @@ class BootstrapProgress(NamedTuple):
     the voter tag.
     """
 
-    found: VoterList | None
+    found: VoterListStatus | None
     voters: list[str]
     expected: int
 
@@ -148,7 +148,7 @@ class NodeReadiness:
         tagged = sorted(node.name for node in founding.future_voters(members))
         expected = founding.expected_voters(members)
         try:
-            session.electorate(deadline=deadline)
+            session.voter_list(deadline=deadline)
         except NotFounded:
             if self._is_sole_voter:
                 founding.found(session, expect=1, rule=founding.rule_for(1), deadline=deadline)
@@ -156,25 +156,25 @@ class NodeReadiness:
                 found_or_join(session, deadline=deadline)
             else:
                 return BootstrapProgress(None, tagged, expected)
-        voter_list = voters.voter_list(session, deadline=deadline, awaited=[session.node])
+        voter_status = voters.read_voter_status(session, deadline=deadline, awaited=[session.node])
         is_listed = any(
-            row.node == session.node and row.enrolled and row.answers for row in voter_list.voters
+            row.node == session.node and row.enrolled and row.answers for row in voter_status.voters
         )
-        if self._node.votes and not is_listed and voter_list.population < MOST_VOTERS:
+        if self._node.votes and not is_listed and voter_status.population < MOST_VOTERS:
             if not any(
-                row.node == session.node and (row.answers or row.set_back) for row in voter_list.voters
+                row.node == session.node and (row.answers or row.set_back) for row in voter_status.voters
             ):
                 # Nodes that are set up at once keep each other's hooks busy.
                 raise NoQuorum("this node's voter has not answered in time", hint="run this command again")
-            change = voters.change_to_add(session, [session.node], voter_list)
-            voters.carry_out(session, change, voter_list, deadline=self._deadline)
-            voter_list = voters.voter_list(session, deadline=self._deadline.within(_ATTEMPT_S))
-        elif voter_list.quorum_margin < 0:
+            change = voters.change_to_add(session, [session.node], voter_status)
+            voters.carry_out(session, change, voter_status, deadline=self._deadline)
+            voter_status = voters.read_voter_status(session, deadline=self._deadline.within(_ATTEMPT_S))
+        elif voter_status.quorum_margin < 0:
             raise NoQuorum(
                 "too few voters answer for a quorum",
                 hint="run `polity voters` to see which voters do not answer",
             )
-        return BootstrapProgress(voter_list, tagged, expected)
+        return BootstrapProgress(voter_status, tagged, expected)
 
     def warnings(self, serf: SerfClient) -> list[str]:
         """Return warnings about direct connections between agents. The node also works without them."""

@@ -4,11 +4,11 @@ from collections.abc import Callable, Collection
 
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import PolityError
 from polity_cli.operations import own_voter
-from polity_cli.operations.electorate import answering_voters
 from polity_cli.operations.reports import alive_nodes
+from polity_cli.operations.voter_list import answering_voters
 from polity_cli.reports.store import ReportStore
 from polity_cli.shutdown.rules import LIMIT_S, QuorumHold, VoterCensus
 from polity_cli.system.clock import Deadline, monotonic
@@ -101,12 +101,12 @@ class ShutdownCoordinator:
             return "other nodes" if hold.is_vote_needed(None, monotonic()) else ""
 
     def _awaited_nodes(self, session: Session, hold: QuorumHold) -> list[str]:
-        electorate = own_voter.electorate(session)
-        if electorate is None or all(voter.node != session.node for voter in electorate.voters):
+        voter_list = own_voter.voter_list(session)
+        if voter_list is None or all(voter.node != session.node for voter in voter_list.voters):
             return []
         alive = set(alive_nodes(session))
         self._poll_s = max(_POLL_S, _POLL_PER_NODE_S * len(alive))
-        census = self._count_voters(session, electorate, alive)
+        census = self._count_voters(session, voter_list, alive)
         if not hold.is_vote_needed(census, monotonic()):
             return []
         alive |= census.staying | census.leaving
@@ -115,10 +115,10 @@ class ShutdownCoordinator:
         reports = {node: NodeReport.of(answer) for node, answer in answers}
         return hold.awaited_nodes(alive, reports, monotonic())
 
-    def _count_voters(self, session: Session, electorate: Electorate, alive: set[str]) -> VoterCensus:
+    def _count_voters(self, session: Session, voter_list: VoterList, alive: set[str]) -> VoterCensus:
         """Ask the other voters whether they are shutting down, until those that stay up form a quorum."""
-        others = {voter.node for voter in electorate.voters} - {session.node}
-        census = VoterCensus(electorate, staying=set(), leaving={session.node}, silent=others & alive)
+        others = {voter.node for voter in voter_list.voters} - {session.node}
+        census = VoterCensus(voter_list, staying=set(), leaving={session.node}, silent=others & alive)
         if not census.is_quorum(alive) and not self._leaving:
             return census  # a node that is already isolated must not wait for timeouts
         for node, answer in session.ask_agents(others, REPORT, {"roles": []}, Deadline(ANSWER_S)):

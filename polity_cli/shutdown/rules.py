@@ -4,8 +4,8 @@ from collections.abc import Collection, Mapping
 from math import inf
 from typing import NamedTuple
 
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.uses import Kind
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.wire.report import NodeReport, Phase, ShutdownStage, WorkReport
 
 LIMIT_S = 600.0
@@ -19,7 +19,7 @@ STRAGGLER_S = 15.0
 class VoterCensus(NamedTuple):
     """The voter nodes, grouped by state. A `silent` voter is alive in Serf, but has not responded."""
 
-    electorate: Electorate
+    voter_list: VoterList
     staying: set[str]
     leaving: set[str]
     silent: set[str]
@@ -29,7 +29,7 @@ class VoterCensus(NamedTuple):
     """The staying voters that would delay their own shutdown. A hook, for example, leaves without notice."""
 
     def is_quorum(self, nodes: Collection[str]) -> bool:
-        return self.electorate.has_quorum_on(nodes)
+        return self.voter_list.has_quorum_on(nodes)
 
 
 class QuorumHold:

@@ -4,9 +4,11 @@ The voters are queried only on demand. The result is cached for a few seconds, s
 on how many browsers have the page open.
 """
 
+from __future__ import annotations
+
 import json
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from polity_cli.client.client import Client
 from polity_cli.client.explain import recall_command
@@ -15,7 +17,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, TwoPolities
 from polity_cli.membership.advice import advice_on_voters, summary
-from polity_cli.membership.voters import VoterList, answering_voters
+from polity_cli.membership.voters import answering_voters
 from polity_cli.operations import own_voter
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.changes import HolderChange
@@ -26,6 +28,9 @@ from polity_cli.system.clock import Deadline, monotonic, thread_time, time, utc
 from polity_cli.system.waits import waiting_for
 from polity_cli.transport.port import Node
 from polity_cli.wire.report import NodeReport
+
+if TYPE_CHECKING:  # a running agent of 0.8.0 imports this file late, and lacks this name
+    from polity_cli.membership.voters import VoterListStatus
 
 _MIN_CACHE_S = 2.0
 """The minimum cache time limits the load on the voters, while keeping the status page responsive."""
@@ -128,7 +133,7 @@ class Status:
     def _ask(self) -> StatusView:
         """Ask the voters. Without a quorum, report the roles that a quorum last confirmed."""
         error: PolityError | None = None
-        voters: VoterList | None = None
+        voters: VoterListStatus | None = None
         work: Work | None = None
         try:
             with self._client.session(limit_s=_SERF_TIMEOUT_S) as session:
@@ -149,7 +154,9 @@ class Status:
             error = error or failure
         return self._view_of(voters, work, error)
 
-    def _view_of(self, voters: VoterList | None, work: Work | None, error: PolityError | None) -> StatusView:
+    def _view_of(
+        self, voters: VoterListStatus | None, work: Work | None, error: PolityError | None
+    ) -> StatusView:
         changes = self._survey.changes
         data = {
             "node": self._node,
@@ -170,7 +177,7 @@ class Status:
         body = json.dumps(data, separators=(",", ":")).encode()
         return StatusView(data, body, work, error, self._facts, changes.newest(), self._survey.reports)
 
-    def _read_roles(self, session: Session, voters: VoterList | None) -> None:
+    def _read_roles(self, session: Session, voters: VoterListStatus | None) -> None:
         """Ask a quorum who holds what. Raises NoQuorum.
 
         If no quorum has answered since this process started, fall back on the tenures in this node's ledger.
@@ -198,7 +205,7 @@ class Status:
         self._roles = []
         self._survey = StatusSurvey(is_once=self._is_once, is_constant=self._is_constant)
 
-    def _list_timeout_s(self, voters: VoterList | None) -> float:
+    def _list_timeout_s(self, voters: VoterListStatus | None) -> float:
         if voters is None or voters.quorum_margin < 0:
             return _ROLES_TIMEOUT_S
         return _ONE_SHOT_TIMEOUT_S if self._is_once else _LISTING_TIMEOUT_S
@@ -248,24 +255,24 @@ def _outcome(error: PolityError | None) -> str:
     return "error"
 
 
-def _voter_health(voter_list: VoterList) -> VoterHealth:
-    unwritable = tuple(row.node for row in voter_list.voters if row.enrolled and row.disk_fault)
-    silent = tuple(row.node for row in voter_list.voters if row.enrolled and not row.answers)
+def _voter_health(voter_status: VoterListStatus) -> VoterHealth:
+    unwritable = tuple(row.node for row in voter_status.voters if row.enrolled and row.disk_fault)
+    silent = tuple(row.node for row in voter_status.voters if row.enrolled and not row.answers)
     return VoterHealth(
-        voter_list.population,
-        voter_list.quorum_margin,
-        advice_on_voters(voter_list),
+        voter_status.population,
+        voter_status.quorum_margin,
+        advice_on_voters(voter_status),
         unwritable,
         silent,
-        voter_list.stale,
+        voter_status.stale,
     )
 
 
 def _nodes(
-    session: Session, voter_list: VoterList | None, reports: Mapping[str, NodeReport]
+    session: Session, voter_status: VoterListStatus | None, reports: Mapping[str, NodeReport]
 ) -> list[dict[str, object]]:
     """List Serf's members and any voters unknown to Serf, omitting non-voters that have left."""
-    voters = {row.node for row in voter_list.voters if row.enrolled} if voter_list else set()
+    voters = {row.node for row in voter_status.voters if row.enrolled} if voter_status else set()
     known = {
         node.name: node.status
         for node in session.members()

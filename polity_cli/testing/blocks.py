@@ -171,7 +171,7 @@ class FakeRun:
                 won = job._replace(role=seat.role, seat=seat.number)
                 unused = cast(Any, None)
                 self.held = HeldRole(
-                    won, unused, self.node, self._start_term(seat), session.electorate(), unused
+                    won, unused, self.node, self._start_term(seat), session.voter_list(), unused
                 )
                 blocks.working.append(self)
                 if use := use_of(job):
@@ -182,7 +182,7 @@ class FakeRun:
         if seats[0].tenure.holder in (None, self.node):
             raise already_running_error(session, self.role)
         lost = session.who(self.role)._replace(verdict=Verdict.LOST)
-        refusal = cast(PolityError, error_of((Purpose.ELECT, self.role), lost, session.electorate()))
+        refusal = cast(PolityError, error_of((Purpose.ELECT, self.role), lost, session.voter_list()))
         raise add_holder_note(refusal, session, self.role, lost.tenure)
 
     def _may_take(self, seat: Seat) -> bool:

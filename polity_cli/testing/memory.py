@@ -15,13 +15,13 @@ from polity_cli.client.session import TENURES, Session
 from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.config.settings import Settings
 from polity_cli.consensus import verdicts
-from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.history import HistoryEntry, entry_of
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Order, Outcome, Proposer, Purpose, RetryTiming, Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import MAX_TERM, VACANT, Tenure, check_role, check_visible, usable_reason
+from polity_cli.consensus.voter_list import Enrolled, VoterList, first_record
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, random_bytes, time
@@ -38,7 +38,7 @@ class FakeVoters:
     def __init__(self, nodes: Collection[str]) -> None:
         self.lock = threading.RLock()
         voters = [Enrolled(node.encode(), node) for node in nodes]
-        self.electorate = first_record(random_bytes(8), voters, QuorumPercentage(0.5, 2))
+        self.voter_list = first_record(random_bytes(8), voters, QuorumPercentage(0.5, 2))
         self.members = tuple(Node(node, MemberStatus.ALIVE, votes=True) for node in nodes)
         self.has_quorum = True
         self.tenures: dict[str, Tenure] = {}
@@ -48,7 +48,7 @@ class FakeVoters:
     def decide(self, order: Order) -> Outcome:
         role, voter_set = (
             composed(check_visible(check_role(order.role), "role name")),
-            self.electorate.current,
+            self.voter_list.current,
         )
         outcome = Outcome(
             Verdict.NO_QUORUM, None, None, frozenset(), frozenset(), voter_set.q, voter_set.n, 1
@@ -57,7 +57,7 @@ class FakeVoters:
             if not self.has_quorum:
                 return outcome._replace(silent=tuple(node.name for node in self.members[1:]))
             tenure = self.tenures.get(role, VACANT)
-            verdict = verdicts.verdict(Proposer(order, self.electorate, RetryTiming(), frozenset()), tenure)
+            verdict = verdicts.verdict(Proposer(order, self.voter_list, RetryTiming(), frozenset()), tenure)
             if verdict is None:
                 verdict = verdicts.DONE[order.purpose]
                 tenure = self.tenures[role] = verdicts.applied(order, tenure)
@@ -128,8 +128,12 @@ class FakeSession(Session):
     def keep_to_own_polity(self) -> None:
         pass
 
-    def electorate(self, *, deadline: Deadline | None = None) -> Electorate:
-        return self._memory.electorate
+    def voter_list(self, *, deadline: Deadline | None = None) -> VoterList:
+        return self._memory.voter_list
+
+    def electorate(self, *, deadline: Deadline | None = None) -> VoterList:
+        """The name of `voter_list` in 0.8.0, for the files that its running processes import late."""
+        return self.voter_list(deadline=deadline)
 
     def failover_of(self, role: str) -> None:
         return None
@@ -152,7 +156,7 @@ class FakeSession(Session):
 
     def tenure_of(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Tenure:
         outcome = self.who(name, deadline=deadline, retry=retry)
-        if error := error_of((Purpose.QUERY, name), outcome, self.electorate()):
+        if error := error_of((Purpose.QUERY, name), outcome, self.voter_list()):
             raise error
         assert outcome.tenure is not None
         return outcome.tenure
@@ -193,7 +197,7 @@ class FakeClient:
 
     def __init__(self, voters: FakeVoters, node: str, new_session: Callable[[Stop], Session]) -> None:
         self.settings = Settings(
-            f"{voters.electorate.polity.hex()}/{node}", None, "", DEFAULT_NAMESPACE, None
+            f"{voters.voter_list.polity.hex()}/{node}", None, "", DEFAULT_NAMESPACE, None
         )
         self._voters, self._new_session = voters, new_session
 

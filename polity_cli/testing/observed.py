@@ -12,11 +12,11 @@ from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.leases import Leases
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
-from polity_cli.consensus.electorate import Enrolled
 from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.places import Place, RoleQueue, UnfitNote
 from polity_cli.consensus.tenure import LEASED, VACANT
 from polity_cli.consensus.uses import next_slot
+from polity_cli.consensus.voter_list import Enrolled
 from polity_cli.system.clock import Deadline, time
 from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks
@@ -110,7 +110,7 @@ class _FakeBroadcaster:
 
     def __init__(self, blocks: Blocks) -> None:
         self.rng = SystemRandomness()
-        self.electorate = blocks.voters.electorate
+        self.voter_list = blocks.voters.voter_list
         self.rollbacks = SimpleNamespace(found={})
         self.pace = RetryTiming
         self.start = self.check_cluster_ids = _ignore
@@ -123,8 +123,8 @@ class _FakeBroadcaster:
         return frozenset(voter.voter for voter in voters)
 
     def answers(self, query: m.Query, *limits: object) -> Iterator[tuple[str, m.Reply]]:
-        for voter in self.electorate.voters:
-            head = query.attempt, voter.voter, self.electorate.polity, self.electorate.epoch
+        for voter in self.voter_list.voters:
+            head = query.attempt, voter.voter, self.voter_list.polity, self.voter_list.epoch
             if isinstance(query, m.AskQueue):
                 yield voter.node, m.Queue(*head, _queue(self._blocks, query.role))
             elif isinstance(query, m.ListRegisters):
@@ -137,7 +137,7 @@ class _FakeBroadcaster:
         with self._blocks.voters.lock:
             replies = [reply for _, reply in self.answers(first_step.send[0])]
         return SimpleNamespace(
-            electorate=self.electorate, outcome=SimpleNamespace(is_quorum=True, answers=replies)
+            voter_list=self.voter_list, outcome=SimpleNamespace(is_quorum=True, answers=replies)
         )
 
     def _registers(self) -> tuple[tuple[str, m.Register], ...]:

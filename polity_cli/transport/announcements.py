@@ -10,7 +10,7 @@ from contextlib import suppress
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.rollback import SERIAL_ENTRY_BYTES
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.wire import codec
 
 Announcement = m.Announce | m.Read
@@ -35,7 +35,7 @@ def epoch_notice(polity: bytes, epoch: int) -> m.Read:
 
     It is encoded as a `Read` with an attempt ID of zero, which has no side effects in any version.
     """
-    return m.Read(_NO_ATTEMPT, polity, epoch, ELECTORATE)
+    return m.Read(_NO_ATTEMPT, polity, epoch, VOTER_LIST)
 
 
 def is_epoch_notice(data: bytes) -> bool:

@@ -9,7 +9,7 @@ spares and never be asked, and nothing would report that two clusters share one 
 
 from collections.abc import Collection
 
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.transport.port import LEAVING, Node
 
@@ -32,25 +32,25 @@ def leave_time_tag(namespace: str) -> str:
     return f"{namespace}-leave"
 
 
-def cluster_label(electorate: Electorate | None) -> str:
+def cluster_label(voter_list: VoterList | None) -> str:
     """Return the tag's value for a node with this voter list. It is short, because Serf limits tags."""
-    return NO_CLUSTER if electorate is None else electorate.polity.hex()[:8]
+    return NO_CLUSTER if voter_list is None else voter_list.polity.hex()[:8]
 
 
-def has_live_quorum(members: Collection[Node], electorate: Electorate) -> bool:
+def has_live_quorum(members: Collection[Node], voter_list: VoterList) -> bool:
     """Return whether Serf shows a quorum of the voters as alive."""
     alive = {node.name for node in members if node.status == MemberStatus.ALIVE}
-    return electorate.has_quorum_on(alive)
+    return voter_list.has_quorum_on(alive)
 
 
-def spares_in(members: Collection[Node], electorate: Electorate | None) -> set[str]:
+def spares_in(members: Collection[Node], voter_list: VoterList | None) -> set[str]:
     """Return the nodes that need no messages although they have the voter tag.
 
-    There are none if most of the voters are gone, because `electorate` may then be out of date, and any
+    There are none if most of the voters are gone, because `voter_list` may then be out of date, and any
     tagged node may have become a voter.
     """
-    labels = cluster_label(electorate), LEAVING
+    labels = cluster_label(voter_list), LEAVING
     replaceable = {node.name for node in members if node.auto in labels}
-    if electorate is None or not replaceable or not has_live_quorum(members, electorate):
+    if voter_list is None or not replaceable or not has_live_quorum(members, voter_list):
         return set()
-    return replaceable - {entry.node for entry in electorate.voters}
+    return replaceable - {entry.node for entry in voter_list.voters}

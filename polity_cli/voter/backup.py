@@ -13,7 +13,7 @@ from contextlib import closing
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.messages import NO_POLITY
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.errors import LedgerError
 from polity_cli.system import files
 from polity_cli.system.clock import random_bytes
@@ -38,7 +38,7 @@ def replace_voter(ledger: Ledger, backup: str, *, polity: bytes) -> None:
 
     Raises LedgerError, and changes nothing, if the voter no longer belongs to `polity` or the copy fails.
     """
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         if transaction.me.polity != polity:
             raise LedgerError(
                 f"the ledger {ledger.path} has joined a different cluster in the meantime",

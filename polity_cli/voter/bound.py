@@ -5,15 +5,15 @@ It uses two special kinds of row in the lease table.
 A *note* says that the agent may be renewing a particular lease. Other processes treat that lease as if it had
 just been renewed. A note is stored as an expired row, so older versions ignore it.
 
-The *bound* is a time by which all noted leases will have expired. It is stored as the lease of ELECTORATE,
+The *bound* is a time by which all noted leases will have expired. It is stored as the lease of VOTER_LIST,
 which older versions include in every reply. This version separates the bound from the real lease of
-ELECTORATE.
+VOTER_LIST.
 
 The bound's term is lower than that of any real lease, so the lease from a voter change replaces it and cannot
 be hidden by it. This may shorten the bound, which is safe: the change's message covers all commands from
 earlier epochs (`consensus/lease_list.py`), and agents accept no heartbeats in a joint epoch.
 
-ELECTORATE is the name of the voter list's register. A lease with that name applies to all roles.
+VOTER_LIST is the name of the voter list's register. A lease with that name applies to all roles.
 """
 
 from collections.abc import Iterator, Mapping
@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus import places
 from polity_cli.consensus.messages import RunningLease
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 
 _BOUND_TERM = -1
 NOTES = places.AFTER_ALL, "\x03"
@@ -55,8 +55,8 @@ class LeaseMemory:
     kept: Mapping[str, KeptLease] = {}
 
 
-class _ElectorateLease(NamedTuple):
-    """The row of ELECTORATE, decoded. Only this type knows how a bound is stored.
+class _VoterListLease(NamedTuple):
+    """The row of VOTER_LIST, decoded. Only this type knows how a bound is stored.
 
     A bound has _BOUND_TERM as its term. In place of a node, it has the milliseconds that it adds to the real
     lease. That number stays true when any version ages the row, or resumes it after a reboot.
@@ -68,8 +68,8 @@ class _ElectorateLease(NamedTuple):
     added_ms: int = 0
 
     @classmethod
-    def of(cls, rows: Leases) -> "_ElectorateLease":
-        node, term, total_ms = rows.get(ELECTORATE, (None, 0, 0))
+    def of(cls, rows: Leases) -> "_VoterListLease":
+        node, term, total_ms = rows.get(VOTER_LIST, (None, 0, 0))
         if term != _BOUND_TERM:
             return cls(total_ms)
         return cls(total_ms, is_bound=True, added_ms=int(node or 0))
@@ -80,10 +80,10 @@ class _ElectorateLease(NamedTuple):
         return max(0, self.total_ms - self.added_ms)
 
     def row_with_bound(self, total_ms: int) -> RunningLease:
-        return RunningLease(ELECTORATE, str(total_ms - self.real_ms), _BOUND_TERM, total_ms)
+        return RunningLease(VOTER_LIST, str(total_ms - self.real_ms), _BOUND_TERM, total_ms)
 
     def row_without_bound(self) -> RunningLease:
-        return RunningLease(ELECTORATE, str(self.added_ms), 0, self.real_ms)
+        return RunningLease(VOTER_LIST, str(self.added_ms), 0, self.real_ms)
 
 
 def note_name(role: str) -> str:
@@ -106,30 +106,30 @@ def notes(rows: Leases) -> Iterator[RunningLease]:
 def left_ms(rows: Leases) -> int:
     """Return how long any command may still run, as earlier versions report it.
 
-    A real lease of ELECTORATE also serves as a bound.
+    A real lease of VOTER_LIST also serves as a bound.
     """
-    return _ElectorateLease.of(rows).total_ms
+    return _VoterListLease.of(rows).total_ms
 
 
 def raised(rows: Leases, least_ms: int) -> RunningLease:
     """Return a bound that lasts at least this long, and is not shorter than the stored one."""
-    stored = _ElectorateLease.of(rows)
+    stored = _VoterListLease.of(rows)
     return stored.row_with_bound(max(stored.total_ms, least_ms))
 
 
 def lowered(rows: Leases) -> RunningLease | None:
-    """Return the real lease of ELECTORATE if its row is a bound, and otherwise None."""
-    stored = _ElectorateLease.of(rows)
+    """Return the real lease of VOTER_LIST if its row is a bound, and otherwise None."""
+    stored = _VoterListLease.of(rows)
     return stored.row_without_bound() if stored.is_bound else None
 
 
 def resolve_notes(rows: Leases, kept: Mapping[str, KeptLease], now_ms: int) -> Leases:
     """Return the actual leases, with the notes and the bound resolved.
 
-    `rows` must have been read in one statement, and include the row of ELECTORATE.
+    `rows` must have been read in one statement, and include the row of VOTER_LIST.
     """
     leases = {name: row for name, row in rows.items() if not name.startswith(NOTES[0])}
-    overall = _ElectorateLease.of(rows)
+    overall = _VoterListLease.of(rows)
     for noted in notes(rows):
         # Only the agent knows the latest heartbeat. Others assume the full duration, up to the bound.
         known = kept.get(noted.role)
@@ -138,6 +138,6 @@ def resolve_notes(rows: Leases, kept: Mapping[str, KeptLease], now_ms: int) -> L
         _, stored_term, stored_ms = leases.get(lease.role, (None, 0, 0))
         if (lease.term, remaining_ms) >= (stored_term, stored_ms):
             leases[lease.role] = lease.node, lease.term, remaining_ms
-    if ELECTORATE in leases:
-        leases[ELECTORATE] = leases[ELECTORATE][0], 0, overall.real_ms
+    if VOTER_LIST in leases:
+        leases[VOTER_LIST] = leases[VOTER_LIST][0], 0, overall.real_ms
     return leases

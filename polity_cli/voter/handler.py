@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from polity_cli.consensus import acceptor, active_roles, history, horizon, lease_list
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
-from polity_cli.consensus.tenure import ELECTORATE
-from polity_cli.voter import electorate_records
+from polity_cli.consensus.tenure import VOTER_LIST
+from polity_cli.voter import voter_list_records
 from polity_cli.voter.ledger import Ledger
 from polity_cli.voter.registers import Snapshot
 from polity_cli.wire import codec
@@ -77,7 +77,7 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
     """Handle one message. The state that the reply reports is durable when this returns."""
     match message:
         case m.Offer() | m.Delta() | m.Fetch():
-            return electorate_records.handle(ledger, message)
+            return voter_list_records.handle(ledger, message)
         case m.ListRoles():
             return _list_roles(ledger, message)
         case m.ListRegisters() | m.ListBallots():
@@ -102,8 +102,8 @@ def handle(ledger: Ledger, message: m.Message) -> m.Reply | None:
         case _:
             with ledger.transaction(message.role) as transaction:
                 held = transaction.held
-                if isinstance(message, m.Accept) and message.role == ELECTORATE:
-                    held = electorate_records.acceptable(ledger, transaction, message)
+                if isinstance(message, m.Accept) and message.role == VOTER_LIST:
+                    held = voter_list_records.acceptable(ledger, transaction, message)
                 step = acceptor.receive(
                     transaction.me, transaction.register, message, held, transaction.promised
                 )
@@ -150,7 +150,7 @@ def _rolled_back_refusal(ledger: Ledger, message: m.Message) -> m.Reply | None:
 
 
 def _list_roles(ledger: Ledger, query: m.ListRoles) -> m.Reply:
-    with ledger.transaction(ELECTORATE) as transaction:  # to read identity, roles and leases consistently
+    with ledger.transaction(VOTER_LIST) as transaction:  # to read identity, roles and leases consistently
         me = transaction.me
         rows = ledger.roles(query.after, limit=_ROLES_PER_REPLY)
         leased_s = ledger.leased_s()
@@ -189,7 +189,7 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
 
     Epochs only grow, so if the epoch is the same before and after, the whole list belongs to that epoch.
     """
-    me, electorate = ledger.view(ELECTORATE)
+    me, voter_list = ledger.view(VOTER_LIST)
     limit = min(reply_bytes // _MIN_BYTES_PER_ROLE[type(query)], _MAX_LISTED_ROLES)
     refusal = _epoch_refusal(me, query)
     if refusal is not None:
@@ -197,13 +197,13 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
     reply: m.Reply
     head = query.attempt, *me[:3]
     if isinstance(query, m.ListRegisters):
-        registers = _with_horizon(ledger.registers(query.after, limit), electorate)
+        registers = _with_horizon(ledger.registers(query.after, limit), voter_list)
         reply = m.RegisterList(*head, registers, len(registers) == limit, me.serial)
     else:
         roles = tuple(ledger.ballots(query.after, limit))
         more = len(roles) == limit
         leased_s = ledger.leased_s()
-        reply = m.BallotList(*head, roles, more, electorate.promised, leased_s, me.serial)
+        reply = m.BallotList(*head, roles, more, voter_list.promised, leased_s, me.serial)
     return _epoch_refusal(ledger.me(), query) or reply
 
 
@@ -221,14 +221,14 @@ def _list_active(ledger: Ledger, query: m.ListRegisters, reply_bytes: int) -> m.
 
 
 def _with_horizon(
-    registers: list[tuple[str, m.Register]], electorate: m.Register
+    registers: list[tuple[str, m.Register]], voter_list: m.Register
 ) -> tuple[tuple[str, m.Register], ...]:
     """Apply the horizon (`consensus/horizon.py`) to the registers, as a `Read` does.
 
     The ledger may still hold registers that are below the horizon and have not been deleted yet.
     """
-    confirmed = electorate.confirmed_ballot
-    accepted = horizon.accepted(electorate)
+    confirmed = voter_list.confirmed_ballot
+    accepted = horizon.accepted(voter_list)
     return tuple((role, horizon.applied(register, confirmed, accepted)) for role, register in registers)
 
 
@@ -298,7 +298,7 @@ def _handle_lease_query(ledger: Ledger, query: m.LeaseQuery) -> m.Reply:
         return refusal
     if not isinstance(query, m.AskLease):
         ledger.give_lease(query)
-    lease = ledger.lease(ELECTORATE if isinstance(query, m.RenewMany) else query.role)
+    lease = ledger.lease(VOTER_LIST if isinstance(query, m.RenewMany) else query.role)
     # The steps above were separate transactions. Epochs only grow, so if the epoch is still the same, it was
     # the same in all of them.
     me = ledger.me()
@@ -313,7 +313,7 @@ def _epoch_refusal(
     """Return a refusal if the query is for a different cluster or epoch, and otherwise None."""
     if (query.polity, query.epoch) == (identity.polity, identity.epoch):
         return None
-    read = m.Read(query.attempt, query.polity, query.epoch, ELECTORATE)
+    read = m.Read(query.attempt, query.polity, query.epoch, VOTER_LIST)
     reply = acceptor.receive(identity, m.Register(), read).reply
     assert isinstance(reply, m.Refusal)
     return reply

@@ -13,7 +13,7 @@ Queue entries (`consensus/places.py`) are leases too. No command depends on them
 reboot.
 
 `bound.py` defines the *notes* and the *bound*, which stand for leases that an agent renews in memory. The
-bound shares a row with the lease of ELECTORATE (`consensus/lease_list.py`), which is `role = ''` in SQL.
+bound shares a row with the lease of VOTER_LIST (`consensus/lease_list.py`), which is `role = ''` in SQL.
 """
 
 import math
@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus import places
 from polity_cli.consensus.messages import Leased, Renew, RenewMany, RunningLease
-from polity_cli.consensus.tenure import ELECTORATE, Tenure, is_joint_epoch
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure, is_joint_epoch
 from polity_cli.system.clock import boot_id, boottime_s
 from polity_cli.voter import bound
 from polity_cli.voter.bound import LeaseMemory, Leases
@@ -185,10 +185,10 @@ def replaces(lease: RunningLease, term: int, left_ms: int) -> bool:
 
 
 def latest(db: LedgerDb, memory: LeaseMemory, role: str) -> Leased:
-    """Return the latest lease of a role. `older_s` is the lease of ELECTORATE, which covers every role."""
+    """Return the latest lease of a role. `older_s` is the lease of VOTER_LIST, which covers every role."""
     leases = _load_resolved(db, memory, "role IN (?, ?)", role, bound.note_name(role))
     node, term, left_ms = leases.get(role, (None, 0, 0))
-    _, _, older_ms = leases.get(ELECTORATE, (None, 0, 0))
+    _, _, older_ms = leases.get(VOTER_LIST, (None, 0, 0))
     return Leased(node, term, _seconds(left_ms), _seconds(older_ms))
 
 
@@ -198,7 +198,7 @@ def queue(db: LedgerDb, memory: LeaseMemory, role: str, tenure: Tenure) -> place
     note = bound.note_name(role)
     leases = _load_resolved(db, memory, "role IN (?, ?) OR role BETWEEN ? AND ?", role, note, key, f"{key}~")
     _, term, left_ms = leases.pop(role, (None, 0, 0))
-    leases.pop(ELECTORATE, None)
+    leases.pop(VOTER_LIST, None)
     last_ticket = max((ticket for _, ticket, _ in leases.values()), default=0)
     return places.RoleQueue(tenure, term, left_ms, last_ticket, _places(leases))
 
@@ -242,7 +242,7 @@ def anonymize(db: LedgerDb, left_s: int | None = None) -> None:
         # Heartbeats are accepted until the commit, so only the bound covers them.
         left_s = max(longest_s(db, LeaseMemory()), _seconds(noted(db)[1]))
     db.execute("DELETE FROM lease")
-    values = ELECTORATE, left_s, _now_ms(), boot_id()
+    values = VOTER_LIST, left_s, _now_ms(), boot_id()
     db.execute("INSERT INTO lease SELECT ?, node, 0, ?, ?, ? FROM self", values)
 
 
@@ -288,7 +288,7 @@ def _last_times(db: LedgerDb, boot: str) -> dict[str, int]:
 
 
 def _load_resolved(db: LedgerDb, memory: LeaseMemory, condition: str, *values: str) -> Leases:
-    """Like `_load`, but with ELECTORATE, and with the leases that the notes and the bound stand for."""
+    """Like `_load`, but with VOTER_LIST, and with the leases that the notes and the bound stand for."""
     kept = memory.kept
     rows = _load(db, f"{condition} OR role = ''", *values)
     return bound.resolve_notes(rows, kept, _now_ms())

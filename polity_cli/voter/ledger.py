@@ -4,7 +4,7 @@ This module knows what is stored. `database.py` makes the data durable and consi
 and `schema.py` opens and creates the file. The ledger contains:
 
 - A *register* for each role: this voter's consensus state, with the ballot that it promised and the *tenure*
-  (a term and its holder) that it accepted. The register `ELECTORATE` decides the voter list. For the
+  (a term and its holder) that it accepted. The register `VOTER_LIST` decides the voter list. For the
   *horizon*, below which an early version deleted registers, see `consensus/horizon.py`.
 - The encoded versions of the voter list (*records*), split into pages.
 - Leases, and *places*, which are the entries in the queue of processes that wait for a role.
@@ -42,7 +42,7 @@ from polity_cli.consensus.messages import (
 )
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.rollback import ROLLED_BACK, serials_for
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
 from polity_cli.errors import LedgerError
 from polity_cli.system.clock import random_bytes
 from polity_cli.voter import leases
@@ -58,7 +58,7 @@ from polity_cli.voter.schema import (
     make_folder,
     open_file,
 )
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 
 __all__ = ["BUSY_TIMEOUT_S", "SCHEMA_VERSION", "Ledger", "Transaction", "ledger_path"]
 
@@ -95,7 +95,7 @@ INSERT INTO ended SELECT ?, ? FROM self WHERE polity = ?
 ON CONFLICT (role) DO UPDATE SET term = max(term, excluded.term)
 """
 _SELF_TYPES = (bytes, bytes, int, bytes, int)
-_ELECTORATE_TYPES = (int, bytes, int, int, bytes, bytes)
+_VOTER_LIST_TYPES = (int, bytes, int, int, bytes, bytes)
 
 
 class Ledger:
@@ -151,7 +151,7 @@ class Ledger:
 
     def me(self) -> VoterIdentity:
         """Return this voter's identity and the version of the voter list that it has entered."""
-        return self.view(ELECTORATE)[0]
+        return self.view(VOTER_LIST)[0]
 
     def register(self, role: str) -> Register:
         """Return the register of a role without a lock. To change it, use `transaction`."""
@@ -237,7 +237,7 @@ class Ledger:
         """
         before = self._snapshot(roles)
         after = change(before)
-        with self.transaction(ELECTORATE) as transaction:
+        with self.transaction(VOTER_LIST) as transaction:
             if transaction.me != before.me:
                 before = self._snapshot(roles)
                 after = change(before)
@@ -246,11 +246,11 @@ class Ledger:
         return transaction.me
 
     def _snapshot(self, roles: Collection[str]) -> register_table.Snapshot:
-        me, electorate = self.view(ELECTORATE)
+        me, voter_list = self.view(VOTER_LIST)
         if me == self._recent.me and self._recent.registers.keys() >= set(roles):
             return self._recent
         return register_table.Snapshot(
-            me, electorate.promised, register_table.of_roles(self._db, roles, electorate)
+            me, voter_list.promised, register_table.of_roles(self._db, roles, voter_list)
         )
 
     def record(self, digest: bytes) -> bytes | None:
@@ -389,8 +389,8 @@ def _view(db: LedgerDb, role: str) -> tuple[VoterIdentity, Register, Ballot]:
     register = None if row[11] is None else register_table.of_row(db, row[11:])
     if row[5] is None:
         return identity, register or Register(), ZERO
-    db.expect(row[5:11], _ELECTORATE_TYPES)
-    if role != ELECTORATE:
+    db.expect(row[5:11], _VOTER_LIST_TYPES)
+    if role != VOTER_LIST:
         confirmed = Ballot(*row[8:10])
         register = horizon.applied(register, confirmed, max(confirmed, horizon.unpacked(row[10])))
     return identity, register or Register(), Ballot(*row[5:8])
@@ -416,7 +416,7 @@ class Transaction:
         self._db.begin()
         try:
             self.me, self.register, self.promised = _view(self._db, self._role)
-            if self._role == ELECTORATE:
+            if self._role == VOTER_LIST:
                 held = self._db.execute(
                     "SELECT digest FROM page GROUP BY digest HAVING count(*) = max(pages)"
                 )
@@ -483,7 +483,7 @@ class Transaction:
             if role not in registers:
                 self._db.execute("DELETE FROM seen WHERE role = ?", (role,))
         self._db.execute("UPDATE self SET voter = ?, serial = 0", (identity.voter,))
-        parts = electorate_codec.pages(record)
+        parts = voter_list_codec.pages(record)
         for page, data in enumerate(parts):
             self.save_page(identity.digest, page, len(parts), data)
         self.held = frozenset({identity.digest} if parts else ())
@@ -510,7 +510,7 @@ class Transaction:
         """
         if identity == self.me:
             return
-        if self._role == ELECTORATE and (entered := horizon.entered(self.register)).confirmed_ballot != ZERO:
+        if self._role == VOTER_LIST and (entered := horizon.entered(self.register)).confirmed_ballot != ZERO:
             register_table.forget_below(self._db, entered.confirmed_ballot)
             self.save(entered)
         votes = register_table.with_fast_votes(self._db)

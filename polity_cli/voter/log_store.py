@@ -9,12 +9,12 @@ from typing import NamedTuple
 
 from polity_cli.consensus import log_copy
 from polity_cli.consensus.acceptor import VoterIdentity
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import MAX_TERM
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.system import files
 from polity_cli.voter.ledger import Ledger
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from polity_cli.wire.log_pages import LogPage
 
 FILE_KIND = "logs-copied"
@@ -26,8 +26,8 @@ class PendingCopy(NamedTuple):
     """A copy that a voter has yet to make. `lists` has the voter lists since it became due, oldest first."""
 
     voter: bytes
-    electorate: Electorate
-    lists: list[Electorate]
+    voter_list: VoterList
+    lists: list[VoterList]
 
 
 class LogStore:
@@ -61,20 +61,20 @@ class LogStore:
         data = self._ledger.record(me.digest)
         if data is None:
             return None
-        electorate = electorate_codec.decode_record(data)
+        voter_list = voter_list_codec.decode_record(data)
         copied_epoch = self._copied_epoch(me.polity, me.voter)
-        if electorate.goal.node_of(me.voter) is None or copied_epoch >= me.epoch:
+        if voter_list.goal.node_of(me.voter) is None or copied_epoch >= me.epoch:
             return None
         lists = self._voter_lists(me)
-        gap = log_copy.last_gap([electorate, *lists], me.voter)
+        gap = log_copy.last_gap([voter_list, *lists], me.voter)
         if gap <= copied_epoch:
             return None
         lists.sort(key=lambda record: record.epoch)
-        return PendingCopy(me.voter, electorate, [record for record in lists if record.epoch >= gap])
+        return PendingCopy(me.voter, voter_list, [record for record in lists if record.epoch >= gap])
 
     def mark_done(self, copy: PendingCopy) -> None:
         """Record that a copy is complete. Raises OSError."""
-        line = f"{copy.electorate.polity.hex()} {copy.voter.hex()} {copy.electorate.epoch}\n"
+        line = f"{copy.voter_list.polity.hex()} {copy.voter.hex()} {copy.voter_list.epoch}\n"
         files.replace(self._path, line.encode(), 0o644)
 
     def last_copy(self) -> str:
@@ -89,8 +89,8 @@ class LogStore:
         lists = [record for record in self._voter_lists(me) if record.goal.node_of(me.voter)]
         return bool(lists) and log_copy.last_gap(lists, me.voter) <= self._copied_epoch(me.polity, me.voter)
 
-    def _voter_lists(self, me: VoterIdentity) -> list[Electorate]:
-        stored = map(electorate_codec.decode_record, self._ledger.all_records())
+    def _voter_lists(self, me: VoterIdentity) -> list[VoterList]:
+        stored = map(voter_list_codec.decode_record, self._ledger.all_records())
         return [record for record in stored if record.polity == me.polity and record.epoch <= me.epoch]
 
     def _copied_epoch(self, polity: bytes, voter: bytes) -> int:

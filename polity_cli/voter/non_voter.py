@@ -9,7 +9,7 @@ from functools import lru_cache
 from polity_cli.consensus import messages as m
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 
 
 def is_listed(ledger: Ledger) -> bool:
@@ -21,7 +21,7 @@ def is_listed(ledger: Ledger) -> bool:
 
 @lru_cache(maxsize=1)
 def _voters_of(record: bytes) -> frozenset[bytes]:
-    return frozenset(e.voter for e in electorate_codec.decode_record(record).voters)
+    return frozenset(e.voter for e in voter_list_codec.decode_record(record).voters)
 
 
 def respond(ledger: Ledger, message: m.Message, serial_entries: bytes) -> bytes | None:

@@ -1,7 +1,7 @@
 """Stores voter lists in the ledger. They arrive in pages, each of which is a row in the table `page`."""
 
 from polity_cli.voter.database import LedgerDb
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 
 
 def load(db: LedgerDb, digest: bytes) -> bytes | None:
@@ -24,7 +24,7 @@ def save(db: LedgerDb, digest: bytes, page: int, pages: int, data: bytes) -> boo
     record = load(db, digest)
     if record is None:
         return False
-    if digest != electorate_codec.digest(record):
+    if digest != voter_list_codec.digest(record):
         db.execute("DELETE FROM page WHERE digest = ?", (digest,))
         return False
     return True

@@ -12,7 +12,7 @@ from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import FAST, Ballot
 from polity_cli.consensus.history import UNHEALTHY, HistoryEntry, entry_of, unhealthy_streak
 from polity_cli.consensus.messages import Register, RoleBallots
-from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, MAX_TERM, Tenure
+from polity_cli.consensus.tenure import FORGOTTEN, MAX_TERM, VOTER_LIST, Tenure
 from polity_cli.system.clock import time
 from polity_cli.voter.database import LedgerDb
 from polity_cli.voter.schema import HORIZON_FUNCTION
@@ -121,15 +121,15 @@ def of_row(db: LedgerDb, row: tuple[Any, ...]) -> Register:
     return register
 
 
-def of_roles(db: LedgerDb, roles: Collection[str], electorate: Register) -> dict[str, Register]:
-    """Return the registers of these roles with the horizons of the `electorate` register applied."""
+def of_roles(db: LedgerDb, roles: Collection[str], voter_list: Register) -> dict[str, Register]:
+    """Return the registers of these roles with the horizons of the voter list's register applied."""
     names = tuple(roles)
     result = {}
     for at in range(0, len(names), _ROLES_PER_STATEMENT):
         batch = names[at : at + _ROLES_PER_STATEMENT]
         for row in db.execute(_SELECT_SOME.format(", ".join("?" * len(batch))), batch):
             result[row[0]] = of_row(db, row)
-    horizons = electorate.confirmed_ballot, horizon.accepted(electorate)
+    horizons = voter_list.confirmed_ballot, horizon.accepted(voter_list)
     return {role: horizon.applied(result.get(role), *horizons) for role in names}
 
 
@@ -168,7 +168,7 @@ def save(
     entries = [
         (role, *entry)
         for role, register in changed.items()
-        if role != ELECTORATE
+        if role != VOTER_LIST
         for entry in new_entries(before.get(role, Register()), register, now, reason)
     ]
     db.execute_many(_SAVE_HISTORY, entries)

@@ -290,7 +290,7 @@ def wait_until_settled(cluster: DevCluster) -> None:
             return
         newest = max(ledgers(cluster), key=lambda register: register.confirmed_ballot)
         with session_on(cluster.running[0]) as own:
-            head = own.electorate()[:2]
+            head = own.voter_list()[:2]
             own.voters.network.announce(Announce(*head, ROLE, newest.confirmed_ballot, newest.confirmed))
     raise SerfTimeout(f"voters do not hear the announcement: {ledgers(cluster)}")
 

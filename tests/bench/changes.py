@@ -1,4 +1,4 @@
-"""`scripts/bench changes`: what many roles and many voters cost, in lists and in changes of the electorate.
+"""`scripts/bench changes`: what many roles and many voters cost, in lists and in changes of the voter list.
 
 How the cost grows is measured with voters in this process, which have their ledgers on disk and a network in
 memory: 31 agents would only compete for the processor. The rest uses agents and hooks.
@@ -20,13 +20,13 @@ from polity_cli.client.queries import list_holders
 from polity_cli.config.serf_handler import hook_path
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Enrolled
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.voter_change import VoterChange
+from polity_cli.consensus.voter_list import Enrolled
 from polity_cli.devcluster import DevCluster, wait_for
-from polity_cli.operations.reconfigure import change_electorate
+from polity_cli.operations.reconfigure import change_voter_list
 from polity_cli.system import clock
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
@@ -82,7 +82,7 @@ def costs(roles, voters):
         cluster.add(nodes[-1], Ledger.open(f"{folder}/{nodes[-1]}", nodes[-1]))
         target = VoterChange(add=(Enrolled(cluster.ledger(nodes[-1]).me().voter, nodes[-1]),)).applied_to
         change_s, changed = timed(
-            change_electorate,
+            change_voter_list,
             operations,
             record,
             target(record.current),
@@ -91,7 +91,7 @@ def costs(roles, voters):
             retry=True,
         )
         assert (changed.verdict, len(changed.carried)) == (ReconfigurationVerdict.CHANGED, roles)
-        elections = [timed(elect, cluster, changed.electorate, role=f"new {n}") for n in range(20)]
+        elections = [timed(elect, cluster, changed.voter_list, role=f"new {n}") for n in range(20)]
         assert all(outcome.verdict is Verdict.WON for _, outcome in elections)
         for ledger in cluster.ledgers():
             ledger.close()

@@ -30,7 +30,7 @@ _CONNECTION = re.compile(r"(\S+\s+\S+)\s+users:\(\(\S+?,pid=(\d+),.*\n(.*)")
 
 @contextmanager
 def fleet():
-    """Five voters, set up as by `polity init`: with a key, and with agents that tend the electorate."""
+    """Five voters, set up as by `polity init`: with a key, and with agents that tend the voter list."""
     options = {
         "serf_config": {"encrypt_key": base64.b64encode(os.urandom(32)).decode()},
         "env": {"POLITY_TEND": "1"},

@@ -2,14 +2,14 @@
 
 import pytest
 
-from polity_cli.consensus.electorate import first_record
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.voter_list import first_record
 from tests.checkers.answers import JUDGED_ELSEWHERE, check_answer, fields_of
 from tests.checkers.operation import Violation
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import POLITY
+from tests.simulator.voter_lists import POLITY
 
 RECORD = first_record(POLITY, voter_set(1, 2, 3).voters, SimpleMajority)
 YES = frozenset(entry.voter for entry in RECORD.voters)

@@ -19,7 +19,7 @@ def test_reconciliation_adds_a_new_voter_and_reports_whether_anything_changed(
     first = nodes["n1"]
 
     def reconcile(every_s: str) -> str:
-        # Only this process may change the electorate, so the agents keep POLITY_TEND=0.
+        # Only this process may change the voter list, so the agents keep POLITY_TEND=0.
         done = polity("voters", "tend", "--json", **first.env | {"POLITY_TEND": every_s})
         assert done.returncode == 0, done
         return json.loads(done.stdout)["outcome"]

@@ -27,7 +27,7 @@ from tests.cluster.commands import (
 )
 from tests.membership.five_voters import ROLES, Five, rows
 from tests.membership.five_voters import five as five
-from tests.simulator.electorates import POLITY
+from tests.simulator.voter_lists import POLITY
 from tests.support.clusters import ClusterFactory
 from tests.support.shapes import mismatches
 

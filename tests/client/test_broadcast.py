@@ -20,10 +20,10 @@ from polity_cli.client.broadcast import (
 from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import MAX_TIME_ROUND
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, RollbackDetector
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, SerfUnreachable, TwoPolities
 from polity_cli.operations.founding import run_founding
 from polity_cli.system.clock import Deadline
@@ -31,9 +31,9 @@ from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Received
 from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, run, who
 from tests.simulator.cluster import ROUND_TRIP_S, Cluster, founded, node_names, unreliable
-from tests.simulator.electorates import POLITY, ROLE
 from tests.simulator.faults import Slow
 from tests.simulator.source import replace_source
+from tests.simulator.voter_lists import POLITY, ROLE
 
 # The longest wait between two looks at the clock.
 SLACK_S = 0.25
@@ -72,7 +72,7 @@ def test_an_operation_asks_slow_voters_less_often() -> None:
 # Several polities.
 
 
-def meeting() -> tuple[Cluster, Electorate]:
+def meeting() -> tuple[Cluster, VoterList]:
     cluster = Cluster([*node_names(3), "m1", "m2", "m3"])
     cluster.found_another("m1", "m2", "m3")
     return cluster, cluster.found(3)
@@ -383,7 +383,7 @@ def test_a_decided_operation_reports_its_outcome_although_it_was_stopped() -> No
 def test_a_time_limit_of_zero_is_bad_input(timeout_s: float) -> None:
     cluster, record = founded(5)
     calls: list[Callable[[Broadcaster], object]] = [
-        lambda c: queries.learn_electorate(c, deadline=Deadline(timeout_s)),
+        lambda c: queries.learn_voter_list(c, deadline=Deadline(timeout_s)),
         lambda c: queries.list_roles(c, record, deadline=Deadline(timeout_s)),
         lambda c: queries.roll_call(c, deadline=Deadline(timeout_s), enough=lambda names: False),
         lambda c: run_founding(c, node_names(3), POLITY, record.current.rule, deadline=Deadline(timeout_s)),

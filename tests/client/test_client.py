@@ -12,16 +12,16 @@ from polity_cli.client.connect import Dialer, connect_to_serf
 from polity_cli.client.connections import HolderTerms
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.electorate import first_record
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.rollback import ROLLED_BACK
+from polity_cli.consensus.voter_list import first_record
 from polity_cli.errors import BadInput, SerfTimeout, SerfUnreachable, TwoPolities
 from polity_cli.serf.client import SerfClient
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import POLITY
 from tests.simulator.source import replace_source
+from tests.simulator.voter_lists import POLITY
 from tests.transport.agents import hanging_agent
 from tests.transport.fakes import READ
 
@@ -302,13 +302,13 @@ def test_a_client_without_a_ledger_caches_the_voter_set_and_detects_a_new_bootst
     cluster = simulated(3, 6)
     client = Client(cluster.settings("n6"), uses_ledger=False)
     with cluster.without("n4", "n5", "n6"), client.session() as session:
-        first = session.electorate()
+        first = session.voter_list()
     cluster.sent.clear()
     with client.session() as session:
-        assert (session.electorate(), cluster.sent) == (first, [])
+        assert (session.voter_list(), cluster.sent) == (first, [])
     cluster.kill("n1", "n2", "n3")
     second = cluster.found_another("n4", "n5", "n6")
     with pytest.raises(TwoPolities):
         elect(client, "job")
     with client.session() as session:
-        assert session.electorate() == second
+        assert session.voter_list() == second

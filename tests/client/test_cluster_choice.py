@@ -5,8 +5,8 @@ import pytest
 from polity_cli.client.cluster_choice import choose_cluster, may_be_from_stale_node
 from polity_cli.errors import NoQuorum, TwoPolities
 from polity_cli.wire.affiliation import AFFILIATION, Affiliation
-from tests.simulator.electorates import MAJORITY, POLITY
 from tests.simulator.groups import scripted_group as scripted_group
+from tests.simulator.voter_lists import MAJORITY, POLITY
 
 
 @pytest.fixture(params=[b"0-polity", b"z-polity"])

@@ -9,20 +9,20 @@ import subprocess
 import pytest
 
 from polity_cli.client.explain import error_of, shell_word
-from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.voter_list import Enrolled, VoterList, first_record
 from polity_cli.errors import GuardFailed, LostElection, NoQuorum, OutcomeUnknown, PolityError, RoleUnfilled
 from polity_cli.transport.port import Node
 from tests.simulator.cluster import node_names
-from tests.simulator.electorates import voter_id
+from tests.simulator.voter_lists import voter_id
 
 HELD = Tenure(7, "n2", b"claim...")
 EMPTY = Tenure(8, None, b"claim...")
 
 
-def five_voters() -> Electorate:
+def five_voters() -> VoterList:
     names = enumerate(node_names(5), 1)
     return first_record(b"polity-1", [Enrolled(voter_id(at), name) for at, name in names], SimpleMajority)
 

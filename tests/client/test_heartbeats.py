@@ -5,9 +5,9 @@ import pytest
 from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.heartbeats import HeartbeatSender
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, serials_for
+from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.wire import codec
 
 VOTERS = {node: f"voter-{node}".encode() for node in ("n1", "n2", "n3")}

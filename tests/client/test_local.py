@@ -8,8 +8,8 @@ from polity_cli.client.local import known_history, known_tenure, node_name, open
 from polity_cli.errors import SerfProtocolError, Unfit
 from tests.simulator.calls import elect
 from tests.simulator.cluster import founded
-from tests.simulator.electorates import ROLE
 from tests.simulator.faults import Drop, Only, Way
+from tests.simulator.voter_lists import ROLE
 
 
 @pytest.mark.parametrize(("name", "error"), [("", SerfProtocolError), ("n" * 200, Unfit)])

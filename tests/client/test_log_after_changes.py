@@ -15,7 +15,7 @@ def cluster(simulated):
     for _ in range(15):
         n1.elect("web", reason="early")
         n1.recall("web")
-    alter(made, n1.electorate(), voter_set(1, 2, 3, 4, 5))
+    alter(made, n1.voter_list(), voter_set(1, 2, 3, 4, 5))
     return made
 
 

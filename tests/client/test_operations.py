@@ -16,7 +16,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, run, who
 from tests.simulator.cluster import Cluster, founded, node_names, unreliable
-from tests.simulator.electorates import POLITY, ROLE, voter_id
+from tests.simulator.voter_lists import POLITY, ROLE, voter_id
 
 DeliveryStage = list[Sent | Replied | Waiting]
 
@@ -228,7 +228,7 @@ def test_an_operation_in_an_old_epoch_learns_the_new_voter_list_and_continues(pu
         Purpose.QUERY: Verdict.ANSWER,
         Purpose.USE: Verdict.GUARD,
     }.get(purpose, Verdict.VACANT)
-    assert it.electorate == newer
+    assert it.voter_list == newer
     assert all(news.epoch == 3 for news in cluster.news)
 
 

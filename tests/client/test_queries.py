@@ -10,31 +10,31 @@ from polity_cli.client import queries
 from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, forgetting_claim
 from polity_cli.consensus.voter_change import VoterChange
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from tests.simulator.calls import TIMEOUT_S, alter_raising, elect, holds, operations, recall, run
 from tests.simulator.cluster import Cluster, founded, node_names, unreliable
-from tests.simulator.electorates import POLITY, ROLE, voter_id
+from tests.simulator.voter_lists import POLITY, ROLE, voter_id
 
 HELD = VACANT.filled_by("n2", b"claim--1")
 ROLES = [f"role {number:02}" for number in range(30)]
 
 
-# Learning the electorate.
+# Learning the voter list.
 
 
 @pytest.mark.parametrize("size", [3, 100])
 def test_the_voter_set_is_fetched_in_pages(size: int) -> None:
     cluster, record = founded(size)
-    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
+    assert queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
     fetched = {message.page for message in cluster.sent if isinstance(message, m.Fetch)}
-    assert len(fetched) == len(electorate_codec.pages(electorate_codec.encode_record(record)))
+    assert len(fetched) == len(voter_list_codec.pages(voter_list_codec.encode_record(record)))
     assert (len(fetched) > 1) == (size == 100)
 
 
@@ -42,12 +42,12 @@ def test_the_voter_set_is_fetched_in_pages(size: int) -> None:
 def test_the_voter_set_is_fetched_despite_lost_messages(seed: int) -> None:
     cluster, record = founded(40, seed=seed)
     cluster.faults = unreliable(0.3, 0.3)
-    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
+    assert queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
 
 
 def test_there_is_no_cluster_if_no_voter_has_joined_one() -> None:
     cluster = Cluster(5)
-    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) is None
+    assert queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) is None
     assert cluster.now_s < 1.0, "all voters have answered"
 
 
@@ -55,14 +55,14 @@ def test_one_voter_is_enough_to_fetch_the_voter_set() -> None:
     cluster = Cluster(5)
     record = cluster.record_of()
     cluster.enter(record, "n5")
-    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
+    assert queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
 
 
 def test_slow_voters_are_awaited_before_reporting_that_there_is_no_cluster() -> None:
     cluster = Cluster(5)
     cluster.enter(cluster.record_of(), "n5")
     cluster.down.add("n5")
-    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) is None
+    assert queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) is None
     assert sum(isinstance(message, m.Fetch) for message in cluster.sent) == 3
 
 
@@ -70,7 +70,7 @@ def test_no_answer_at_all_is_reported_as_no_quorum() -> None:
     cluster, _ = founded(5)
     cluster.kill(*node_names(5))
     with pytest.raises(NoQuorum, match="no voter of this cluster answered") as caught:
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S))
+        queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S))
     assert "polity doctor" in caught.value.hint
     assert cluster.now_s < TIMEOUT_S
 
@@ -81,11 +81,11 @@ def test_garbage_with_a_matching_digest_is_ignored() -> None:
     def lie(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
         reply = codec.decode_reply(data)
         if node == "n1" and isinstance(reply, m.Page):
-            reply = reply._replace(data=b"garbage", digest=electorate_codec.digest(b"garbage"))
+            reply = reply._replace(data=b"garbage", digest=voter_list_codec.digest(b"garbage"))
         return [(node, codec.encode(reply))]
 
     cluster.tamper = lie
-    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
+    assert queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
 
 
 def test_an_error_says_that_all_voter_lists_were_unreadable() -> None:
@@ -95,11 +95,11 @@ def test_an_error_says_that_all_voter_lists_were_unreadable() -> None:
         reply = codec.decode_reply(data)
         assert isinstance(reply, m.Page)
         future = b"\x94\x02" + reply.data[2:]
-        return [(node, codec.encode(reply._replace(data=future, digest=electorate_codec.digest(future))))]
+        return [(node, codec.encode(reply._replace(data=future, digest=voter_list_codec.digest(future))))]
 
     cluster.tamper = lie
     with pytest.raises(NoQuorum, match=r"cannot read the voter list sent by") as caught:
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S))
+        queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S))
     assert "version" in caught.value.hint
     assert cluster.network.undecodable
 
@@ -115,21 +115,21 @@ def test_one_garbled_page_does_not_prevent_learning_the_voter_list(size: int, ga
         return [(node, codec.encode(reply))]
 
     cluster.tamper = lie
-    assert queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
+    assert queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
 
 
 def test_answers_to_another_request_are_ignored() -> None:
     cluster, record = founded(3)
     cluster.down.update(node_names(3))
-    page = electorate_codec.encode_record(record)
+    page = voter_list_codec.encode_record(record)
     cluster.send_answer(
-        "n1", m.Page(b"another!", voter_id(1), POLITY, 1, electorate_codec.digest(page), 0, 1, page)
+        "n1", m.Page(b"another!", voter_id(1), POLITY, 1, voter_list_codec.digest(page), 0, 1, page)
     )
     roles = m.RoleList(b"another!", voter_id(1), POLITY, 1, ("ghost",), False)
     for number in (1, 2, 3):
         cluster.send_answer(f"n{number}", roles._replace(voter=voter_id(number)), after_s=3.0)
     with pytest.raises(NoQuorum):
-        queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(2.0))
+        queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(2.0))
     with pytest.raises(NoQuorum):
         queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(5.0))
 
@@ -137,7 +137,7 @@ def test_answers_to_another_request_are_ignored() -> None:
 # Lists of roles.
 
 
-def touch(cluster: Cluster, record: Electorate, node: str, roles: Iterable[str]) -> None:
+def touch(cluster: Cluster, record: VoterList, node: str, roles: Iterable[str]) -> None:
     """Give one voter a trace of these roles."""
     for role in roles:
         handler.handle(
@@ -286,7 +286,7 @@ def test_a_returning_voter_does_not_restore_the_holder_of_a_forgotten_role(forgo
     run(Purpose.RECALL, *forgotten)
     run(Purpose.FORGET, *forgotten)
     fewer = VoterChange(remove=frozenset({"n5"})).applied_to(record.current)
-    record = alter_raising(cluster, record, fewer, node="n2").electorate
+    record = alter_raising(cluster, record, fewer, node="n2").voter_list
     cluster.heal()
     cluster.enter(record, "n1")
     assert cluster.ledger("n2").roles() == ["web"]

@@ -21,8 +21,8 @@ from polity_cli.operations.drains import seems_drained
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.voter.schema import ledger_error
-from tests.simulator.electorates import MAJORITY
 from tests.simulator.faults import Slow
+from tests.simulator.voter_lists import MAJORITY
 from tests.support.disks import SMALL, mounted
 
 SERF: Any = SimpleNamespace(members=tuple, closed=True, stats=lambda: {"agent": {"name": "n1"}})
@@ -45,14 +45,14 @@ def test_a_session_bound_to_a_cluster_does_not_change_the_local_voter(simulated)
     newer = cluster.enter(cluster.record._replace(epoch=3), "n1", "n2", "n3")
     session = cluster.session("n4", holding=HolderTerms("n4", cluster.record, serf_limit_s=1))
     session.who("job")
-    assert (session.electorate(), cluster.ledger("n4").me().epoch) == (newer, 0)
+    assert (session.voter_list(), cluster.ledger("n4").me().epoch) == (newer, 0)
 
 
 def test_a_new_node_joins_neither_of_two_clusters(simulated):
     cluster = simulated(3, 5)
     cluster.found_another("n4")
     with pytest.raises(TwoPolities):
-        cluster.session("n5").electorate()
+        cluster.session("n5").voter_list()
 
 
 def test_a_node_without_a_voter_list_draws_no_conclusion_from_unresponsive_voters(simulated):

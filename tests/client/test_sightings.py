@@ -7,8 +7,8 @@ import pytest
 from polity_cli.client import sightings
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.sightings import CONTACTS, KEPT_S, LAST_WIN, Sightings
-from tests.simulator.electorates import voter_id
 from tests.simulator.groups import scripted_group as scripted_group
+from tests.simulator.voter_lists import voter_id
 
 OLD, NEW = "192.0.2.1", "192.0.2.2"
 
@@ -62,7 +62,7 @@ def group(scripted_group):
 @pytest.fixture
 def session(group):
     made = group.session("n1")
-    made.electorate()
+    made.voter_list()
     made.members()
     return made
 

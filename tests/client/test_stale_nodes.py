@@ -7,8 +7,8 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.transport.port import LEAVING, Node
 from polity_cli.transport.spares import NO_CLUSTER
 from polity_cli.wire.affiliation import AFFILIATION, Affiliation
-from tests.simulator.electorates import POLITY
 from tests.simulator.groups import scripted_group as scripted_group
+from tests.simulator.voter_lists import POLITY
 
 OTHER = b"polity-2"
 STALE = Affiliation(OTHER, 1, is_replaceable=True, has_quorum=False, has_work=False, has_pin=False)

@@ -2,7 +2,7 @@
 
 import sys
 
-from polity_cli.client.local import stored_electorate
+from polity_cli.client.local import stored_voter_list
 from polity_cli.devcluster import wait_for
 from polity_cli.voter.ledger import ledger_path
 
@@ -14,7 +14,7 @@ TIMEOUT_S = 90
 
 
 def record_of(node):
-    return stored_electorate(ledger_path(str(node.state_dir), "polity", node.name), node.name)
+    return stored_voter_list(ledger_path(str(node.state_dir), "polity", node.name), node.name)
 
 
 def voters_of(node):

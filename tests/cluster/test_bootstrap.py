@@ -28,8 +28,8 @@ pytestmark = pytest.mark.slow
 USAGE = 2
 
 
-def recorded_electorate(node: DevNode) -> tuple[str, int, str]:
-    """Polity, epoch and digest of the electorate that a node's voter has recorded."""
+def recorded_voter_list(node: DevNode) -> tuple[str, int, str]:
+    """Polity, epoch and digest of the voter list that a node's voter has recorded."""
     ledger = Ledger.open_existing(str(ledger_of(node)), node.name)
     if ledger is None:
         return "", 0, ""
@@ -41,12 +41,12 @@ def recorded_electorate(node: DevNode) -> tuple[str, int, str]:
 def assert_one_polity(nodes: DevCluster, polity: str) -> None:
     """Checks that every voter is in this polity. The last message of a founding may have been lost."""
     for _ in range(3):
-        if all(recorded_electorate(node)[:2] == (polity, 1) for node in nodes.nodes):
+        if all(recorded_voter_list(node)[:2] == (polity, 1) for node in nodes.nodes):
             break
         # A query repeats the message for a voter that missed it.
         ask_all(nodes.nodes, "who", "healer")
-    assert {recorded_electorate(node)[:2] for node in nodes.nodes} == {(polity, 1)}
-    assert len({recorded_electorate(node)[2] for node in nodes.nodes}) == 1
+    assert {recorded_voter_list(node)[:2] for node in nodes.nodes} == {(polity, 1)}
+    assert len({recorded_voter_list(node)[2] for node in nodes.nodes}) == 1
 
 
 def test_a_second_bootstrap_reports_the_existing_cluster_on_every_node(cluster: ClusterFactory) -> None:
@@ -76,7 +76,7 @@ def test_bootstrap_reports_an_unresponsive_voter_and_stops(cluster: ClusterFacto
     assert "n3" in answer.stderr, answer
     assert ("n3 (failed)" in answer.stderr) == (how == "dead Serf agent"), answer
     assert not any(f"n{i} (" in answer.stderr for i in (1, 2, 4)), answer
-    assert {recorded_electorate(node)[0] for node in nodes.nodes} == {""}
+    assert {recorded_voter_list(node)[0] for node in nodes.nodes} == {""}
 
     # The first election founds the polity too, and needs n3 as well.
     assert ask(nodes["n2"], "elect", "leader", "--timeout", "3").code == UNFIT
@@ -99,7 +99,7 @@ def test_bootstrap_with_fewer_voters_than_expected_lists_those_present(cluster: 
     assert answer.code == UNFIT, answer
     assert "4 voters" in answer.stderr, answer
     assert all(name in answer.stderr for name in ("n1", "n2", "n3")), answer
-    assert {recorded_electorate(node)[0] for node in nodes.nodes} == {""}
+    assert {recorded_voter_list(node)[0] for node in nodes.nodes} == {""}
 
 
 @pytest.mark.parametrize(
@@ -120,7 +120,7 @@ def test_an_unsafe_or_impossible_quorum_rule_is_refused(
     done = nodes["n1"].polity("found", *options)
     assert done.returncode == (UNFIT if options == ["--min-votes", "6"] else USAGE), done
     assert "Traceback" not in done.stderr
-    assert {recorded_electorate(node)[0] for node in nodes.nodes} == {""}
+    assert {recorded_voter_list(node)[0] for node in nodes.nodes} == {""}
 
 
 def test_a_single_node_bootstraps_a_cluster_only_on_request(cluster: ClusterFactory) -> None:
@@ -179,7 +179,7 @@ def test_the_next_bootstrap_completes_or_adopts_a_killed_one(cluster: ClusterFac
         try:
             lines = draw.randrange(1, 18)
             answer = kill_after(nodes["n1"], lines)
-            traces = [recorded_electorate(node) for node in nodes.nodes]
+            traces = [recorded_voter_list(node) for node in nodes.nodes]
             second = ask(nodes["n2"], "found", "--verbose")
             context = f"round {number}, killed after\n{answer}\nthen {second}"
             assert second.code == OK, context

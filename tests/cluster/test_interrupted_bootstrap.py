@@ -13,7 +13,7 @@ from polity_cli.membership.founding import found
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
-from polity_cli.wire.electorate_codec import decode_record
+from polity_cli.wire.voter_list_codec import decode_record
 from tests.cluster.autoscaling import OPTIONS, TIMEOUT_S, record_of, wait_for_agents, wait_for_voters
 from tests.cluster.commands import OK, UNFIT, ask, ledger_of
 from tests.cluster.group_start import start_agents

@@ -41,10 +41,10 @@ def test_the_voters_know_that_a_holder_with_a_new_address_is_alive(cluster):
     settings = Settings(n2.rpc_addr, None, str(n2.state_dir), "polity", None)
     with Client(settings) as client, client.session() as session:
         session.members()
-        electorate = session.electorate()
+        voter_list = session.voter_list()
         has_won = partial(has_won_within, session, "n1", 600, Deadline(600))
         # n3 counts as having lost its ledger, so that the quorum depends on n1's greetings.
-        is_heard = partial(is_quorum_heard, session, electorate, {"n3": b""})
+        is_heard = partial(is_quorum_heard, session, voter_list, {"n3": b""})
         wait_for(is_heard, TIMEOUT_S, "a greeting from n1")
         wait_for(lambda: not has_won(), TIMEOUT_S, "the greeting to reach all voters")
         ok(ask(n1, "elect", "report"))
@@ -55,5 +55,5 @@ def test_the_voters_know_that_a_holder_with_a_new_address_is_alive(cluster):
 
     restart_at_another_port(n3)
     with Client(settings) as client:
-        wait_for(partial(hears_quorum, client, "n2", electorate), TIMEOUT_S, "n2 to count the greetings")
+        wait_for(partial(hears_quorum, client, "n2", voter_list), TIMEOUT_S, "n2 to count the greetings")
     assert "rescue" not in ask(n2, "voters").data["hint"]

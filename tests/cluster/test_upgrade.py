@@ -71,7 +71,7 @@ def test_a_cluster_elects_at_each_step_of_an_upgrade(earlier, tmp_path):
         for step, node in enumerate(cluster.nodes, 1):
             cluster.install(node, ROOT)
             cluster.check_elections(f"step-{step}")
-            # The electorate changes too, by either version.
+            # The voter list changes too, by either version.
             votes = str(2 + step % 2)
             code, answer = cluster.ask(second, "voters", "rule", "--min-votes", votes)
             assert code == 0, answer

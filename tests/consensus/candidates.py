@@ -8,7 +8,6 @@ from typing import Any
 
 from polity_cli.consensus import proposer
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.operation import (
@@ -22,6 +21,7 @@ from polity_cli.consensus.operation import (
 )
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.voter_list import Enrolled, VoterList, first_record
 
 POLITY = b"a polity"
 ROLE = "leader"
@@ -83,7 +83,7 @@ class Candidate:
         share: float = 0.5,
         local: Register | None = None,
         alive: Collection[int] | None = None,
-        electorate: Electorate | None = None,
+        voter_list: VoterList | None = None,
         pace: RetryTiming = PACE,
         holder: str | None = None,
         term: int | None = None,
@@ -99,13 +99,13 @@ class Candidate:
         self.rng = Randomness(floor)
         self.now_s = 100.0
         self.sent: list[Any] = []
-        self.electorate = electorate or first_record(POLITY, voters(*range(n)), QuorumPercentage(share, 1))
+        self.voter_list = voter_list or first_record(POLITY, voters(*range(n)), QuorumPercentage(share, 1))
         order = Order(purpose, ROLE, "n0", MINE, holder, term, at_least, retry, slot, to)
         order = order._replace(anew=anew, reason=reason, leaves_slot_free=leaves_slot_free)
         self._take(
             proposer.start(
                 order,
-                self.electorate,
+                self.voter_list,
                 local=local,
                 alive=None if alive is None else ids(*alive),
                 now_s=self.now_s,
@@ -119,7 +119,7 @@ class Candidate:
         self.sent += move.send
 
     def answer(self, voter: int, register: Register) -> State:
-        return State(self.c.attempt, b"voter%03d" % voter, POLITY, self.electorate.epoch, *register)
+        return State(self.c.attempt, b"voter%03d" % voter, POLITY, self.voter_list.epoch, *register)
 
     def on_state(self, state: State) -> None:
         self._take(proposer.on_state(self.c, state, self.now_s, self.rng))
@@ -169,7 +169,7 @@ class Candidate:
 
     def settle(self, b: Ballot, tenure: Tenure) -> None:
         """Three voters' answers to a read, all alike."""
-        for voter in range(self.electorate.current.q):
+        for voter in range(self.voter_list.current.q):
             self.on_reply(voter, accepted(b, tenure))
 
 

@@ -1,4 +1,4 @@
-"""Clusters with many roles, and ways to interrupt a change of their electorate or count its messages."""
+"""Clusters with many roles, and ways to interrupt a change of their voter list or count its messages."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.voter import handler
 from tests.simulator.calls import Died, ask, holds
 from tests.simulator.cluster import Cluster, founded, node_names, voter_set
-from tests.simulator.electorates import FIVE, THREE, founding_record
+from tests.simulator.voter_lists import FIVE, THREE, founding_record
 
 
 def die_after(cluster: Cluster, messages: int) -> None:
@@ -64,7 +64,7 @@ def is_carried(cluster, outcome, roles):
     assert (outcome.verdict, sorted(outcome.carried)) == (Verdict.CHANGED, roles)
     cluster.kill("n1", "n2", "n3")
     for role in roles[:: max(1, len(roles) // 7)]:
-        assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n4", role)) == ("n1", 1)
+        assert holds(ask(cluster, outcome.voter_list, Purpose.QUERY, "n4", role)) == ("n1", 1)
 
 
 GROWING = Reconfiguration(founding_record(THREE), FIVE.voter_set, b"claim--1", "n0", frozenset())

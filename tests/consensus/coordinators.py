@@ -2,8 +2,8 @@
 
 from polity_cli.consensus import reconfiguration
 from polity_cli.voter import handler
-from polity_cli.wire import codec, electorate_codec
-from tests.simulator.electorates import voter_id
+from polity_cli.wire import codec, voter_list_codec
+from tests.simulator.voter_lists import voter_id
 
 DIRECT_BYTES = 60_000
 """The size of a message between agents."""
@@ -18,7 +18,7 @@ class Coordinator:
         options |= {"node": "n1", "alive": _ids(alive), "message_bytes": message_bytes}
         self._take(
             reconfiguration.start(
-                cluster.record, target, now_s=0.0, rng=cluster.rng, codec=electorate_codec, **options
+                cluster.record, target, now_s=0.0, rng=cluster.rng, codec=voter_list_codec, **options
             )
         )
 
@@ -35,7 +35,7 @@ class Coordinator:
     def receive(self, node, reply):
         return self._take(
             reconfiguration.on_reply(
-                self.change, f"n{node}", reply, self.now_s, self.cluster.rng, electorate_codec
+                self.change, f"n{node}", reply, self.now_s, self.cluster.rng, voter_list_codec
             )
         )
 
@@ -50,13 +50,13 @@ class Coordinator:
         for _ in range(times):
             self.now_s = max(self.now_s, self.change.wake_at_s)
             self._take(
-                reconfiguration.wake(self.change, self.now_s, self.cluster.rng, _ids(alive), electorate_codec)
+                reconfiguration.wake(self.change, self.now_s, self.cluster.rng, _ids(alive), voter_list_codec)
             )
         return self.phase
 
     def run_until(self, phase, epoch, nodes=(1, 2, 3, 4, 5, 6)):
         for _ in range(200):
-            if (self.phase, self.change.electorate.epoch) == (phase, epoch):
+            if (self.phase, self.change.voter_list.epoch) == (phase, epoch):
                 return self
             sent = self.sent
             self.hear(*nodes)

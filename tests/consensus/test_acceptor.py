@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import Reaction, VoterIdentity, is_no, may_enter, receive
 from polity_cli.consensus.ballot import MAX_JUMP, ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import SimpleMajority
-from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
+from polity_cli.consensus.tenure import VACANT, VOTER_LIST, Tenure
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
 
 ROLE = "leader"
 POLITY = b"a polity"
@@ -238,7 +238,7 @@ def test_a_tenure_of_a_fast_round_is_announced_at_its_fast_ballot() -> None:
         (stand(B4, T3, base=B3)._replace(vacancy=Tenure(4, None, b"claim-r0")), m.UNUSABLE),
         (stand(B4, T3, base=B3)._replace(vacancy=Tenure(2, "n0", b"claim-r0")), m.UNUSABLE),
         (stand(B4, T3, base=B3)._replace(tenure=T3._replace(holder=None)), m.UNUSABLE),
-        (stand(B4, T3, base=B3)._replace(role=ELECTORATE), m.UNUSABLE),
+        (stand(B4, T3, base=B3)._replace(role=VOTER_LIST), m.UNUSABLE),
         (prepare(B4.fast), m.UNUSABLE),
         (accept(B4.fast, T1), m.UNUSABLE),
         (prepare(ballot(3 + MAX_JUMP + 1)), m.UNUSABLE),
@@ -258,7 +258,7 @@ def test_a_refusal_changes_nothing_and_says_why(message: m.RoleQuery, reason: in
 
 
 def test_an_announcement_with_an_absurd_ballot_is_ignored() -> None:
-    for news in (announce(ballot(MAX_JUMP + 1), T1), announce(B1, T1)._replace(role=ELECTORATE)):
+    for news in (announce(ballot(MAX_JUMP + 1), T1), announce(B1, T1)._replace(role=VOTER_LIST)):
         assert receive(ME, FRESH, news) == Reaction(FRESH, None)
 
 
@@ -270,7 +270,7 @@ def test_the_largest_allowed_jump_of_rounds_is_accepted() -> None:
 
 
 def founding(message: m.Prepare | m.Accept) -> m.Prepare | m.Accept:
-    return message._replace(polity=m.NO_POLITY, epoch=0, role=ELECTORATE)
+    return message._replace(polity=m.NO_POLITY, epoch=0, role=VOTER_LIST)
 
 
 DIGEST = bytes(range(16))
@@ -309,26 +309,26 @@ def test_a_cluster_member_takes_no_part_in_another_bootstrap() -> None:
         assert refusal(receive(ME, FRESH, message, {DIGEST})) == m.FOUNDED
 
 
-def electorate(*voters: str, polity: bytes = POLITY, epoch: int = 1) -> Electorate:
+def voter_list(*voters: str, polity: bytes = POLITY, epoch: int = 1) -> VoterList:
     listed = tuple(Enrolled(voter.encode(), voter) for voter in voters)
-    return Electorate(polity, epoch, (VoterSet(listed, SimpleMajority),))
+    return VoterList(polity, epoch, (VoterSet(listed, SimpleMajority),))
 
 
 def test_a_voter_adopts_a_bootstrap_voter_list_that_omits_it_unless_it_accepted_another_cluster() -> None:
     voted = Register(B1, B1, RECORD_OF_ALL)
-    assert may_enter(UNFOUNDED, FRESH, electorate("voter001"))
-    assert may_enter(UNFOUNDED, Register(B1), electorate("voter001"))
+    assert may_enter(UNFOUNDED, FRESH, voter_list("voter001"))
+    assert may_enter(UNFOUNDED, Register(B1), voter_list("voter001"))
     for epoch in (1, 3):
-        assert may_enter(UNFOUNDED, voted, electorate("voter001", epoch=epoch))
-        assert may_enter(UNFOUNDED, voted, electorate("voter000", polity=b"another!", epoch=epoch))
-        assert not may_enter(UNFOUNDED, voted, electorate("voter001", polity=b"another!", epoch=epoch))
+        assert may_enter(UNFOUNDED, voted, voter_list("voter001", epoch=epoch))
+        assert may_enter(UNFOUNDED, voted, voter_list("voter000", polity=b"another!", epoch=epoch))
+        assert not may_enter(UNFOUNDED, voted, voter_list("voter001", polity=b"another!", epoch=epoch))
 
 
 def test_a_member_adopts_newer_voter_lists_only_from_its_own_cluster() -> None:
-    assert may_enter(ME, FRESH, electorate("voter000", epoch=4))
-    assert not may_enter(ME, FRESH, electorate("voter000", epoch=3))
-    assert not may_enter(ME, FRESH, electorate("voter000", epoch=2))
-    assert not may_enter(ME, FRESH, electorate("voter000", polity=b"another!", epoch=9))
+    assert may_enter(ME, FRESH, voter_list("voter000", epoch=4))
+    assert not may_enter(ME, FRESH, voter_list("voter000", epoch=3))
+    assert not may_enter(ME, FRESH, voter_list("voter000", epoch=2))
+    assert not may_enter(ME, FRESH, voter_list("voter000", polity=b"another!", epoch=9))
 
 
 # any messages in any order

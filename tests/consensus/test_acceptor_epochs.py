@@ -6,7 +6,7 @@ from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity, on_entering, receive
 from polity_cli.consensus.ballot import ZERO
-from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure, forgetting_claim
+from polity_cli.consensus.tenure import VACANT, VOTER_LIST, Tenure, forgetting_claim
 from tests.consensus.candidates import B1, B2, B3, B4, EMPTIED, FRESH, OTHERS, POLITY, ROLE, THIRD, accepted
 
 ATTEMPT = b"attempt1"
@@ -45,7 +45,7 @@ def test_a_read_leaves_no_trace_of_an_unused_role():
 def propose_record(epoch, register, ballot, with_horizon=ZERO):
     tenure = Tenure(epoch + 1, DIGEST.hex(), b"claim--1", horizon.packed(with_horizon))
     return receive(
-        voter(epoch), register, m.Accept(ATTEMPT, POLITY, epoch, ELECTORATE, ballot, tenure), [DIGEST]
+        voter(epoch), register, m.Accept(ATTEMPT, POLITY, epoch, VOTER_LIST, ballot, tenure), [DIGEST]
     )
 
 
@@ -90,5 +90,5 @@ def test_a_horizon_is_not_confirmed_while_its_record_is_only_proposed():
 
 @pytest.mark.parametrize("epoch", [3, 5])
 def test_a_record_is_refused_unless_it_is_for_the_next_epoch(epoch):
-    message = m.Accept(ATTEMPT, POLITY, 3, ELECTORATE, B3, Tenure(epoch, DIGEST.hex(), b"claim--1"))
+    message = m.Accept(ATTEMPT, POLITY, 3, VOTER_LIST, B3, Tenure(epoch, DIGEST.hex(), b"claim--1"))
     assert receive(voter(3), FRESH, message, [DIGEST]).reply.reason == m.UNUSABLE

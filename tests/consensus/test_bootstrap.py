@@ -15,22 +15,22 @@ from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.bootstrap import Bootstrap, BootstrapOutcome
 from polity_cli.consensus.bootstrap import BootstrapPhase as Phase
 from polity_cli.consensus.bootstrap import BootstrapVerdict as Verdict
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.quorum import QuorumPercentage, SimpleMajority
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.operations.founding import run_founding
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from tests.simulator.bootstraps import accept
 from tests.simulator.calls import TIMEOUT_S, operations
 from tests.simulator.cluster import Cluster, node_names, unreliable
-from tests.simulator.electorates import POLITY, voter_id
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.network import Seeded
+from tests.simulator.voter_lists import POLITY, voter_id
 
 MINE = POLITY
 OTHER = b"polity-2"
@@ -60,7 +60,7 @@ def test_a_cluster_is_bootstrapped_and_all_voters_join_it(size: int) -> None:
     outcome = found(cluster)
     assert (outcome.verdict, outcome.polity) == (Verdict.FOUNDED, MINE)
     assert outcome.record == cluster.record_of()
-    digest = electorate_codec.digest(electorate_codec.encode_record(outcome.record))
+    digest = voter_list_codec.digest(voter_list_codec.encode_record(outcome.record))
     assert {ledger.me()[1:4] for ledger in cluster.ledgers()} == {(MINE, 1, digest)}
     offers = {message.page for message in cluster.sent if isinstance(message, m.Offer)}
     assert (len(offers) > 1) == (size == 100), "a large record has several pages"
@@ -106,7 +106,7 @@ def test_an_existing_cluster_is_reported() -> None:
     cluster.sent.clear()
     again = found(cluster, polity=OTHER)
     assert (again.verdict, again.polity) == (Verdict.ALREADY, MINE)
-    assert again.digest == electorate_codec.digest(electorate_codec.encode_record(record))
+    assert again.digest == voter_list_codec.digest(voter_list_codec.encode_record(record))
     assert again.record is None
     assert len(cluster.sent) == 1
     assert entered(cluster) == {MINE}
@@ -123,7 +123,7 @@ def test_unresponsive_nodes_prevent_a_bootstrap_and_are_listed() -> None:
     assert (outcome.verdict, outcome.missing) == (Verdict.MISSING, ("n2", "n4"))
     assert outcome.mine == tuple(node_names(5))
     assert cluster.now_s <= 3.0 + SLACK_S
-    assert all(ledger.register(ELECTORATE).accepted.round == 0 for ledger in cluster.ledgers())
+    assert all(ledger.register(VOTER_LIST).accepted.round == 0 for ledger in cluster.ledgers())
     waiting = next(event for event in told if isinstance(event, Waiting))
     assert (waiting.have, waiting.need, waiting.nodes) == (3, 5, ("n2", "n4"))
     assert [event.again for event in told if isinstance(event, Sent)][:3] == [False, True, True]
@@ -192,7 +192,7 @@ def test_a_large_voter_list_of_an_earlier_bootstrap_is_fetched_in_pages() -> Non
     outcome = found(cluster, timeout_s=60.0)
     assert (outcome.verdict, outcome.record) == (Verdict.FOUNDED, earlier)
     fetched = {message.page for message in cluster.sent if isinstance(message, m.Fetch)}
-    assert fetched == set(range(len(electorate_codec.pages(electorate_codec.encode_record(earlier)))))
+    assert fetched == set(range(len(voter_list_codec.pages(voter_list_codec.encode_record(earlier)))))
 
 
 def test_a_voter_list_that_one_of_its_voters_lacks_can_be_replaced() -> None:
@@ -243,12 +243,12 @@ def test_a_voter_that_accepted_another_bootstrap_voter_list_does_not_adopt_ours(
     accept(cluster, cluster.record_of(["m1", "m2"], polity=OTHER, rule=ONE_IS_ENOUGH), ["m1"])
     with cluster.without("m1"):
         record = found(cluster, node_names(3)).record
-    for offer in epochs.offers(b"attempt!", record, electorate_codec, chosen=True):
+    for offer in epochs.offers(b"attempt!", record, voter_list_codec, chosen=True):
         cluster.send_query("m1", offer)
     assert cluster.ledger("m1").me().polity == m.NO_POLITY
 
 
-def interrupted(size: int = 4) -> tuple[Cluster, Electorate]:
+def interrupted(size: int = 4) -> tuple[Cluster, VoterList]:
     """Return nodes of which the first three have accepted a list of themselves, and that list."""
     cluster = Cluster(size)
     earlier = cluster.record_of(node_names(3), polity=OTHER)
@@ -311,14 +311,14 @@ def test_an_unreadable_earlier_voter_list_stops_a_bootstrap_with_a_hint() -> Non
     cluster = Cluster(3)
     earlier = cluster.record_of(polity=OTHER)
     old_digest = accept(cluster, earlier, node_names(3))
-    future = b"\x94\x02" + electorate_codec.encode_record(earlier)[2:]
+    future = b"\x94\x02" + voter_list_codec.encode_record(earlier)[2:]
 
     def upgrade(node: str, data: bytes) -> list[tuple[str, bytes]]:
         reply = codec.decode_reply(data)
         if isinstance(reply, m.State) and reply.tenure.holder == old_digest.hex():
-            reply = reply._replace(tenure=reply.tenure._replace(holder=electorate_codec.digest(future).hex()))
+            reply = reply._replace(tenure=reply.tenure._replace(holder=voter_list_codec.digest(future).hex()))
         if isinstance(reply, m.Page):
-            reply = reply._replace(digest=electorate_codec.digest(future), page=0, pages=1, data=future)
+            reply = reply._replace(digest=voter_list_codec.digest(future), page=0, pages=1, data=future)
         return [(node, codec.encode(reply))]
 
     cluster.tamper = upgrade
@@ -353,7 +353,7 @@ def promise(f: Bootstrap, number: int, promised: Ballot | None = None) -> m.Stat
 
 
 def on_reply(f: Bootstrap, number: int, reply: m.Reply) -> Step[Bootstrap]:
-    return bootstrap.on_reply(f, f"n{number}", reply, 0.1, RNG, electorate_codec)
+    return bootstrap.on_reply(f, f"n{number}", reply, 0.1, RNG, voter_list_codec)
 
 
 def test_the_voter_list_is_offered_after_the_last_promise() -> None:
@@ -380,7 +380,7 @@ def test_answers_to_other_attempts_and_of_other_nodes_are_ignored() -> None:
 def test_busy_voters_are_not_asked_again_while_answers_still_arrive() -> None:
     f = begun()
     late_s = f.wake_at_s - 0.01
-    late = bootstrap.on_reply(f, "n1", promise(f, 1), late_s, RNG, electorate_codec).state
+    late = bootstrap.on_reply(f, "n1", promise(f, 1), late_s, RNG, voter_list_codec).state
     assert late.wake_at_s == late_s + f.wait_s > f.wake_at_s
     slow = f._replace(pace=RetryTiming().for_answers_after(2.0))
     assert slow.wait_s > 2 * f.wait_s
@@ -597,13 +597,13 @@ class Race:
         self.voters = {name: MemoryLedger(voter_id(at)) for at, name in enumerate(names, 1)}
         self.node_of = {ledger.me().voter: name for name, ledger in self.voters.items()}
         self.accepted: dict[tuple[Ballot, str], set[bytes]] = {}
-        self.chosen: dict[bytes, Electorate] = {}
+        self.chosen: dict[bytes, VoterList] = {}
         self.founders: list[Bootstrap] = []
         self.underway: list[tuple[int, str, bytes, bool]] = []
         self.now_s = 0.0
         self.loss = self.random.choice([0.0, 0.1, 0.3])
         self.doubling = self.random.choice([0.0, 0.2])
-        self.records: dict[str, Electorate] = {}
+        self.records: dict[str, VoterList] = {}
         for at, plan in enumerate(plans):
             self.founders.append(begun())
             polity = at.to_bytes(8, "big")
@@ -614,7 +614,7 @@ class Race:
         record = move.state.record
         if record is not None:
             # By its own digest: while an earlier record is learned, the founding's is that one's.
-            self.records[electorate_codec.digest(electorate_codec.encode_record(record)).hex()] = record
+            self.records[voter_list_codec.digest(voter_list_codec.encode_record(record)).hex()] = record
         for message in move.send:
             for name in self.voters:
                 self.post(at, name, codec.encode(message), True)
@@ -634,7 +634,7 @@ class Race:
             else:
                 f = self.founders[at]
                 reply_ = codec.decode_reply(data)
-                self.move(at, bootstrap.on_reply(f, node, reply_, self.now_s, self.rng, electorate_codec))
+                self.move(at, bootstrap.on_reply(f, node, reply_, self.now_s, self.rng, voter_list_codec))
         else:
             at = self.random.randrange(len(self.founders))
             self.now_s = max(self.now_s, self.founders[at].wake_at_s)
@@ -643,14 +643,14 @@ class Race:
     def note(self, node: str) -> None:
         """Write down what a voter has accepted, and judge."""
         ledger = self.voters[node]
-        register = ledger.register(ELECTORATE)
+        register = ledger.register(VOTER_LIST)
         if register.tenure.holder is None:
             return
         by = self.accepted.setdefault((register.accepted, register.tenure.holder), set())
         by.add(ledger.me().voter)
         record = self.records[register.tenure.holder]
         if {e.voter for e in record.voters} <= by:
-            self.chosen[electorate_codec.digest(electorate_codec.encode_record(record))] = record
+            self.chosen[voter_list_codec.digest(voter_list_codec.encode_record(record))] = record
         self.evaluate()
 
     def evaluate(self) -> None:

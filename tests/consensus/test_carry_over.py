@@ -50,7 +50,7 @@ def test_thousands_of_roles_take_few_long_messages():
 
 @pytest.mark.parametrize(("silent", "epochs"), [({"n2"}, {1}), ({"n2", "n3"}, {2})])
 def test_agents_carry_roles_over_before_the_joint_epoch_if_enough_voters_stay(silent, epochs):
-    """Without n3 too, the new electorate has a quorum only with its new voter."""
+    """Without n3 too, the new voter list has a quorum only with its new voter."""
     cluster, record, roles = with_roles(300, voters=5)
     cluster.message_bytes = 1 << 20
     cluster.down |= silent
@@ -60,7 +60,7 @@ def test_agents_carry_roles_over_before_the_joint_epoch_if_enough_voters_stay(si
     assert {message.epoch for message in many} == epochs
     cluster.down -= silent
     cluster.kill("n1", "n4")
-    assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n6", roles[7])) == ("n1", 1)
+    assert holds(ask(cluster, outcome.voter_list, Purpose.QUERY, "n6", roles[7])) == ("n1", 1)
 
 
 @pytest.mark.parametrize("old", [("n2", "n3"), ("n4", "n5"), ("n1", "n2", "n3", "n4", "n5", "n6")])
@@ -144,7 +144,7 @@ def test_more_roles_than_one_answer_can_list_are_all_carried_over() -> None:
     assert cluster.now_s - began_s < 3.0, "several roles are carried over at once"
     cluster.kill("n1", "n2", "n3")
     for role in roles[::7]:
-        assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n4", role)) == ("n1", 1)
+        assert holds(ask(cluster, outcome.voter_list, Purpose.QUERY, "n4", role)) == ("n1", 1)
 
 
 @pytest.mark.slow
@@ -160,4 +160,4 @@ def test_many_roles_are_carried_over_although_messages_are_lost(seed: int) -> No
     cluster.faults = ()
     cluster.kill("n1", "n2", "n3")
     for role in roles:
-        assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n4", role)) == ("n1", 1)
+        assert holds(ask(cluster, outcome.voter_list, Purpose.QUERY, "n4", role)) == ("n1", 1)

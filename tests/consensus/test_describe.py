@@ -8,8 +8,8 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.describe import describe
 from polity_cli.consensus.places import Place, RoleQueue
-from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
-from tests.simulator.electorates import voter_id
+from polity_cli.consensus.tenure import VACANT, VOTER_LIST, Tenure
+from tests.simulator.voter_lists import voter_id
 
 A, V, P = b"attempt!", voter_id(1), b"polity-1"
 BALLOT = Ballot(3, bytes.fromhex("abcdef0011223344"))
@@ -19,7 +19,7 @@ DIGEST = bytes.fromhex("0123456789abcdef" * 2)
 LINES: list[tuple[m.Message | m.Reply, str]] = [
     (m.Read(A, P, 1, "leader"), "read(leader)"),
     (m.Prepare(A, P, 1, "leader", BALLOT), "prepare(leader, 3.abcdef)"),
-    (m.Prepare(A, m.NO_POLITY, 0, ELECTORATE, BALLOT), "prepare(the voter list, 3.abcdef)"),
+    (m.Prepare(A, m.NO_POLITY, 0, VOTER_LIST, BALLOT), "prepare(the voter list, 3.abcdef)"),
     (m.Accept(A, P, 1, "leader", BALLOT, HELD), "accept(leader, 3.abcdef, term 1 n1)"),
     (
         m.Stand(A, P, 1, "leader", ZERO, VACANT, HELD, BALLOT),

@@ -6,10 +6,10 @@ import pytest
 
 from polity_cli.consensus import epochs
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.operation import Verdict as Ended
-from polity_cli.wire import electorate_codec
+from polity_cli.consensus.voter_list import VoterList
+from polity_cli.wire import voter_list_codec
 from tests.consensus.candidates import POLITY, standing
 from tests.consensus.changes import kinds
 from tests.simulator.calls import ask
@@ -24,16 +24,16 @@ def test_many_voters_that_are_behind_get_the_voter_list_once(node: str) -> None:
     cluster.enter(newer, *node_names(20))
     outcome = ask(cluster, newer, Purpose.ELECT, node)
     assert outcome.verdict is Ended.WON
-    pages = len(electorate_codec.pages(electorate_codec.encode_record(newer)))
+    pages = len(voter_list_codec.pages(voter_list_codec.encode_record(newer)))
     assert kinds(cluster)["Offer"] == pages > 1
 
 
-NEWER = Electorate(POLITY, 3, (voter_set(*range(60)),))
+NEWER = VoterList(POLITY, 3, (voter_set(*range(60)),))
 
 
 def pages_of(record):
     """The replies with which a voter sends a record."""
-    offers = epochs.offers(b"fetching", record, electorate_codec, chosen=True)
+    offers = epochs.offers(b"fetching", record, voter_list_codec, chosen=True)
     return [
         m.Page(it.attempt, b"voter009", POLITY, 3, it.digest, it.page, it.pages, it.data) for it in offers
     ]
@@ -48,23 +48,23 @@ def test_only_the_next_page_of_the_wanted_voter_list_is_taken():
         first._replace(digest=b"d" * 16),
         first._replace(pages=0),
     ):
-        assert record_fetch.take(other, electorate_codec) is None
-    half = record_fetch.take(first, electorate_codec)
+        assert record_fetch.take(other, voter_list_codec) is None
+    half = record_fetch.take(first, voter_list_codec)
     assert half.message == m.Fetch(first.attempt, first.digest, 1)
-    assert half.take(first, electorate_codec) is None
-    assert half.take(second._replace(data=b"wrong"), electorate_codec) == record_fetch, "it begins anew"
-    assert half.take(second, electorate_codec) == NEWER
+    assert half.take(first, voter_list_codec) is None
+    assert half.take(second._replace(data=b"wrong"), voter_list_codec) == record_fetch, "it begins anew"
+    assert half.take(second, voter_list_codec) == NEWER
 
 
 @pytest.mark.parametrize(
     ("polity", "epoch", "enters"), [(POLITY, 3, True), (POLITY, 1, False), (b"polity-2", 3, False)]
 )
 def test_an_operation_continues_only_with_a_newer_voter_list_of_its_own_cluster(polity, epoch, enters):
-    record, entered = Electorate(polity, epoch, (voter_set(1, 2, 3),)), []
+    record, entered = VoterList(polity, epoch, (voter_set(1, 2, 3),)), []
     (page,) = pages_of(record)
     op = standing().c._replace(record_fetch=epochs.RecordFetch(page.attempt, page.digest))
     epochs.on_reply(
-        op, "n9", page, op.message, lambda _, newer: entered.append(newer), Seeded(1), electorate_codec
+        op, "n9", page, op.message, lambda _, newer: entered.append(newer), Seeded(1), voter_list_codec
     )
     assert entered == [record] * enters
 

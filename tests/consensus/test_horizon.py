@@ -13,7 +13,7 @@ from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
-from polity_cli.consensus.tenure import ELECTORATE, forgetting_claim
+from polity_cli.consensus.tenure import VOTER_LIST, forgetting_claim
 from polity_cli.membership.change import error_of_change
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
@@ -43,7 +43,7 @@ def used(cluster, record, role=ROLE):
 
 
 def horizons(cluster):
-    return {horizon.accepted(ledger.register(ELECTORATE)) for ledger in cluster.ledgers()}
+    return {horizon.accepted(ledger.register(VOTER_LIST)) for ledger in cluster.ledgers()}
 
 
 def test_only_a_vacant_role_can_be_forgotten():
@@ -76,7 +76,7 @@ def test_a_change_carries_a_tombstone_over_with_its_slot_and_raises_no_horizon(a
     assert horizons(cluster) == {ZERO}
     rest = [f"n{number}" for number in after]
     cluster.kill(*({*cluster.voters()} - {*rest}))
-    record = changed.electorate
+    record = changed.voter_list
     assert ask(cluster, record, Purpose.ELECT, rest[0], ROLE, slot="monday").verdict is Verdict.TAKEN
     assert holds(ask(cluster, record, Purpose.ELECT, rest[0], ROLE)) == (rest[0], 5)
     assert holds(ask(cluster, record, Purpose.ELECT, rest[0], "new")) == (rest[0], 1)
@@ -100,7 +100,7 @@ def test_a_voter_change_preserves_an_old_horizon_and_no_term_repeats(after):
     used(cluster, record)
     ask(cluster, record, Purpose.ELECT, "n2", "kept")
     forget(cluster, record)
-    record = alter_raising(cluster, record, voter_set(1, 2, 3)).electorate
+    record = alter_raising(cluster, record, voter_set(1, 2, 3)).voter_list
     (old,) = horizons(cluster) - {ZERO}
     used(cluster, record, "forgotten later")
     forget(cluster, record, "forgotten later")
@@ -112,12 +112,12 @@ def test_a_voter_change_preserves_an_old_horizon_and_no_term_repeats(after):
     cluster.kill(*({*cluster.voters()} - {*rest}))
 
     cluster.sent.clear()
-    unknown = ask(cluster, changed.electorate, Purpose.QUERY, rest[0], "typo")
+    unknown = ask(cluster, changed.voter_list, Purpose.QUERY, rest[0], "typo")
     assert unknown.tenure.is_forgotten
     assert {type(message) for message in cluster.sent} == {m.Read}, "a read writes nothing"
-    assert holds(ask(cluster, changed.electorate, Purpose.ELECT, rest[0], ROLE)) == (rest[0], 7)
-    assert holds(ask(cluster, changed.electorate, Purpose.ELECT, rest[0], "forgotten later")) == (rest[0], 11)
-    assert holds(ask(cluster, changed.electorate, Purpose.QUERY, rest[1], "kept")) == ("n2", 1)
+    assert holds(ask(cluster, changed.voter_list, Purpose.ELECT, rest[0], ROLE)) == (rest[0], 7)
+    assert holds(ask(cluster, changed.voter_list, Purpose.ELECT, rest[0], "forgotten later")) == (rest[0], 11)
+    assert holds(ask(cluster, changed.voter_list, Purpose.QUERY, rest[1], "kept")) == ("n2", 1)
 
 
 def test_the_first_election_of_a_new_name_after_a_change_takes_two_round_trips():
@@ -125,7 +125,7 @@ def test_the_first_election_of_a_new_name_after_a_change_takes_two_round_trips()
     cluster, record = founded(3, 4)
     used(cluster, record)
     forget(cluster, record)
-    record = alter(cluster, record, voter_set(1, 2, 3, 4)).electorate
+    record = alter(cluster, record, voter_set(1, 2, 3, 4)).voter_list
     order = Order(Purpose.ELECT, "new", "n1", cluster.rng.id())
     won = run_operation(
         cluster.broadcaster(),
@@ -142,13 +142,13 @@ def test_a_voter_that_returns_does_not_bring_an_old_holder_back(change, term):
     cluster, record = founded(4)
     ask(cluster, record, Purpose.ELECT, "n4", ROLE)
     cluster.down.add("n4")
-    record = alter(cluster, record, voter_set(1, 2, 3)).electorate
+    record = alter(cluster, record, voter_set(1, 2, 3)).voter_list
     ask(cluster, record, Purpose.RECALL, "n1", ROLE)
     forget(cluster, record)
-    record = change(cluster, record, voter_set(1, 2, 3, rule=QuorumPercentage(0.5, 2))).electorate
+    record = change(cluster, record, voter_set(1, 2, 3, rule=QuorumPercentage(0.5, 2))).voter_list
     cluster.down.clear()
     assert cluster.ledger("n4").register(ROLE).tenure.holder == "n4"
-    record = alter(cluster, record, voter_set(1, 2, 4, rule=QuorumPercentage(0.5, 2))).electorate
+    record = alter(cluster, record, voter_set(1, 2, 4, rule=QuorumPercentage(0.5, 2))).voter_list
     assert holds(ask(cluster, record, Purpose.QUERY, "n4", ROLE))[0] is None
     assert holds(ask(cluster, record, Purpose.ELECT, "n1", ROLE)) == ("n1", term)
 
@@ -158,7 +158,7 @@ def test_a_change_ends_only_if_enough_voters_know_the_horizon():
     cluster, record = founded(4, 6)
     used(cluster, record)
     forget(cluster, record)
-    record = alter_raising(cluster, record, voter_set(1, 2, 3)).electorate
+    record = alter_raising(cluster, record, voter_set(1, 2, 3)).voter_list
 
     def tamper(node, data):
         reply = codec.decode_reply(data)
@@ -168,9 +168,9 @@ def test_a_change_ends_only_if_enough_voters_know_the_horizon():
 
     cluster.tamper = tamper
     stuck = alter(cluster, record, voter_set(4, 5, 6), timeout_s=30.0)
-    assert (stuck.verdict, stuck.electorate.epoch) == (ReconfigurationVerdict.UNFINISHED, 4)
+    assert (stuck.verdict, stuck.voter_list.epoch) == (ReconfigurationVerdict.UNFINISHED, 4)
     cluster.tamper = lambda node, data: [(node, data)]
-    assert alter(cluster, stuck.electorate, None).verdict is ReconfigurationVerdict.CHANGED
+    assert alter(cluster, stuck.voter_list, None).verdict is ReconfigurationVerdict.CHANGED
 
 
 def test_the_horizons_of_two_competing_old_changes_are_merged_by_round_and_by_term():

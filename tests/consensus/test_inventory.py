@@ -10,7 +10,7 @@ from polity_cli.consensus.ballot import Ballot
 from tests.consensus.changes import OTHERS, carries, is_carried, with_roles
 from tests.simulator.calls import Died, alter
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import POLITY, THREE, founding_record, voter_id
+from tests.simulator.voter_lists import POLITY, THREE, founding_record, voter_id
 
 
 def test_a_second_attempt_resumes_where_the_first_one_stopped():

@@ -7,27 +7,27 @@ from hypothesis import strategies as st
 from polity_cli.consensus import lease_list
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.places import Place, is_place
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.wire import codec
 from tests.support import strategies as some
 from tests.wire.samples import EPOCH, ID
 
 PLACE = Place("n1", 0, 2, 0).name("web")
-roles = st.one_of(some.roles, st.sampled_from(("web", ELECTORATE, PLACE)))
+roles = st.one_of(some.roles, st.sampled_from(("web", VOTER_LIST, PLACE)))
 lists = st.lists(st.builds(lambda it, role: it._replace(role=role), some.running_leases, roles), max_size=20)
 
 
 @pytest.mark.slow
 @given(lists)
 def test_a_list_that_fits_into_a_message_of_serf_covers_every_lease(leases):
-    leases = [it._replace(term=0) if it.role == ELECTORATE else it for it in leases]
+    leases = [it._replace(term=0) if it.role == VOTER_LIST else it for it in leases]
     sent = lease_list.fitting(lease_list.latest(leases), codec.RESPONSE_BYTES)
     codec.encode(m.LeaseList(ID, ID, ID, EPOCH, sent, m.MAX_SERIAL))
     by_role = {it.role: (it.term, it.left_ms) for it in sent}
     for lease in leases:
         is_superseded = any(it.role == lease.role and it.term > lease.term for it in leases)
         is_named = by_role.get(lease.role, (0, 0)) >= (lease.term, lease.left_ms)
-        is_bounded = by_role.get(ELECTORATE, (0, 0))[1] >= lease.left_ms
+        is_bounded = by_role.get(VOTER_LIST, (0, 0))[1] >= lease.left_ms
         assert is_named or is_bounded or is_superseded or is_place(lease.role)
 
 

@@ -6,7 +6,7 @@ from polity_cli.consensus import listing
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.tenure import VACANT
-from tests.simulator.electorates import POLITY, THREE, founding_record, voter_id
+from tests.simulator.voter_lists import POLITY, THREE, founding_record, voter_id
 
 FIRST = founding_record(THREE)
 B1, B2 = Ballot(1, b"attempt1"), Ballot(2, b"attempt2")

@@ -2,11 +2,11 @@
 
 import pytest
 
-from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.history import UNHEALTHY, HistoryEntry
 from polity_cli.consensus.log_copy import COPIED_TERMS, combined, last_gap, to_save, worth_copying
+from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.wire.log_pages import LogPage
-from tests.simulator.electorates import MAJORITY
+from tests.simulator.voter_lists import MAJORITY
 
 
 def entry(term=1, at=100, **fields):

@@ -8,10 +8,10 @@ from polity_cli.consensus import bootstrap, proposer, reconfiguration, survey
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import Order, Purpose
 from polity_cli.voter import handler
-from polity_cli.wire import electorate_codec
-from tests.simulator.electorates import FIVE, POLITY, ROLE, THREE, enter, founding_record, voter_id
+from polity_cli.wire import voter_list_codec
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.network import Seeded
+from tests.simulator.voter_lists import FIVE, POLITY, ROLE, THREE, enter, founding_record, voter_id
 
 RECORD = founding_record(THREE)
 NODES = ("n0", "n1", "n2")
@@ -24,7 +24,7 @@ BEGIN = {
         lambda head: m.ListRoles(*head, ""), m.RoleList, RECORD, alive=ALIVE, **when
     ),
     reconfiguration: lambda **when: reconfiguration.start(
-        RECORD, FIVE.voter_set, node="n0", alive=ALIVE, codec=electorate_codec, **when
+        RECORD, FIVE.voter_set, node="n0", alive=ALIVE, codec=voter_list_codec, **when
     ),
     bootstrap: lambda **when: bootstrap.start(NODES, POLITY, THREE.rule, **when),
 }
@@ -41,7 +41,7 @@ def first(machine):
 
 
 def test_without_answers_the_same_messages_are_repeated_later(machine, first):
-    second = machine.wake(first.state, first.state.wake_at_s, Seeded(2), ALIVE, electorate_codec)
+    second = machine.wake(first.state, first.state.wake_at_s, Seeded(2), ALIVE, voter_list_codec)
     assert (first.again, second.again, second.send) == (False, True, first.send)
     assert 100.0 < first.state.wake_at_s < second.state.wake_at_s
 
@@ -58,7 +58,7 @@ def test_the_progress_counts_a_voter_once_and_only_for_its_own_node_and_attempt(
         ("n0", reply),
         ("n0", reply),
     ):
-        state = machine.on_reply(state, node, heard, 100.1, Seeded(2), electorate_codec).state
+        state = machine.on_reply(state, node, heard, 100.1, Seeded(2), voter_list_codec).state
         silent.append((state.progress.have, state.progress.silent))
     assert silent == [(0, NODES)] * 2 + [(1, NODES[1:])] * 2
     assert (state.counts("n0", reply), state.counts("copy", reply)) == (True, False)

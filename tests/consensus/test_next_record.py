@@ -10,7 +10,7 @@ from polity_cli.consensus import reconfiguration
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.system.clock import Deadline
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from tests.consensus.changes import die_after
 from tests.simulator.calls import PATIENT_S, Died, alter, ask, holds
 from tests.simulator.cluster import founded, unreliable, voter_set
@@ -46,7 +46,7 @@ def test_a_node_with_no_change_of_its_own_commits_a_pending_voter_list() -> None
         alter(cluster, record, voter_set(1, 2, 3, 4))
     assert all(ledger.me().epoch < 2 for ledger in cluster.ledgers())
     outcome = alter(cluster, record, None, node="n2")
-    assert (outcome.verdict, outcome.electorate.voter_sets) == (Verdict.CHANGED, (voter_set(1, 2, 3, 4),))
+    assert (outcome.verdict, outcome.voter_list.voter_sets) == (Verdict.CHANGED, (voter_set(1, 2, 3, 4),))
 
 
 @pytest.mark.slow
@@ -57,7 +57,7 @@ def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
     ask(cluster, record, Purpose.ELECT, "n1")
     targets = [voter_set(1, 2, 3, 4), voter_set(4, 5, 6)]
     begun = reconfiguration.start(
-        record, targets[1], node="n2", alive=None, now_s=0.0, rng=Seeded(99), codec=electorate_codec
+        record, targets[1], node="n2", alive=None, now_s=0.0, rng=Seeded(99), codec=voter_list_codec
     )
     stray = begun.send  # the prepare of another node, which arrives again and again
     asked = 0
@@ -72,14 +72,14 @@ def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
 
     cluster.on_ask = rival
     for at, target in enumerate(targets):
-        known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S))
+        known = queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(PATIENT_S))
         assert known is not None
         outcome = alter(cluster, known, target, node=f"n{at + 1}")
-        while outcome.verdict is not Verdict.CHANGED or outcome.electorate.voter_sets != (target,):
-            outcome = alter(cluster, outcome.electorate, target)
+        while outcome.verdict is not Verdict.CHANGED or outcome.voter_list.voter_sets != (target,):
+            outcome = alter(cluster, outcome.voter_list, target)
     cluster.faults = ()
     cluster.kill("n1", "n2", "n3")
-    assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n4")) == ("n1", 1)
+    assert holds(ask(cluster, outcome.voter_list, Purpose.QUERY, "n4")) == ("n1", 1)
 
 
 def test_an_accepted_voter_list_is_completed_before_the_requested_one() -> None:
@@ -100,4 +100,4 @@ def test_an_accepted_voter_list_is_completed_before_the_requested_one() -> None:
         alter(cluster, record, voter_set(1, 2, 3, 4))
     cluster.heal()
     outcome = alter(cluster, record, voter_set(4, 5, 6), node="n2")
-    assert (outcome.verdict, outcome.electorate.voter_sets) == (Verdict.CHANGED, (voter_set(1, 2, 3, 4),))
+    assert (outcome.verdict, outcome.voter_list.voter_sets) == (Verdict.CHANGED, (voter_set(1, 2, 3, 4),))

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.messages import Accept, Prepare, Read, Register, Stand
 from polity_cli.consensus.operation import OperationPhase, Proposer, Purpose, Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.voter_list import VoterList, VoterSet
 from tests.consensus.candidates import (
     B1,
     B2,
@@ -65,11 +65,9 @@ def test_an_operation_reads_first_if_too_few_voters_are_alive(purpose: Purpose) 
 
 
 def test_no_fast_round_is_started_in_a_joint_configuration() -> None:
-    both = Electorate(
-        POLITY, 2, (VoterSet(voters(0, 1, 2), MAJORITY), VoterSet(voters(0, 1, 2, 3), MAJORITY))
-    )
-    assert Candidate(local=FRESH, electorate=both).is_in(OperationPhase.PREPARE)
-    c = Candidate(electorate=both)
+    both = VoterList(POLITY, 2, (VoterSet(voters(0, 1, 2), MAJORITY), VoterSet(voters(0, 1, 2, 3), MAJORITY)))
+    assert Candidate(local=FRESH, voter_list=both).is_in(OperationPhase.PREPARE)
+    c = Candidate(voter_list=both)
     assert c.is_in(OperationPhase.READ)
     c.hear_all(FRESH, FRESH, FRESH)
     assert c.is_in(OperationPhase.PREPARE)
@@ -393,8 +391,8 @@ def test_a_voter_that_accepts_and_then_promises_a_higher_ballot_is_not_a_rejecti
 
 
 def test_a_joint_configuration_needs_both_quorums() -> None:
-    both = Electorate(POLITY, 2, (VoterSet(voters(0, 1, 2), MAJORITY), VoterSet(voters(2, 3, 4), MAJORITY)))
-    c = recalling(electorate=both)
+    both = VoterList(POLITY, 2, (VoterSet(voters(0, 1, 2), MAJORITY), VoterSet(voters(2, 3, 4), MAJORITY)))
+    c = recalling(voter_list=both)
     now = accepted(B1, OTHERS, c.ballot)
     for voter in (0, 1):
         c.on_reply(voter, now)

@@ -6,7 +6,7 @@ from polity_cli.consensus import epochs, proposer, verdicts
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import OperationPhase, Order, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from tests.consensus.candidates import (
     B1,
     B2,
@@ -66,7 +66,7 @@ def test_a_stand_that_cannot_get_its_promises_still_waits_for_the_deciding_reply
 def is_offered_the_record(candidate):
     refusal = m.Refusal(candidate.c.attempt, b"voter001", POLITY, 0, b"", m.BEHIND)
     candidate.c, sent, _ = proposer.on_reply(
-        candidate.c, "n1", refusal, candidate.now_s, candidate.rng, electorate_codec
+        candidate.c, "n1", refusal, candidate.now_s, candidate.rng, voter_list_codec
     )
     return any(isinstance(message, m.Offer) and message.chosen for message in sent)
 
@@ -81,14 +81,14 @@ def test_a_voter_that_is_behind_gets_the_record_again_if_the_first_offer_was_los
 
 def test_a_proposal_of_an_earlier_epoch_may_still_take_effect():
     candidate = standing()
-    newer = candidate.electorate._replace(epoch=3)
+    newer = candidate.voter_list._replace(epoch=3)
     moved = proposer.enter_epoch(candidate.c, newer, candidate.now_s, candidate.rng).state
     assert proposer.give_up(moved).state.outcome.verdict is Verdict.UNKNOWN
 
 
 def test_an_operation_continues_with_new_voters_although_the_old_ones_were_dead():
     candidate = Candidate(alive=[])
-    newer = candidate.electorate._replace(epoch=3)
+    newer = candidate.voter_list._replace(epoch=3)
     candidate.c = proposer.enter_epoch(candidate.c, newer, candidate.now_s, candidate.rng).state
     candidate.wake()
     candidate.wake()
@@ -130,7 +130,7 @@ def test_a_fetch_that_stays_unanswered_is_abandoned_and_can_start_again():
     refusal = m.Refusal(candidate.c.attempt, b"voter001", POLITY, 3, b"d" * 16, m.OLD_EPOCH)
     for _ in range(2):
         candidate.c, (fetch,), _ = proposer.on_reply(
-            candidate.c, "n1", refusal, candidate.now_s, candidate.rng, electorate_codec
+            candidate.c, "n1", refusal, candidate.now_s, candidate.rng, voter_list_codec
         )
         for _ in range(epochs.MAX_FETCH_ATTEMPTS):
             candidate.wake()
@@ -172,5 +172,5 @@ def test_a_recall_is_refused_if_the_holder_has_used_another_slot_meanwhile(if_sl
 def test_an_election_that_may_not_fill_a_vacancy_does_not_stand_on_its_own_ledger():
     other = Candidate()
     order = other.c.order._replace(fills_vacancy=False)
-    step = proposer.start(order, other.electorate, local=FRESH, alive=None, now_s=0.0, rng=other.rng)
+    step = proposer.start(order, other.voter_list, local=FRESH, alive=None, now_s=0.0, rng=other.rng)
     assert [type(message) for message in step.send] == [m.Read]

@@ -7,21 +7,21 @@ import pytest
 from polity_cli.client import queries
 from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Purpose
 from polity_cli.consensus.operation import Verdict as Ended
 from polity_cli.consensus.places import Place
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import OutcomeUnknown, SerfUnreachable, TwoPolities
-from polity_cli.operations.reconfigure import change_electorate
+from polity_cli.operations.reconfigure import change_voter_list
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.consensus.changes import die_after, kinds
 from tests.simulator.calls import PATIENT_S, Died, alter, ask, holds
 from tests.simulator.cluster import Cluster, founded, voter_set
-from tests.simulator.electorates import ROLE
 from tests.simulator.faults import Only, Way
+from tests.simulator.voter_lists import ROLE
 
 GROW, SHRINK, MOVE = (3, (1, 2, 3, 4, 5)), (5, (1, 2, 3)), (3, (4, 5, 6))
 
@@ -33,15 +33,15 @@ def test_the_new_voters_alone_know_all_decisions(before: int, after: tuple[int, 
     assert ask(cluster, record, Purpose.ELECT, "n2", "gone").verdict is Ended.WON
     assert ask(cluster, record, Purpose.RECALL, "n2", "gone").verdict is Ended.RECALLED
     outcome = alter(cluster, record, voter_set(*after))
-    assert (outcome.verdict, outcome.electorate.epoch) == (Verdict.CHANGED, 3)
-    assert outcome.electorate.voter_sets == (voter_set(*after),)
+    assert (outcome.verdict, outcome.voter_list.epoch) == (Verdict.CHANGED, 3)
+    assert outcome.voter_list.voter_sets == (voter_set(*after),)
     # The recall was accepted by all old voters, which may be a quorum of the new ones.
-    is_known = len({1, 2, 3} & set(after)) >= outcome.electorate.current.q
+    is_known = len({1, 2, 3} & set(after)) >= outcome.voter_list.current.q
     assert sorted(outcome.carried) == ([ROLE] if is_known else ["gone", ROLE])
     cluster.kill(*[f"n{n}" for n in range(1, 7) if n not in after])
     asker = f"n{after[0]}"
     assert holds(ask(cluster, record, Purpose.QUERY, asker)) == ("n1", 1)
-    assert holds(ask(cluster, outcome.electorate, Purpose.ELECT, asker, "gone")) == (asker, 3)
+    assert holds(ask(cluster, outcome.voter_list, Purpose.ELECT, asker, "gone")) == (asker, 3)
 
 
 def test_the_new_voters_alone_know_how_long_leases_last() -> None:
@@ -55,18 +55,18 @@ def test_the_new_voters_alone_know_how_long_leases_last() -> None:
         cluster.down = {"n1", "n2"} | ({"n6", "n7", "n8"} if is_first else set())
 
     cluster.on_ask = keep_from_the_new
-    after = alter(cluster, record, voter_set(6, 7, 8), node="n3").electorate
+    after = alter(cluster, record, voter_set(6, 7, 8), node="n3").voter_list
     cluster.kill("n1", "n2", "n3", "n4", "n5")
     assert 3590 < max(lease.left_s for lease in leases_of(cluster, after)) <= 3600
     assert not any(lease.left_s or lease.older_s for lease in leases_of(cluster, after, "another"))
 
 
-def renew(cluster: Cluster, record: Electorate, role: str, lasts_s: int) -> None:
+def renew(cluster: Cluster, record: VoterList, role: str, lasts_s: int) -> None:
     deadline = Deadline(PATIENT_S)
     queries.renew(cluster.broadcaster(), record, role, "n1", 1, lasts_s, deadline=deadline)
 
 
-def leases_of(cluster: Cluster, record: Electorate, role: str = ROLE) -> list[m.Lease]:
+def leases_of(cluster: Cluster, record: VoterList, role: str = ROLE) -> list[m.Lease]:
     return queries.leases(cluster.broadcaster(), record, role, deadline=Deadline(PATIENT_S))
 
 
@@ -83,7 +83,7 @@ def test_voters_of_an_earlier_version_cause_one_lease_bound_to_cover_all_roles(s
     cluster, record = founded(5, 9)
     renew(cluster, record, ROLE, 3600)
     cluster.faults = (Only(Way.ASK, ignore),)
-    told = leases_of(cluster, alter(cluster, record, voter_set(6, 7, 8, 9)).electorate)
+    told = leases_of(cluster, alter(cluster, record, voter_set(6, 7, 8, 9)).voter_list)
     assert max(lease.older_s if needs_bound else lease.left_s for lease in told) > 3590
     assert any(lease.older_s for lease in told) == needs_bound
 
@@ -96,7 +96,7 @@ def test_the_shortest_leases_that_do_not_fit_share_one_expiry_bound(message_byte
         for number in range(1, 600):
             lease = m.Renew(b"", record.polity, 1, f"{number:03}", "n1", 1, 100 * (600 - number))
             cluster.ledger(node).give_lease(lease)
-    after = alter(cluster, record, voter_set(4, 5, 6)).electorate
+    after = alter(cluster, record, voter_set(4, 5, 6)).voter_list
     for number in (named, named + 1):
         told = leases_of(cluster, after, f"{number:03}")
         assert max(lease.older_s for lease in told) == pytest.approx(100 * (599 - named), abs=2)
@@ -132,8 +132,8 @@ def test_another_quorum_rule_is_a_change_too() -> None:
     cluster, record = founded(5)
     stricter = QuorumPercentage(0.7, 4)
     outcome = alter(cluster, record, voter_set(1, 2, 3, 4, 5, rule=stricter))
-    assert outcome.electorate.current == voter_set(1, 2, 3, 4, 5, rule=stricter)
-    assert ask(cluster, outcome.electorate, Purpose.ELECT, "n1").required == 4
+    assert outcome.voter_list.current == voter_set(1, 2, 3, 4, 5, rule=stricter)
+    assert ask(cluster, outcome.voter_list, Purpose.ELECT, "n1").required == 4
 
 
 def test_a_change_is_unfinished_until_a_voter_has_adopted_the_final_voter_list() -> None:
@@ -147,12 +147,12 @@ def test_a_change_is_unfinished_until_a_voter_has_adopted_the_final_voter_list()
 
     cluster.on_ask = cut
     outcome = alter(cluster, record, voter_set(4, 5, 6), timeout_s=15.0)
-    assert (outcome.verdict, outcome.electorate.epoch) == (Verdict.UNFINISHED, 3)
+    assert (outcome.verdict, outcome.voter_list.epoch) == (Verdict.UNFINISHED, 3)
     assert outcome.may_take_effect
     cluster.heal()
-    assert alter(cluster, outcome.electorate, None, node="n6").verdict is Verdict.NOTHING
+    assert alter(cluster, outcome.voter_list, None, node="n6").verdict is Verdict.NOTHING
     cluster.kill("n1", "n2", "n3")
-    assert ask(cluster, outcome.electorate, Purpose.ELECT, "n4").verdict is Ended.WON
+    assert ask(cluster, outcome.voter_list, Purpose.ELECT, "n4").verdict is Ended.WON
 
 
 def test_a_late_copy_of_an_acceptance_does_not_end_a_change() -> None:
@@ -194,7 +194,7 @@ def test_a_refusal_can_show_that_a_voter_has_adopted_the_voter_list() -> None:
 
     cluster.on_ask = on_ask
     outcome = alter(cluster, record, stricter, timeout_s=20.0)
-    assert outcome.electorate.epoch >= 2
+    assert outcome.voter_list.epoch >= 2
     assert outcome.verdict is not Verdict.OVERTAKEN
 
 
@@ -232,18 +232,18 @@ def test_a_node_can_finish_a_change_that_was_interrupted_at_any_step(
         # Elections work in every epoch.
         assert holds(ask(cluster, record, Purpose.QUERY, "n2")) == ("n1", 1)
         assert ask(cluster, record, Purpose.ELECT, "n3", "other").verdict is Ended.WON
-        known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S))
+        known = queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(PATIENT_S))
         assert known is not None
         outcome = alter(cluster, known, None if known.is_joint else voter_set(*after), node="n2")
         if outcome.verdict is Verdict.OVERTAKEN:
-            known = queries.learn_electorate(cluster.broadcaster(), deadline=Deadline(PATIENT_S))
+            known = queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(PATIENT_S))
             assert known is not None
             outcome = alter(cluster, known, None if known.is_joint else voter_set(*after), node="n2")
         ends.add((known.epoch, outcome.verdict))
         newest = max(ledger.me().epoch for ledger in cluster.ledgers())
         assert newest == 3
         cluster.kill(*[f"n{n}" for n in range(1, 7) if n not in after])
-        final = Electorate(record.polity, 3, (voter_set(*after),))
+        final = VoterList(record.polity, 3, (voter_set(*after),))
         asker = f"n{after[-1]}"
         assert holds(ask(cluster, final, Purpose.QUERY, asker)) == ("n1", 1)
         assert holds(ask(cluster, final, Purpose.QUERY, asker, "other")) == ("n3", 1)
@@ -256,7 +256,7 @@ def test_without_a_quorum_of_the_new_voters_a_change_stays_joint_and_elections_s
     cluster, record = founded(3, 6)
     cluster.down.update({"n5", "n6"})
     outcome = alter(cluster, record, voter_set(4, 5, 6), timeout_s=10.0)
-    assert (outcome.verdict, outcome.electorate.is_joint) == (Verdict.UNFINISHED, True)
+    assert (outcome.verdict, outcome.voter_list.is_joint) == (Verdict.UNFINISHED, True)
     assert set(outcome.silent) >= {"n5", "n6"}
     ended = run_operation(
         cluster.broadcaster(),
@@ -267,7 +267,7 @@ def test_without_a_quorum_of_the_new_voters_a_change_stays_joint_and_elections_s
     )
     assert ended.verdict in (Ended.NO_QUORUM, Ended.UNKNOWN)
     cluster.down.clear()
-    assert alter(cluster, outcome.electorate, None, node="n6").verdict is Verdict.CHANGED
+    assert alter(cluster, outcome.voter_list, None, node="n6").verdict is Verdict.CHANGED
 
 
 @pytest.mark.parametrize(("asked", "verdict"), [(m.Prepare, Verdict.NO_QUORUM), (m.Accept, Verdict.UNKNOWN)])
@@ -287,7 +287,7 @@ def test_a_change_that_loses_its_quorum_says_whether_it_may_take_effect(
 def test_without_retry_a_change_ends_when_serf_shows_too_few_live_voters() -> None:
     cluster, record = founded(3, 4)
     cluster.kill("n2", "n3")
-    outcome = change_electorate(
+    outcome = change_voter_list(
         cluster.broadcaster(),
         record,
         voter_set(1, 2, 3, 4),

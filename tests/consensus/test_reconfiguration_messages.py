@@ -8,12 +8,12 @@ from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from tests.consensus.candidates import standing
 from tests.consensus.changes import OTHERS, with_roles
 from tests.consensus.coordinators import DIRECT_BYTES, Coordinator
 from tests.simulator.cluster import Cluster, voter_set
-from tests.simulator.electorates import MAJORITY, POLITY, voter_id
+from tests.simulator.voter_lists import MAJORITY, POLITY, voter_id
 
 ALL = range(1, 7)
 HIGH = Ballot(2**42, b"proposer")
@@ -127,7 +127,7 @@ def test_a_long_record_is_sent_as_a_delta_and_in_full_only_when_that_fails():
 def test_there_is_no_delta_for_a_record_that_differs_too_much():
     base = Cluster(3).record_of()
     joint = base.joint_with(voter_set(*range(4, 200)))
-    assert epochs.delta(b"attempt1", base, joint, electorate_codec, chosen=False) is None
+    assert epochs.delta(b"attempt1", base, joint, voter_list_codec, chosen=False) is None
 
 
 @pytest.mark.parametrize(("epochs_named", "fetches"), [([1], 0), ([3, 3], 1), ([3, 5], 2)])
@@ -137,7 +137,7 @@ def test_an_operation_fetches_each_newer_record_once(epochs_named, fetches):
     for epoch in epochs_named:
         refusal = m.Refusal(state.attempt, voter_id(1), POLITY, epoch, bytes([epoch]) * 16, m.OLD_EPOCH)
         state, messages, _ = epochs.on_reply(
-            state, "n1", refusal, None, None, candidate.rng, electorate_codec
+            state, "n1", refusal, None, None, candidate.rng, voter_list_codec
         )
         sent += messages
     assert len(sent) == fetches

@@ -8,10 +8,10 @@ from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.reconfiguration import ASKS, ENTER_ASKS, LIST_ASKS
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
-from polity_cli.consensus.tenure import ELECTORATE, VACANT
+from polity_cli.consensus.tenure import VACANT, VOTER_LIST
 from tests.consensus.coordinators import DIRECT_BYTES, Coordinator
 from tests.simulator.cluster import Cluster, voter_set
-from tests.simulator.electorates import MAJORITY, POLITY, voter_id
+from tests.simulator.voter_lists import MAJORITY, POLITY, voter_id
 
 NEW = voter_set(4, 5, 6, rule=MAJORITY)
 GROWN = voter_set(1, 2, 3, 4, rule=MAJORITY)
@@ -96,7 +96,7 @@ def test_a_ballot_that_stays_unanswered_is_replaced_by_a_higher_one(cluster, pha
 @pytest.mark.parametrize("phase", [Phase.PREPARE, Phase.ACCEPT])
 def test_a_change_backs_off_once_a_rival_has_left_it_no_quorum_and_then_outbids_it(cluster, phase):
     coordinator = at(cluster, phase, 1)
-    send(cluster, m.Prepare(*HEAD, ELECTORATE, HIGH), 1, 2)
+    send(cluster, m.Prepare(*HEAD, VOTER_LIST, HIGH), 1, 2)
     assert coordinator.hear(1, 3) is phase
     assert coordinator.hear(2) is Phase.YIELD
     coordinator.wake()
@@ -247,7 +247,7 @@ def with_horizon(cluster, *nodes):
     """Moves the cluster to epoch 3, in which only these voters know a horizon."""
     cluster.record = cluster.enter(cluster.record._replace(epoch=3))
     for node in nodes:
-        with cluster.ledger(f"n{node}").transaction(ELECTORATE) as transaction:
+        with cluster.ledger(f"n{node}").transaction(VOTER_LIST) as transaction:
             transaction.save(m.Register(LOW, confirmed_ballot=HORIZON, confirmed=horizon.vacancy(HORIZON)))
 
 

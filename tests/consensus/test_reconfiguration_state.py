@@ -11,13 +11,13 @@ from polity_cli.consensus.reconfiguration_state import RoleCopyBatch
 from polity_cli.consensus.tenure import Tenure
 from tests.consensus.changes import GROWING
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import voter_id
+from tests.simulator.voter_lists import voter_id
 
-JOINT = GROWING.electorate.joint_with(GROWING.target)
+JOINT = GROWING.voter_list.joint_with(GROWING.target)
 
 
 def test_roles_that_are_carried_over_early_need_the_quorums_of_the_joint_voter_list():
-    assert GROWING.deciding == GROWING.electorate
+    assert GROWING.deciding == GROWING.voter_list
     assert GROWING.with_roles(is_ahead=True).deciding == JOINT
 
 
@@ -30,7 +30,7 @@ def test_the_voter_list_that_began_this_epoch_is_not_its_successor():
 def test_while_roles_are_carried_over_the_progress_shows_who_has_answered_for_them():
     carry = RoleCopyBatch(("a",), 0, agreed=((voter_id(0), {}), (voter_id(4), {})))
     change = (
-        GROWING._replace(electorate=JOINT, phase=Phase.CARRY)
+        GROWING._replace(voter_list=JOINT, phase=Phase.CARRY)
         .with_roles(carries=(carry,))
         .with_done(voter_id(1))
     )
@@ -38,6 +38,6 @@ def test_while_roles_are_carried_over_the_progress_shows_who_has_answered_for_th
 
 
 def test_many_or_slow_voters_get_more_time_to_answer():
-    many = GROWING._replace(electorate=GROWING.electorate._replace(voter_sets=(voter_set(*range(100)),)))
+    many = GROWING._replace(voter_list=GROWING.voter_list._replace(voter_sets=(voter_set(*range(100)),)))
     slow = GROWING._replace(pace=RetryTiming().for_answers_after(2.0))
     assert min(many.wait_s, slow.wait_s) > 2 * GROWING.wait_s

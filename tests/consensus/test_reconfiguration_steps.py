@@ -12,7 +12,7 @@ from polity_cli.consensus.operation import Verdict as Ended
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.consensus.reconfiguration_steps import back_off, finish
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from tests.consensus.changes import GROWING, kinds
 from tests.simulator.calls import alter, ask, holds
 from tests.simulator.cluster import founded, voter_set
@@ -24,18 +24,18 @@ def test_a_change_of_a_hundred_voters_takes_two_messages_for_each_voter_list() -
     assert ask(cluster, record, Purpose.ELECT, "n1").verdict is Ended.WON
     cluster.sent.clear()
     outcome = alter(cluster, record, voter_set(*range(1, 100)))
-    assert (outcome.verdict, len(outcome.electorate.voters)) == (Verdict.CHANGED, 99)
+    assert (outcome.verdict, len(outcome.voter_list.voters)) == (Verdict.CHANGED, 99)
     assert (kinds(cluster)["Delta"], kinds(cluster)["Offer"]) == (4, 0)
-    assert holds(ask(cluster, outcome.electorate, Purpose.QUERY, "n2")) == ("n1", 1)
+    assert holds(ask(cluster, outcome.voter_list, Purpose.QUERY, "n2")) == ("n1", 1)
 
 
 def test_voters_that_cannot_use_a_delta_get_the_pages_once() -> None:
     cluster, record = founded(60, 64)
     outcome = alter(cluster, record, voter_set(*range(1, 65)))
-    assert (outcome.verdict, outcome.electorate.current.n) == (Verdict.CHANGED, 64)
+    assert (outcome.verdict, outcome.voter_list.current.n) == (Verdict.CHANGED, 64)
     assert all(cluster.ledger(f"n{n}").me().epoch == 3 for n in range(1, 65))
     pages = len(
-        electorate_codec.pages(electorate_codec.encode_record(record.joint_with(voter_set(*range(1, 65)))))
+        voter_list_codec.pages(voter_list_codec.encode_record(record.joint_with(voter_set(*range(1, 65)))))
     )
     offers = [message for message in cluster.sent if isinstance(message, m.Offer)]
     assert pages > 1

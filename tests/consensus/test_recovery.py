@@ -9,11 +9,11 @@ from itertools import combinations, combinations_with_replacement
 import pytest
 
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Enrolled, VoterSet
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.recovery import recover
 from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.voter_list import Enrolled, VoterSet
 
 B1, B2 = Ballot(1, b"p"), Ballot(2, b"p")
 BASE = B1
@@ -91,14 +91,14 @@ def ways_to_vote(n: int) -> Iterator[tuple[Tenure | None, ...]]:
 @pytest.mark.parametrize("share", [0.5, 0.7, 1])
 @pytest.mark.parametrize("n", [3, 4, 5, 6, 7])
 def test_every_quorum_recovers_the_chosen_tenure_and_no_impossible_one(n: int, share: float) -> None:
-    electorate = voter_set(n, share)
-    q, f = electorate.q, electorate.f
+    voter_list = voter_set(n, share)
+    q, f = voter_list.q, voter_list.f
     for way in ways_to_vote(n):
         ledgers = votes(*way)
         chosen = [t for t, count in Counter(t for t in way if t is not None).items() if count >= f]
         for size in range(q, n + 1):
             for seen in combinations(ledgers, size):
-                current = recover({v: ledgers[v] for v in seen}, electorate)
+                current = recover({v: ledgers[v] for v in seen}, voter_list)
                 shown = [ledgers[v].tenure for v in seen if ledgers[v].accepted == BASE.fast]
                 assert current == T2 or shown.count(current) + n - size >= f
                 assert not chosen or current == chosen[0]
@@ -107,11 +107,11 @@ def test_every_quorum_recovers_the_chosen_tenure_and_no_impossible_one(n: int, s
 @pytest.mark.parametrize("n", [3, 4, 5, 6, 7])
 def test_votes_cast_after_the_promises_cannot_make_another_winner(n: int) -> None:
     """After a quorum has promised, only unseen voters can vote, and recovery counts them as votes."""
-    electorate = voter_set(n)
-    for way in ways_to_vote(electorate.q):
-        current = recover(votes(*way), electorate)
+    voter_list = voter_set(n)
+    for way in ways_to_vote(voter_list.q):
+        current = recover(votes(*way), voter_list)
         for late in CANDIDATES:
-            reached = way.count(late) + n - electorate.q >= electorate.f
+            reached = way.count(late) + n - voter_list.q >= voter_list.f
             assert not reached or current == late
 
 

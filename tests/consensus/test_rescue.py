@@ -12,10 +12,10 @@ from polity_cli.consensus import rescue as rules
 from polity_cli.consensus.acceptor import receive
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, LEASED, PINNED, VACANT, Tenure
+from polity_cli.consensus.tenure import FORGOTTEN, LEASED, PINNED, VACANT, VOTER_LIST, Tenure
 from polity_cli.consensus.term_floor import cluster_id_with, floor_of
 from polity_cli.consensus.work_locks import lock_of
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from tests.simulator.network import Seeded
 from tests.support import strategies as some
 
@@ -29,9 +29,9 @@ def ballots(register: Register) -> tuple[Ballot, ...]:
 def test_roles_keep_their_newest_holder_in_a_higher_term_and_at_a_higher_ballot(
     registers: dict[str, Register], jump: int
 ) -> None:
-    new = rules.rescue(registers, "n1", jump=jump, rng=Seeded(1), codec=electorate_codec)
+    new = rules.rescue(registers, "n1", jump=jump, rng=Seeded(1), codec=voter_list_codec)
     decided = dict(new.registers)
-    assert set(decided) == {ELECTORATE, *registers}
+    assert set(decided) == {VOTER_LIST, *registers}
     for role, old in registers.items():
         register = decided[role]
         newest = old.confirmed if old.confirmed_ballot >= old.accepted else old.tenure
@@ -107,10 +107,10 @@ def test_new_voters_accept_the_ballots_of_a_rescued_cluster(registers: dict[str,
         )
         for role, register in registers.items()
     }
-    new = rules.rescue(usual, "n1", rng=Randomness(1), codec=electorate_codec)
+    new = rules.rescue(usual, "n1", rng=Randomness(1), codec=voter_list_codec)
     fresh = new.me._replace(voter=b"newcomer")
     for role, register in new.registers:
-        if role != ELECTORATE:
+        if role != VOTER_LIST:
             above = Ballot(register.promised.round + 1, b"proposer")
             head = (b"attempt1", new.me.polity, new.me.epoch, role)
             reply = receive(fresh, Register(), m.Accept(*head, above, register.tenure)).reply
@@ -120,16 +120,16 @@ def test_new_voters_accept_the_ballots_of_a_rescued_cluster(registers: dict[str,
 
 def test_the_terms_of_roles_that_were_forgotten_jump_too() -> None:
     above = horizon.at(7, 6)
-    electorate = horizon.entered(Register(Ballot(9, b"p"), Ballot(9, b"p"), Tenure(3, "digest", b"c")))
-    registers = {ELECTORATE: electorate._replace(confirmed_ballot=above, confirmed=horizon.vacancy(above))}
+    voter_list = horizon.entered(Register(Ballot(9, b"p"), Ballot(9, b"p"), Tenure(3, "digest", b"c")))
+    registers = {VOTER_LIST: voter_list._replace(confirmed_ballot=above, confirmed=horizon.vacancy(above))}
     gone = Tenure(4, None, FORGOTTEN + b"gone")
     registers["gone"] = Register(Ballot(8, b"p"), Ballot(8, b"p"), gone)
     new = dict(
         rules.rescue(
-            registers, "n1", also=["old"], jump=1000, rng=Seeded(1), codec=electorate_codec
+            registers, "n1", also=["old"], jump=1000, rng=Seeded(1), codec=voter_list_codec
         ).registers
     )
-    assert horizon.accepted(new[ELECTORATE]) == horizon.at(7, 1006)
+    assert horizon.accepted(new[VOTER_LIST]) == horizon.at(7, 1006)
     assert new["gone"].tenure.is_forgotten
     assert (new["gone"].tenure.term, new["old"].tenure.term) == (1004, 1006)
 
@@ -139,7 +139,7 @@ def test_a_rescue_changes_only_the_term_of_a_pin(after):
     pin = Tenure(3, "n2", PINNED + b"p123", after)
     ballot = Ballot(5, b"p")
     registers = {"db": Register(ballot, ballot, pin, ballot, pin)}
-    new = rules.rescue(registers, "n1", jump=100, rng=Seeded(1), codec=electorate_codec)
+    new = rules.rescue(registers, "n1", jump=100, rng=Seeded(1), codec=voter_list_codec)
     assert dict(new.registers)["db"].confirmed == pin._replace(term=103)
 
 
@@ -163,11 +163,11 @@ def test_the_confirmed_winner_of_a_fast_round_outweighs_a_vote_for_the_loser():
 def test_a_role_may_stay_leased_but_its_work_lock_never_does(is_group):
     held = Register(Ballot(5, b"p"), Ballot(5, b"p"), Tenure(3, "n2", LEASED + b"1234"))
     registers = {"db": held, lock_of("db"): held}
-    new = rules.rescue(registers, "n1", is_group=is_group, rng=Seeded(1), codec=electorate_codec)
+    new = rules.rescue(registers, "n1", is_group=is_group, rng=Seeded(1), codec=voter_list_codec)
     assert [role for role, each in new.registers if each.tenure.is_leased] == ["db"] * is_group
 
 
 def test_a_rescue_of_permanent_voters_records_its_floor_but_creates_no_horizon():
-    new = rules.rescue({}, "n1", rng=Seeded(1), codec=electorate_codec)
+    new = rules.rescue({}, "n1", rng=Seeded(1), codec=voter_list_codec)
     assert floor_of(new.me.polity) == rules.TERM_JUMP
-    assert horizon.accepted(dict(new.registers)[ELECTORATE]) == ZERO
+    assert horizon.accepted(dict(new.registers)[VOTER_LIST]) == ZERO

@@ -8,7 +8,7 @@ from polity_cli.consensus.ballot import MAX_ROUND, Ballot
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import RoleCopyBatch
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_TERM, Tenure
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from tests.consensus.candidates import POLITY, standing
 from tests.consensus.changes import GROWING, OTHERS, with_roles
 from tests.consensus.coordinators import Coordinator
@@ -25,16 +25,16 @@ def behind(attempt):
 
 
 def receive(candidate, reply):
-    step = proposer.on_reply(candidate.c, "n1", reply, candidate.now_s, candidate.rng, electorate_codec)
+    step = proposer.on_reply(candidate.c, "n1", reply, candidate.now_s, candidate.rng, voter_list_codec)
     candidate.c = step.state
     return step
 
 
 def test_a_batch_is_marked_when_it_is_repeated_after_a_timeout_or_an_offer(carrying):
     change, rng = carrying.change, carrying.cluster.rng
-    assert reconfiguration.wake(change, change.wake_at_s, rng, None, electorate_codec).again
+    assert reconfiguration.wake(change, change.wake_at_s, rng, None, voter_list_codec).again
     assert reconfiguration.on_reply(
-        change, "n1", behind(carrying.sent[0].attempt), 0, rng, electorate_codec
+        change, "n1", behind(carrying.sent[0].attempt), 0, rng, voter_list_codec
     ).again
 
 
@@ -47,8 +47,8 @@ def test_a_voter_that_ignores_a_repeated_batch_is_reported_as_silent(carrying):
 def test_an_election_that_has_fetched_a_newer_record_passes_it_on_and_repeats_its_request():
     candidate = standing()
     assert receive(candidate, behind(candidate.c.attempt)).again
-    newer = candidate.electorate._replace(epoch=3, voter_sets=(voter_set(*range(60)),))
-    pages = epochs.offers(b"", newer, electorate_codec, chosen=True)
+    newer = candidate.voter_list._replace(epoch=3, voter_sets=(voter_set(*range(60)),))
+    pages = epochs.offers(b"", newer, voter_list_codec, chosen=True)
     step = receive(
         candidate, m.Refusal(candidate.c.attempt, b"voter001", POLITY, 3, pages[0].digest, m.OLD_EPOCH)
     )
@@ -58,14 +58,14 @@ def test_an_election_that_has_fetched_a_newer_record_passes_it_on_and_repeats_it
             candidate,
             m.Page(fetch.attempt, b"voter001", POLITY, 3, page.digest, page.page, page.pages, page.data),
         )
-    assert candidate.c.electorate == newer
+    assert candidate.c.voter_list == newer
     assert receive(candidate, behind(candidate.c.attempt)).again
 
 
 def test_a_horizon_makes_a_change_list_the_roles_again_only_in_the_joint_epoch():
     inherited = horizon.NextHorizon(horizon.at(5, 1000))
-    assert not inherited.needs_new_lists(GROWING.electorate)
-    assert inherited.needs_new_lists(GROWING.electorate.joint_with(OTHERS))
+    assert not inherited.needs_new_lists(GROWING.voter_list)
+    assert inherited.needs_new_lists(GROWING.voter_list.joint_with(OTHERS))
 
 
 def test_a_batch_is_split_so_that_each_message_fits_a_limit_that_has_dropped():

@@ -4,11 +4,11 @@ import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import survey
-from polity_cli.consensus.electorate import Enrolled, VoterSet, first_record
 from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.wire import electorate_codec
-from tests.simulator.electorates import voter_id
+from polity_cli.consensus.voter_list import Enrolled, VoterSet, first_record
+from polity_cli.wire import voter_list_codec
 from tests.simulator.network import Seeded
+from tests.simulator.voter_lists import voter_id
 
 POLITY = b"polity-1"
 MAJORITY = QuorumPercentage(0.5, 1)
@@ -43,14 +43,14 @@ class Asker:
         self.s, self.sent = step.state, step.send
 
     def on_reply(self, number, reply, node=None):
-        self.take(survey.on_reply(self.s, node or f"n{number}", reply, 0.1, self.rng, electorate_codec))
+        self.take(survey.on_reply(self.s, node or f"n{number}", reply, 0.1, self.rng, voter_list_codec))
 
     def answer(self, number, node=None):
-        head = (self.s.attempt, voter_id(number), POLITY, self.s.electorate.epoch)
+        head = (self.s.attempt, voter_id(number), POLITY, self.s.voter_list.epoch)
         self.on_reply(number, m.RoleList(*head, (f"role-{number}",), False), node)
 
     def refuse(self, number, reason, record):
-        digest = electorate_codec.digest(electorate_codec.encode_record(record))
+        digest = voter_list_codec.digest(voter_list_codec.encode_record(record))
         head = (self.s.attempt, voter_id(number), POLITY, record.epoch)
         self.on_reply(number, m.Refusal(*head, digest, reason))
 
@@ -95,10 +95,10 @@ def test_a_survey_restarts_in_a_newer_epoch():
     asker.answer(1)
     asker.refuse(2, m.OLD_EPOCH, JOINT)
     (fetch,) = asker.sent
-    data = electorate_codec.encode_record(JOINT)
+    data = voter_list_codec.encode_record(JOINT)
     head = (fetch.attempt, voter_id(2), POLITY, JOINT.epoch)
     asker.on_reply(2, m.Page(*head, fetch.digest, 0, 1, data))
-    assert (asker.s.electorate, asker.s.answers) == (JOINT, ())
+    assert (asker.s.voter_list, asker.s.answers) == (JOINT, ())
     for number in (1, 2):
         asker.answer(number)
     assert asker.s.outcome is None, "a joint quorum takes three of the five new voters"

@@ -9,11 +9,11 @@ import pytest
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import tally
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet, first_record
 from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet, first_record
 
 POLITY = b"a polity"
 B1, B2, B3, B4 = (Ballot(number, b"p") for number in range(1, 5))
@@ -28,13 +28,13 @@ def voters(*numbers: int) -> tuple[Enrolled, ...]:
     return tuple(Enrolled(b"voter%03d" % i, f"n{i}") for i in numbers)
 
 
-def electorate(n: int, share: float = 0.5) -> Electorate:
+def voter_list(n: int, share: float = 0.5) -> VoterList:
     return first_record(POLITY, voters(*range(n)), QuorumPercentage(share, 1))
 
 
-def joint(old: int, new: int) -> Electorate:
+def joint(old: int, new: int) -> VoterList:
     rule = QuorumPercentage(0.5, 1)
-    return Electorate(POLITY, 2, (VoterSet(voters(*range(old)), rule), VoterSet(voters(*range(new)), rule)))
+    return VoterList(POLITY, 2, (VoterSet(voters(*range(old)), rule), VoterSet(voters(*range(new)), rule)))
 
 
 def state(voter: int, register: Register) -> State:
@@ -72,9 +72,9 @@ def test_the_state_with_higher_ballots_is_newer(old: Register, new: Register) ->
 
 def test_a_quorum_at_one_classic_ballot_settles_a_role() -> None:
     same = Register(B1, B1, T1)
-    assert tally.settled(states(same, same), electorate(3)) == Chosen(B1, T1)
-    assert tally.settled(states(same, same, FRESH), electorate(3)) == Chosen(B1, T1)
-    assert tally.settled(states(same, FRESH), electorate(3)) is None
+    assert tally.settled(states(same, same), voter_list(3)) == Chosen(B1, T1)
+    assert tally.settled(states(same, same, FRESH), voter_list(3)) == Chosen(B1, T1)
+    assert tally.settled(states(same, FRESH), voter_list(3)) is None
 
 
 @pytest.mark.parametrize("accepted", [(ZERO, VACANT), (ZERO.fast, T1), (B1, T1), (B2, T2)])
@@ -82,7 +82,7 @@ def test_a_quorum_at_one_classic_ballot_settles_a_role() -> None:
 def test_the_shortcut_for_unanimous_answers_agrees_with_the_general_rule(accepted, confirmed) -> None:
     same = Register(max(accepted[0], B1), *accepted, *confirmed)
     tenure = tally.unanimous([same] * 2)
-    settled = tally.settled(states(same, same), electorate(3))
+    settled = tally.settled(states(same, same), voter_list(3))
     assert tenure is None or (settled is not None and tenure == settled.tenure)
     assert (tenure is None) == (confirmed[0] > accepted[0] or (accepted[0].is_fast and confirmed != accepted))
     assert tally.unanimous([same, same._replace(promised=B4, accepted=B4)]) is None
@@ -94,53 +94,53 @@ def test_a_voter_that_voted_for_a_loser_lists_the_winner():
 
 
 def test_a_role_without_any_operation_is_settled_as_vacant() -> None:
-    assert tally.settled(states(FRESH, FRESH), electorate(3)) == Chosen(ZERO, VACANT)
+    assert tally.settled(states(FRESH, FRESH), voter_list(3)) == Chosen(ZERO, VACANT)
 
 
 def test_promises_do_not_affect_a_settled_role() -> None:
-    assert tally.settled(states(Register(B3), Register(B4)), electorate(3)) == Chosen(ZERO, VACANT)
+    assert tally.settled(states(Register(B3), Register(B4)), voter_list(3)) == Chosen(ZERO, VACANT)
 
 
 def test_votes_settle_a_role_only_with_a_fast_quorum() -> None:
-    assert tally.settled(states(VOTED, VOTED), electorate(3)) is None
-    assert tally.settled(states(VOTED, VOTED, VOTED), electorate(3)) == Chosen(ZERO.fast, T1)
-    assert tally.settled(states(VOTED, VOTED, VOTED), electorate(5)) is None
-    assert tally.settled(states(VOTED, VOTED, VOTED, VOTED), electorate(5)) == Chosen(ZERO.fast, T1)
+    assert tally.settled(states(VOTED, VOTED), voter_list(3)) is None
+    assert tally.settled(states(VOTED, VOTED, VOTED), voter_list(3)) == Chosen(ZERO.fast, T1)
+    assert tally.settled(states(VOTED, VOTED, VOTED), voter_list(5)) is None
+    assert tally.settled(states(VOTED, VOTED, VOTED, VOTED), voter_list(5)) == Chosen(ZERO.fast, T1)
 
 
 def test_one_tenure_at_different_ballots_is_not_a_quorum() -> None:
     mixed = states(VOTED, Register(B1, B1, T1), Register(B2, B2, T1))
-    assert tally.settled(mixed, electorate(5)) is None
+    assert tally.settled(mixed, voter_list(5)) is None
 
 
 def test_one_ballot_with_different_votes_is_not_a_quorum() -> None:
     split = states(VOTED, VOTED, VOTED, VOTED._replace(tenure=T1_OF_N1))
-    assert tally.settled(split, electorate(5)) is None
+    assert tally.settled(split, voter_list(5)) is None
 
 
 def test_a_confirmed_tenure_settles_a_role_if_a_quorum_accepted_nothing_newer() -> None:
     knows = Register(B1, B1, T1, B1, T1)
-    assert tally.settled(states(knows, FRESH), electorate(3)) == Chosen(B1, T1)
-    assert tally.settled(states(knows, Register(B2, B2, T2)), electorate(3)) is None
-    assert tally.settled(states(knows, FRESH, Register(B2, B2, T2)), electorate(3)) == Chosen(B1, T1)
+    assert tally.settled(states(knows, FRESH), voter_list(3)) == Chosen(B1, T1)
+    assert tally.settled(states(knows, Register(B2, B2, T2)), voter_list(3)) is None
+    assert tally.settled(states(knows, FRESH, Register(B2, B2, T2)), voter_list(3)) == Chosen(B1, T1)
 
 
 def test_a_tenure_confirmed_at_a_fast_ballot_settles_a_role() -> None:
     knows = Register(B1, ZERO.fast, T1, ZERO.fast, T1)
-    assert tally.settled(states(knows, VOTED), electorate(3)) == Chosen(ZERO.fast, T1)
+    assert tally.settled(states(knows, VOTED), voter_list(3)) == Chosen(ZERO.fast, T1)
 
 
 def test_a_confirmed_tenure_does_not_settle_a_role_if_newer_ones_were_accepted() -> None:
     past = Register(B2, B2, T2, B1, T1)
-    assert tally.settled(states(past, past), electorate(3)) == Chosen(B2, T2)
+    assert tally.settled(states(past, past), voter_list(3)) == Chosen(B2, T2)
     other = Register(B3, B3, T2, B1, T1)
-    assert tally.settled(states(past, other), electorate(3)) is None
+    assert tally.settled(states(past, other), voter_list(3)) is None
 
 
 def test_the_newest_of_several_settlements_counts() -> None:
     old = Register(B1, B1, T1)
     knows = Register(B2, B2, T2, B2, T2)
-    assert tally.settled(states(old, old, knows), electorate(3)) == Chosen(B2, T2)
+    assert tally.settled(states(old, old, knows), voter_list(3)) == Chosen(B2, T2)
 
 
 def test_a_joint_configuration_settles_by_both_voter_sets_and_never_by_fast_votes() -> None:
@@ -163,7 +163,7 @@ def test_registers_from_a_list_settle_a_role_as_states_do(size: int) -> None:
     for first, other in product(kinds, kinds):
         registers = (*[first] * (size - 1), other)
         listed = {b"voter%03d" % i: register for i, register in enumerate(registers)}
-        assert tally.settled(listed, electorate(size)) == tally.settled(states(*registers), electorate(size))
+        assert tally.settled(listed, voter_list(size)) == tally.settled(states(*registers), voter_list(size))
 
 
 def test_a_yes_vote_requires_the_exact_tenure_at_the_fast_ballot() -> None:
@@ -218,11 +218,11 @@ def test_a_candidacy_is_void_once_too_few_voters_can_still_vote_for_it(
     n: int, share: float, lost: int, void: bool
 ) -> None:
     heard = states(*[PROMISED_ONLY] * lost)
-    assert tally.is_void(heard, electorate(n, share), B1, T1) is void
+    assert tally.is_void(heard, voter_list(n, share), B1, T1) is void
 
 
 def test_votes_higher_promises_and_missing_answers_do_not_void_a_candidacy() -> None:
-    five = electorate(5)
+    five = voter_list(5)
     assert not tally.is_void(states(*[VOTED] * 5), five, B1, T1)
     assert not tally.is_void(states(*[Register(B2)] * 5), five, B1, T1)
     assert not tally.is_void({}, five, B1, T1)
@@ -237,7 +237,7 @@ def test_no_candidacy_is_void_in_a_joint_configuration() -> None:
 @pytest.mark.parametrize("n", [3, 4, 5, 6, 7])
 def test_a_void_candidacy_is_neither_chosen_nor_recovered_by_any_quorum(n: int, share: float) -> None:
     """All other voters vote for the stand. Then recovery is tried with every quorum."""
-    many = electorate(n, share)
+    many = voter_list(n, share)
     q, f = many.current.q, many.current.f
     for lost in range(n + 1):
         left = n - lost
@@ -253,7 +253,7 @@ def test_a_void_candidacy_is_neither_chosen_nor_recovered_by_any_quorum(n: int, 
 
 def test_the_current_tenure_is_recovered_from_those_that_promised() -> None:
     heard = states(Register(B2, ZERO.fast, T1), Register(B2, ZERO.fast, T1), Register(B3, B3, T2))
-    assert tally.current_of(heard, electorate(3), B2) == T1
+    assert tally.current_of(heard, voter_list(3), B2) == T1
 
 
 def test_fast_votes_in_a_joint_configuration_are_counted_against_the_old_voter_set() -> None:

@@ -6,12 +6,12 @@ from itertools import combinations
 
 import pytest
 
-from polity_cli.consensus.electorate import Enrolled
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.voter_change import VoterChange, change_for
+from polity_cli.consensus.voter_list import Enrolled
 from polity_cli.errors import BadInput
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import MAJORITY, voter_id
+from tests.simulator.voter_lists import MAJORITY, voter_id
 
 
 def test_a_node_that_appears_gone_but_answers_remains_a_voter():

@@ -117,7 +117,7 @@ _SLOT = (
         "why the command was interrupted, or which other schedule used a missed slot",
     ),
 )
-_ELECTORATE = (
+_VOTER_LIST = (
     Key("polity", "text"),
     Key("epoch", "count", "the version of the voter list"),
     Key("quorum", "count", "the number of votes that a decision needs"),
@@ -338,7 +338,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("node", "text"),
         Key("voter", "text"),
     ),
-    "electorate": _ELECTORATE,
+    "electorate": _VOTER_LIST,
     "voter": (
         Key("node", "text"),
         Key("voter", "text"),
@@ -628,7 +628,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("polity", "text", "the cluster ID; terms are comparable only within one cluster"),
         *_CONTACT,
     ),
-    "voters": (*_ELECTORATE, _DRAINED, _SECONDS),
+    "voters": (*_VOTER_LIST, _DRAINED, _SECONDS),
     **dict.fromkeys(CHANGES, _CHANGE),
     "voters rescue": (
         Key("outcome", "shown|rescued", "`shown` with `--show`"),

@@ -17,7 +17,7 @@ def elect(cluster, **options):
 def test_the_first_election_bootstraps_with_the_callers_default_rule(simulated):
     cluster = simulated(0, 3)
     elect(cluster, default_rule=SimpleMajority)
-    assert cluster.session("n2").electorate().current.rule == SimpleMajority
+    assert cluster.session("n2").voter_list().current.rule == SimpleMajority
 
 
 @pytest.mark.parametrize(("options", "expires"), [({}, False), ({"leased": True}, True)])

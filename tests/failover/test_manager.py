@@ -10,9 +10,9 @@ from polity_cli.errors import SerfUnreachable
 from polity_cli.failover.policy import SETTLE_S, VACANCY_DELAY_S, stagger_s
 from tests.failover.managing import give, manage
 from tests.simulator.cluster import node_names
-from tests.simulator.electorates import voter_id
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.source import replace_source
+from tests.simulator.voter_lists import voter_id
 
 TURN_S = stagger_s("n2", ("n2", "n3"), "job", 0)
 """How long n2 waits for n3 once n1 is gone."""

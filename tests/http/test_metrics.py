@@ -91,8 +91,8 @@ def test_metrics_have_the_expected_values_with_a_quorum(metrics):
 
 @pytest.mark.parametrize("has_quorum", [False, True])
 def test_roles_have_no_metrics_without_a_role_listing(metrics, has_quorum):
-    electorate = STATUS["electorate"] | {"has_quorum": has_quorum}
-    found = samples(metrics.text(STATUS | {"outcome": "no_quorum", "electorate": electorate}))
+    voter_list = STATUS["electorate"] | {"has_quorum": has_quorum}
+    found = samples(metrics.text(STATUS | {"outcome": "no_quorum", "electorate": voter_list}))
     assert found["polity_has_quorum",] == has_quorum
     assert not [key for key in found if key[0].startswith(("polity_role", "polity_slot"))]
 
@@ -143,8 +143,8 @@ def test_each_problem_has_one_sample(metrics):
 
 def test_a_node_has_one_sample_while_its_ledger_is_replaced(metrics):
     new, *others = STATUS["electorate"]["voters"]
-    electorate = STATUS["electorate"] | {"voters": [new, new | {"answers": False}, *others]}
-    text = metrics.text(STATUS | {"electorate": electorate}).decode()
+    voter_list = STATUS["electorate"] | {"voters": [new, new | {"answers": False}, *others]}
+    text = metrics.text(STATUS | {"electorate": voter_list}).decode()
     assert re.findall(r'polity_voter_up\{voter="n1"\} (.*)', text) == ["1.0"]
 
 

@@ -141,8 +141,8 @@ def test_a_voter_that_cannot_write_does_not_count_and_a_missing_report_shows(sho
         {"node": node, "status": "alive", "is_voter": True, "has_report": bool(version), "version": version}
         for node, version in (("n1", "1.0"), ("n2", "1.1"), ("n4", None))
     ]
-    electorate = STATUS["electorate"] | {"voters": voters, "has_quorum": False}
-    browser = show(electorate=electorate, nodes=nodes, work=Work().data())
+    voter_list = STATUS["electorate"] | {"voters": voters, "has_quorum": False}
+    browser = show(electorate=voter_list, nodes=nodes, work=Work().data())
     assert texts(browser, "#detail") == [
         "n3 is not responding. n1 cannot write to disk, and so cannot vote. "
         "Without a quorum, all elections fail."
@@ -217,9 +217,9 @@ def test_each_change_is_described_in_a_sentence(show):
 )
 def test_without_a_quorum_the_page_blames_no_holder(show, answers, words):
     voters = [voter | {"answers": voter["node"] in (answers or "")} for voter in VOTERS]
-    electorate = answers and STATUS["electorate"] | {"voters": voters, "has_quorum": False}
+    voter_list = answers and STATUS["electorate"] | {"voters": voters, "has_quorum": False}
     roles = [ROW | {"holder_status": "failed", "recall": "polity recall web"}]
-    browser = show(outcome="no_quorum", electorate=electorate, roles=roles)
+    browser = show(outcome="no_quorum", electorate=voter_list, roles=roles)
     assert texts(browser, "#detail")[0].startswith(words)
     assert (texts(browser, ".holder"), texts(browser, ".help")) == (["n2 10.0.0.2"], [])
 

@@ -26,9 +26,9 @@ from polity_cli.wire.frames import REPLY_BYTES
 from tests.consensus.changes import die_after
 from tests.simulator.calls import Died, alter
 from tests.simulator.cluster import founded, voter_set
-from tests.simulator.electorates import MAJORITY, POLITY, enter, voter_id
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.source import replace_source
+from tests.simulator.voter_lists import MAJORITY, POLITY, enter, voter_id
 
 HELD = VACANT.filled_by("n1", b"claim--1")
 RECALLED = HELD.emptied(b"claim--2")

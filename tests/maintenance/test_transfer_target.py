@@ -11,7 +11,7 @@ from polity_cli.consensus.places import Place
 from polity_cli.consensus.rescue import rescue
 from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S, may_be_unqueued_standby, read_target
 from polity_cli.system.clock import Deadline
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from tests.simulator.calls import alter
 from tests.simulator.cluster import voter_set
 from tests.simulator.source import replace_source
@@ -87,7 +87,7 @@ def test_a_queue_entry_counts_even_if_a_voter_change_had_no_room_for_it(simulate
     for number in range(20):
         n1.leases.renew_place("other", Place("n1", 0, 2, number), 60, deadline=Deadline(5))
     enter(cluster, "n4")
-    alter(cluster, n1.electorate(), voter_set(1, 2, 3, 4))
+    alter(cluster, n1.voter_list(), voter_set(1, 2, 3, 4))
     assert not cluster.ledger("n4").queue("web").places
     assert standby_on(cluster.session("n4"), seat, "n4") == "present"
 
@@ -105,7 +105,7 @@ def test_after_an_older_run_standby_state_is_known_only_for_nodes_with_a_newer_r
 def test_a_rescue_is_not_mistaken_for_a_run_of_an_earlier_version(cluster, monkeypatch):
     cluster.session("n1").elect("web", leased=True)
     registers = {"web": cluster.ledger("n1").register("web")}
-    rescued = dict(rescue(registers, "n1", rng=SystemRandomness(), codec=electorate_codec).registers)
+    rescued = dict(rescue(registers, "n1", rng=SystemRandomness(), codec=voter_list_codec).registers)
     log = [entry_of(rescued["web"].tenure, 0, is_chosen=True)]
     monkeypatch.setattr(Session, "tenures", lambda *_, **__: log)
     assert standby(cluster, "n2") == "absent"

@@ -31,8 +31,8 @@ class Five(Cluster):
         self.add("n1", Ledger.open(self.path, "n1"))
         self.old = self.enter(self.record_of())
 
-    def do(self, purpose, role, node="n1", electorate=None):
-        return run(self, electorate or self.old, purpose, node, role)
+    def do(self, purpose, role, node="n1", voter_list=None):
+        return run(self, voter_list or self.old, purpose, node, role)
 
     def history(self) -> None:
         """Give the roles a history, of which n1 misses the last election of ROLES[1]."""

@@ -1,4 +1,4 @@
-"""What the tests of the electorate on real agents share."""
+"""What the tests of the voter list on real agents share."""
 
 from __future__ import annotations
 
@@ -18,6 +18,6 @@ def listed_voters(node: DevNode) -> dict[str, str]:
 
 
 def identity(node: DevNode):
-    """The voter of a node and its electorate, found without a command."""
+    """The voter of a node and its voter list, found without a command."""
     with closing(Ledger.open(str(ledger_of(node)), node.name)) as ledger:
         return ledger.me()

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.membership.advice import advice_on_voters, summary
-from polity_cli.membership.voters import VoterList, VoterStatus
+from polity_cli.membership.voters import VoterListStatus, VoterStatus
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import POLITY, voter_id
+from tests.simulator.voter_lists import POLITY, voter_id
 
 
 def five(*others, silent="", failed=""):
@@ -19,7 +19,7 @@ def five(*others, silent="", failed=""):
         for n, node in enumerate(status, 1)
     ]
     rows += [VoterStatus(node, voter_id(n).hex(), "alive", False, True) for node, n in others]
-    return VoterList(Electorate(POLITY, 1, (voter_set(1, 2, 3, 4, 5),)), 3, 5, 2, tuple(rows))
+    return VoterListStatus(VoterList(POLITY, 1, (voter_set(1, 2, 3, 4, 5),)), 3, 5, 2, tuple(rows))
 
 
 @pytest.mark.parametrize(

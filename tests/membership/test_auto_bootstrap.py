@@ -7,7 +7,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ID_BYTES, Ballot
 from polity_cli.consensus.bootstrap import BootstrapVerdict
 from polity_cli.consensus.quorum import SimpleMajority
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.errors import BadInput, FoundingRefused, OutcomeUnknown
 from polity_cli.membership.auto_bootstrap import (
     SecondClusterRefused,
@@ -20,9 +20,9 @@ from polity_cli.operations.founding import found_with
 from polity_cli.operations.unfinished_bootstrap import predict_failure
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
-from polity_cli.wire import electorate_codec
-from tests.simulator.electorates import MAJORITY, entered_record
+from polity_cli.wire import voter_list_codec
 from tests.simulator.groups import scripted_group as scripted_group
+from tests.simulator.voter_lists import MAJORITY, entered_record
 
 NON_VOTER = {"votes": False, "auto": "", "expects": 0}
 PLANNED = {"auto": "", "expects": 3}
@@ -206,7 +206,7 @@ def test_a_rival_is_blamed_only_if_no_node_is_missing_that_both_need(
 def test_a_bootstrap_is_called_blocked_only_after_a_full_wait_for_its_own_nodes(tagged):
     group, stop = tagged(*[REPLACEABLE] * 4), Stop()
     nodes = "n2", "n3", "n4"
-    group.send_query("n2", m.Prepare(b"earlier!", m.NO_POLITY, 0, ELECTORATE, Ballot(1, b"earlier!")))
+    group.send_query("n2", m.Prepare(b"earlier!", m.NO_POLITY, 0, VOTER_LIST, Ballot(1, b"earlier!")))
     assert predict_failure(group.session("n2"), nodes) is None
     group.down.add("n4")
     group.at(group.now_s + 0.1, stop.set)
@@ -214,7 +214,7 @@ def test_a_bootstrap_is_called_blocked_only_after_a_full_wait_for_its_own_nodes(
 
 
 def test_a_cluster_may_have_exactly_the_maximum_of_voters(tagged, monkeypatch):
-    monkeypatch.setattr(electorate_codec, "MAX_VOTERS", 3)
+    monkeypatch.setattr(voter_list_codec, "MAX_VOTERS", 3)
     assert run(tagged(*[REPLACEABLE] * 3))[0].current.n == 3
     with pytest.raises(BadInput):
         run(tagged(*[REPLACEABLE] * 4))

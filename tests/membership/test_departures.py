@@ -13,7 +13,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.devcluster import DevNode, wait_for
 from polity_cli.operations.departures import has_left
 from polity_cli.serf.types import Response
@@ -22,7 +22,7 @@ from polity_cli.voter.departures import NO, YES
 from tests.cluster.commands import OK, ask, founded
 from tests.membership.on_nodes import TIMEOUT_S, identity, listed_voters
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import POLITY
+from tests.simulator.voter_lists import POLITY
 from tests.support.clusters import ClusterFactory
 
 
@@ -54,7 +54,7 @@ def test_only_a_quorum_can_confirm_that_a_node_left(alive, rounds, expected):
         serf=Serf(rounds),
         namespace="polity",
         ask_agents=lambda *question: (),
-        electorate=lambda: Electorate(POLITY, 1, (voter_set(1, 2, 3, 4, 5),)),
+        voter_list=lambda: VoterList(POLITY, 1, (voter_set(1, 2, 3, 4, 5),)),
         members=lambda: [Node(name, "alive", True) for name in alive.split()],
     )
     assert has_left(session, "n5") is expected

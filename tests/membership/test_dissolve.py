@@ -8,7 +8,7 @@ import pytest
 
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.messages import Renew
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.errors import Unfit
 from polity_cli.membership.dissolve import Inventory, leave
 from tests.simulator.source import replace_source
@@ -23,7 +23,7 @@ def test_a_node_leaves_only_when_all_leases_have_expired(
     uptime_s = 1000.0
     replace_source(monkeypatch, boottime_s=lambda: uptime_s)
     ledger = open_ledger(tmp_path / "x.ledger")
-    with ledger.transaction(ELECTORATE) as turn:
+    with ledger.transaction(VOTER_LIST) as turn:
         turn.enter(VoterIdentity(turn.me.voter, POLITY, 1, b""))
     ledger.give_lease(Renew(b"", POLITY, 1, "job", "n2", 1, 41))
     inventory = Inventory(POLITY, 1, (), (NODE,), ())

@@ -14,11 +14,11 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import FoundingRefused
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.membership.voter_watch import VoterWatch
-from polity_cli.operations.electorate import fetch_electorate
+from polity_cli.operations.voter_list import fetch_voter_list
 from polity_cli.system.clock import Deadline
 from tests.simulation.group_start import NODES, new_group
 from tests.simulator.elections import elect_role
-from tests.simulator.electorates import MAJORITY
+from tests.simulator.voter_lists import MAJORITY
 
 FIRST, LAST = NODES[0], NODES[-1]
 
@@ -102,7 +102,7 @@ def test_a_blocked_bootstrap_points_to_the_log_of_the_first_agent(group, caplog)
 def test_a_new_node_asks_more_nodes_if_the_first_are_silent(group, silent, asked):
     enter_first_list(group, NODES[:-1])
     group.down.update(NODES[:silent])
-    assert group.run_on([LAST], lambda session: fetch_electorate(session, Deadline(15))) == [None]
+    assert group.run_on([LAST], lambda session: fetch_voter_list(session, Deadline(15))) == [None]
     assert group.record_on(LAST) == group.record_on(FIRST)
     assert len(group.contacts[LAST]) == asked
 

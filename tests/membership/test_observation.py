@@ -7,7 +7,7 @@ import pytest
 from polity_cli.client.first_list import AUTOMATIC_SUFFIX
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus.drain_marks import mark_of
-from polity_cli.consensus.electorate import Enrolled
+from polity_cli.consensus.voter_list import Enrolled
 from polity_cli.membership import observation, policy
 from polity_cli.membership.voter_health import NO_FINDINGS, ObservedHealth
 from polity_cli.membership.voters import answering_voters
@@ -22,10 +22,10 @@ from polity_cli.wire.affiliation import AFFILIATION, Affiliation
 from polity_cli.wire.report import REPORT, NodeReport
 from tests.simulator.calls import alter, elect
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import MAJORITY, voter_id
 from tests.simulator.faults import Slow
 from tests.simulator.groups import scripted_group as scripted_group
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.voter_lists import MAJORITY, voter_id
 
 SETTINGS = ReconcileSettings(max_voters=3)
 SWAP = (Enrolled(voter_id(4), "n4"),), {"n3"}
@@ -152,7 +152,7 @@ def test_a_rolling_reboot_counts_although_voters_that_were_added_later_answer_fi
     group = with_agents(scripted_group(3, 6))
     drain(group, "n3", reason=reason)
     alter(group, group.record, voter_set(1, 2, 3, 4, 5))
-    group.record = group.session("n1").electorate()
+    group.record = group.session("n1").voter_list()
     group.kill("n3")
     group.faults = [Slow("n2", 0.5)]
     due = change(group, after_s=policy.DRAINED_GRACE_S + 1)

@@ -5,8 +5,8 @@ import random
 import pytest
 
 from polity_cli.config.settings import ReconcileSettings, load
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.quorum import QuorumPercentage
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import BadConfiguration
 from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.placement import NodePosition, positions_of
@@ -15,7 +15,7 @@ from polity_cli.membership.readiness import why_not_ready
 from polity_cli.transport.port import Node
 from tests.simulation.voter_list import released_policy
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import POLITY, voter_id
+from tests.simulator.voter_lists import POLITY, voter_id
 
 DEFAULTS = ReconcileSettings()
 
@@ -200,7 +200,7 @@ def test_permanent_voters_follow_the_rules_of_the_previous_release(size):
 
 def test_the_cluster_is_ready_only_if_any_node_may_be_lost():
     facts = facts_of("123", "123")
-    record = Electorate(POLITY, 1, (facts.voters,))
+    record = VoterList(POLITY, 1, (facts.voters,))
     assert why_not_ready(record, facts.responding, ()) == ""
     assert "n3 is leaving" in why_not_ready(record, facts.responding, ["n3"])
     assert "n3 cannot vote" in why_not_ready(record, facts.responding | {"n3": voter_id(9)}, ())

@@ -10,8 +10,8 @@ import pytest
 
 from polity_cli.client.client import open_session
 from polity_cli.config.settings import ReconcileSettings, load
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.voter_change import MOST_VOTERS
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.devcluster import wait_for
 from polity_cli.membership.absences import Absences
 from polity_cli.membership.observation import assumed_facts
@@ -21,23 +21,23 @@ from polity_cli.transport.port import Node
 from tests.cluster.commands import OK, ask, founded, ledger_files
 from tests.membership.on_nodes import TIMEOUT_S, identity, listed_voters
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import MAJORITY, POLITY, voter_id
+from tests.simulator.voter_lists import MAJORITY, POLITY, voter_id
 from tests.support.clusters import ClusterFactory, wait_until_voting
 
-STABLE = Electorate(POLITY, 1, (voter_set(1, 2, 3),))
+STABLE = VoterList(POLITY, 1, (voter_set(1, 2, 3),))
 ALIVE = tuple(Node(f"n{n}", "alive", True) for n in (1, 2, 3))
 NOBODY: frozenset[str] = frozenset()
 
 
 def due(
-    electorate: Electorate,
+    voter_list: VoterList,
     *more: Node,
     me: tuple[str, bytes] = ("n1", voter_id(1)),
     gone: frozenset[str] = NOBODY,
 ) -> bool:
-    facts = assumed_facts(electorate.goal, (*ALIVE, *more), dict([me]))
+    facts = assumed_facts(voter_list.goal, (*ALIVE, *more), dict([me]))
     facts = facts._replace(absent=dict.fromkeys(gone, Absence("left", 900.0)))
-    return is_due(electorate, facts, ReconcileSettings())
+    return is_due(voter_list, facts, ReconcileSettings())
 
 
 def over(absences, limits, now_s):
@@ -55,13 +55,13 @@ def test_no_change_is_due_if_the_voter_set_matches() -> None:
 
 
 @pytest.mark.parametrize(
-    ("electorate", "more", "me", "gone"),
+    ("voter_list", "more", "me", "gone"),
     [
         (STABLE.joint_with(voter_set(1, 2, 3, 4)), (), ("n1", voter_id(1)), NOBODY),
         (STABLE, (Node("n4", "alive", True),), ("n1", voter_id(1)), NOBODY),
         (STABLE, (), ("n1", voter_id(9)), NOBODY),
         (
-            Electorate(POLITY, 1, (voter_set(1, 2, 3, 4, rule=MAJORITY),)),
+            VoterList(POLITY, 1, (voter_set(1, 2, 3, 4, rule=MAJORITY),)),
             (),
             ("n1", voter_id(1)),
             frozenset({"n4"}),
@@ -70,13 +70,13 @@ def test_no_change_is_due_if_the_voter_set_matches() -> None:
     ids=["a change under way", "a new node", "a lost ledger", "an absent voter"],
 )
 def test_a_change_is_due_if_the_voter_set_does_not_match(
-    electorate: Electorate, more: tuple[Node, ...], me: tuple[str, bytes], gone: frozenset[str]
+    voter_list: VoterList, more: tuple[Node, ...], me: tuple[str, bytes], gone: frozenset[str]
 ) -> None:
-    assert due(electorate, *more, me=me, gone=gone)
+    assert due(voter_list, *more, me=me, gone=gone)
 
 
 def test_a_new_node_waits_while_the_voter_set_is_full() -> None:
-    full = Electorate(POLITY, 1, (voter_set(*range(1, MOST_VOTERS + 1)),))
+    full = VoterList(POLITY, 1, (voter_set(*range(1, MOST_VOTERS + 1)),))
     new_node = Node("n999", "alive", True)
     assert not due(full, new_node)
     assert due(full, new_node, gone=frozenset({"n7"}))

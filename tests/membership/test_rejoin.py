@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli.config.settings import load
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import SerfRequestError, SerfTimeout, SerfUnreachable, Unfit
 from polity_cli.membership import hook_process, rejoin
 from polity_cli.serf.config import SerfConfig
@@ -20,7 +20,7 @@ from polity_cli.voter.address_book import AddressBook
 from polity_cli.voter.departures import NO, Departures
 from polity_cli.voter.identity import Identity
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import MAJORITY, POLITY
+from tests.simulator.voter_lists import MAJORITY, POLITY
 from tests.voter.marks import hardware as hardware
 
 
@@ -108,8 +108,8 @@ def serf(tmp_path, monkeypatch):
         monkeypatch.setattr(rejoin, "read_serf_config", lambda _: SerfConfig("", {"a": made.settings}, {}))
         monkeypatch.setattr(
             rejoin,
-            "stored_electorate",
-            lambda *_: made.voters and Electorate(POLITY, 1, (voter_set(*made.voters, rule=MAJORITY),)),
+            "stored_voter_list",
+            lambda *_: made.voters and VoterList(POLITY, 1, (voter_set(*made.voters, rule=MAJORITY),)),
         )
         yield made
 

@@ -12,20 +12,20 @@ import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Enrolled, VoterSet
 from polity_cli.consensus.messages import OTHER_POLITY, Register
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
+from polity_cli.consensus.voter_list import Enrolled, VoterSet
 from polity_cli.errors import BadInput, LedgerError, TwoPolities, Unfit
 from polity_cli.membership import rescue
-from polity_cli.operations.reconfigure import change_electorate
+from polity_cli.operations.reconfigure import change_voter_list
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from tests.membership.five_voters import ROLES, Five, rows
 from tests.membership.five_voters import five as five
-from tests.simulator.electorates import POLITY
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.voter_lists import POLITY
 from tests.support.ledgers import Child
 
 
@@ -33,9 +33,9 @@ def test_a_rescued_voter_decides_alone_in_higher_terms_and_adds_other_voters(fiv
     five.kill("n2", "n3", "n4", "n5")
     assert five.do(Purpose.QUERY, ROLES[0]).verdict is Verdict.NO_QUORUM
     done = rescue.carry_out(five.path, "n1", also=["missing here"])
-    alone = done.after.electorate
+    alone = done.after.voter_list
     reported = {
-        role: five.do(Purpose.QUERY, role, electorate=alone).tenure
+        role: five.do(Purpose.QUERY, role, voter_list=alone).tenure
         for role in (*ROLES, "missing here", "new")
     }
     assert {role: (tenure.term, tenure.holder) for role, tenure in reported.items() if tenure} == {
@@ -46,8 +46,8 @@ def test_a_rescued_voter_decides_alone_in_higher_terms_and_adds_other_voters(fiv
         "missing here": (1_000_000, None),
         "new": (0, None),
     }
-    assert five.do(Purpose.ELECT, ROLES[0], electorate=alone).verdict is Verdict.LOST
-    assert five.do(Purpose.ELECT, ROLES[1], electorate=alone).verdict is Verdict.WON
+    assert five.do(Purpose.ELECT, ROLES[0], voter_list=alone).verdict is Verdict.LOST
+    assert five.do(Purpose.ELECT, ROLES[1], voter_list=alone).verdict is Verdict.WON
 
     for name in ("n2", "n3"):
         five.add(name, MemoryLedger(name.encode() * 4))
@@ -55,20 +55,20 @@ def test_a_rescued_voter_decides_alone_in_higher_terms_and_adds_other_voters(fiv
     five.status.clear()
     newcomers = [Enrolled(name.encode() * 4, name) for name in ("n2", "n3")]
     wanted = VoterSet(tuple(sorted([*alone.voters, *newcomers])), alone.current.rule)
-    changed = change_electorate(five.broadcaster(), alone, wanted, node="n1", deadline=Deadline(30))
+    changed = change_voter_list(five.broadcaster(), alone, wanted, node="n1", deadline=Deadline(30))
     assert changed.verdict is ReconfigurationVerdict.CHANGED, changed
     assert set(changed.carried) >= {*ROLES, "missing here"}
-    three = changed.electorate
+    three = changed.voter_list
     assert (three.epoch, three.current.n, three.current.q) == (3, 3, 2)
     five.kill("n1")
-    held = five.do(Purpose.QUERY, ROLES[1], electorate=three)
+    held = five.do(Purpose.QUERY, ROLES[1], voter_list=three)
     assert held.tenure is not None
     assert (held.tenure.term, held.tenure.holder) == (1_000_003, "n1")
 
 
 def test_both_sides_refuse_each_other_if_old_voters_come_back(five: Five) -> None:
     done = rescue.carry_out(five.path, "n1")
-    alone = done.after.electorate
+    alone = done.after.voter_list
     head = (b"attempt1", POLITY, 1, ROLES[0])
     for question in (m.Read(*head), m.Prepare(*head, Ballot(99, b"proposer"))):
         five.network.ask(question, again=False)
@@ -87,13 +87,13 @@ def test_both_sides_refuse_each_other_if_old_voters_come_back(five: Five) -> Non
     assert {POLITY.hex(), alone.polity.hex()} <= set(str(caught.value).replace(",", "").split())
     # The rescued voter ignores the next record of the old polity.
     five.enter(five.old.joint_with(five.old.current), "n2")
-    data = electorate_codec.encode_record(five.old.joint_with(five.old.current))
+    data = voter_list_codec.encode_record(five.old.joint_with(five.old.current))
     page = m.Offer(
         b"attempt2",
-        electorate_codec.digest(data),
+        voter_list_codec.digest(data),
         0,
-        len(electorate_codec.pages(data)),
-        electorate_codec.pages(data)[0],
+        len(voter_list_codec.pages(data)),
+        voter_list_codec.pages(data)[0],
         True,
     )
     five.network.ask(page, again=False)
@@ -114,9 +114,9 @@ def test_if_a_lost_majority_comes_back_its_terms_are_lower_than_the_rescued_ones
     five: Five,
 ) -> None:
     five.kill("n2", "n3", "n4", "n5")
-    alone = rescue.carry_out(five.path, "n1").after.electorate
-    assert five.do(Purpose.RECALL, ROLES[1], electorate=alone).verdict is Verdict.VACANT
-    ours = five.do(Purpose.ELECT, ROLES[1], electorate=alone).tenure
+    alone = rescue.carry_out(five.path, "n1").after.voter_list
+    assert five.do(Purpose.RECALL, ROLES[1], voter_list=alone).verdict is Verdict.VACANT
+    ours = five.do(Purpose.ELECT, ROLES[1], voter_list=alone).tenure
     # The lost voters are a quorum of the old polity, in another part of the network.
     five.down = {"n1"}
     five.status = {"n1": "failed"}
@@ -212,7 +212,7 @@ def test_a_rescue_that_is_killed_changes_nothing(tmp_path: Path) -> None:
         assert child.receive() == "all is written"
         child.kill()
     assert rows(cluster.path) == before
-    assert rescue.show(cluster.path, "n1").electorate == cluster.old
+    assert rescue.show(cluster.path, "n1").voter_list == cluster.old
     rescue.carry_out(cluster.path, "n1")
     assert rows(cluster.path) != before
 

@@ -2,15 +2,15 @@
 
 import pytest
 
-from polity_cli.doctor.electorate import check_electorate
 from polity_cli.doctor.finding import FAIL, WARN
+from polity_cli.doctor.voter_list import check_voter_list
 from polity_cli.errors import FoundingRefused
 from polity_cli.membership.dissolve import take_inventory
 from polity_cli.membership.founding import found
 from polity_cli.system.clock import Deadline
 from tests.simulator.bootstraps import accept
-from tests.simulator.electorates import voter_id
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.voter_lists import voter_id
 
 FIRST, LATE = ["n1", "n2", "n3"], ["n4", "n5", "n6"]
 
@@ -23,7 +23,7 @@ def group(simulated):
 
 
 def diagnosis(group):
-    (finding,) = check_electorate(group.session("n4"), True, {}, 5)
+    (finding,) = check_voter_list(group.session("n4"), True, {}, 5)
     return finding
 
 

@@ -33,7 +33,7 @@ def test_the_agent_keeps_its_tags(tmp_path):
 
 def test_a_cancelled_leave_restores_the_label(simulated, monkeypatch):
     cluster = simulated(3)
-    label = cluster_label(cluster.session("n2").electorate())
+    label = cluster_label(cluster.session("n2").voter_list())
     tags = {}
     monkeypatch.setattr(leave_tags, "_change", lambda _, changes: tags.update(changes))
     leave_tags.cancel(damaged_session(cluster, monkeypatch))

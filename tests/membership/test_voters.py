@@ -8,31 +8,31 @@ import pytest
 
 from polity_cli.config.settings import ReconcileSettings
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Enrolled
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.voter_change import VoterChange
+from polity_cli.consensus.voter_list import Enrolled
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, Unfit
 from polity_cli.membership import voters
 from polity_cli.membership.reconcile import reconcile
 from polity_cli.system.clock import Deadline
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import voter_id
+from tests.simulator.voter_lists import voter_id
 
 
 def test_a_change_by_another_node_is_considered_before_the_next_one(simulated) -> None:
     cluster = simulated(5, rule=SimpleMajority)
     cluster.kill("n5")
     one, two = (cluster.session(f"n{n}") for n in (3, 4))
-    first, second = (voters.voter_list(it, deadline=Deadline(5)) for it in (one, two))
+    first, second = (voters.read_voter_status(it, deadline=Deadline(5)) for it in (one, two))
     voter_changes = [voters.change_to_remove([name], first) for name in ("n1", "n2")]
     assert [voters.plan(voter_change, first).lacks for voter_change in voter_changes] == [0, 0]
-    assert voters.carry_out(one, voter_changes[0], first, deadline=Deadline(20)).electorate.epoch == 3
+    assert voters.carry_out(one, voter_changes[0], first, deadline=Deadline(20)).voter_list.epoch == 3
     with pytest.raises(Unfit, match="3 voters, of which 2 are reachable"):
         voters.carry_out(two, voter_changes[1], second, deadline=Deadline(20))
     assert {cluster.ledger(f"n{n}").me().epoch for n in (2, 3, 4)} == {3}
     # `may_block` overrides the refusal.
-    found = voters.voter_list(two, deadline=Deadline(5))
+    found = voters.read_voter_status(two, deadline=Deadline(5))
     with pytest.raises(OutcomeUnknown):
         voters.carry_out(two, voter_changes[1], found, deadline=Deadline(5), may_block=True)
 
@@ -42,7 +42,7 @@ def test_slow_voters_are_asked_again_before_a_change_is_refused(simulated, asks)
     cluster = simulated(5, rule=SimpleMajority)
     it = cluster.session("n1")
     cluster.down.update({"n2", "n3", "n4"})
-    found = voters.voter_list(it, deadline=Deadline(5))
+    found = voters.read_voter_status(it, deadline=Deadline(5))
     voter_change = voters.change_to_remove(["n5"], found)
     assert voters.plan(voter_change, found).lacks
     asked = 0
@@ -54,7 +54,7 @@ def test_slow_voters_are_asked_again_before_a_change_is_refused(simulated, asks)
             cluster.down.clear()
 
     cluster.on_ask = on_ask
-    assert voters.carry_out(it, voter_change, found, deadline=Deadline(20)).electorate.epoch == 3
+    assert voters.carry_out(it, voter_change, found, deadline=Deadline(20)).voter_list.epoch == 3
 
 
 def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
@@ -68,7 +68,7 @@ def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
             cluster.down.update(cluster.voters())
 
     it = cluster.session("n1")
-    found = voters.voter_list(it, deadline=Deadline(5))
+    found = voters.read_voter_status(it, deadline=Deadline(5))
     cluster.on_ask = on_ask
     voter_change = VoterChange(add=(Enrolled(voter_id(4), "n4"),))
     with pytest.raises(OutcomeUnknown, match="not known whether the voter list was changed"):
@@ -78,7 +78,7 @@ def test_a_proposed_change_without_a_decision_is_unknown(simulated) -> None:
 def test_a_change_without_a_quorum_cannot_take_effect_later(simulated) -> None:
     cluster = simulated(3, 4, rule=SimpleMajority)
     it = cluster.session("n1")
-    found = voters.voter_list(it, deadline=Deadline(5))
+    found = voters.read_voter_status(it, deadline=Deadline(5))
     cluster.down.update({"n2", "n3"})
     with pytest.raises(NoQuorum) as caught:
         voters.carry_out(it, VoterChange(add=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(3))
@@ -89,26 +89,26 @@ def test_a_node_that_missed_a_change_asks_a_quorum_first(simulated) -> None:
     cluster = simulated(4, rule=SimpleMajority)
     cluster.down.add("n4")
     first = cluster.session("n1")
-    found = voters.voter_list(first, deadline=Deadline(5))
+    found = voters.read_voter_status(first, deadline=Deadline(5))
     voters.carry_out(first, voters.change_to_remove(["n4"], found), found, deadline=Deadline(20))
     cluster.down = {"n1", "n2", "n3"}
     late = cluster.session("n4")
-    found = voters.voter_list(late, deadline=Deadline(5))
+    found = voters.read_voter_status(late, deadline=Deadline(5))
     with pytest.raises(NoQuorum):
         voters.carry_out(late, voters.change_to_add(late, ["n4"], found), found, deadline=Deadline(3))
     cluster.down.clear()
     changed = voters.carry_out(
         late, VoterChange(add=(Enrolled(voter_id(4), "n4"),)), found, deadline=Deadline(20)
     )
-    assert (changed.electorate.epoch, changed.electorate.current) == (5, voter_set(1, 2, 3, 4))
+    assert (changed.voter_list.epoch, changed.voter_list.current) == (5, voter_set(1, 2, 3, 4))
     entered = cluster.ledger("n4")
-    assert electorate_codec.decode_record(entered.record(entered.me().digest) or b"") == changed.electorate
+    assert voter_list_codec.decode_record(entered.record(entered.me().digest) or b"") == changed.voter_list
 
 
 def test_an_existing_voter_is_refused_as_the_replacement_for_another(simulated) -> None:
     cluster = simulated(3, 4, rule=SimpleMajority)
     it = cluster.session("n1")
-    found = voters.voter_list(it, deadline=Deadline(5))
+    found = voters.read_voter_status(it, deadline=Deadline(5))
     with pytest.raises(BadInput, match="n2 is already a voter"):
         voters.change_to_replace(it, "n3", "n2", found)
     voter_change = voters.change_to_replace(it, "N3", "N4", found)  # as people may type them
@@ -146,10 +146,10 @@ def test_a_node_completes_the_voter_change_of_another_node_only_if_it_is_abandon
 def test_a_change_that_has_taken_effect_can_be_repeated(simulated) -> None:
     it = simulated(3, 4).session("n1")
     for _ in range(2):
-        found = voters.voter_list(it, deadline=Deadline(5))
+        found = voters.read_voter_status(it, deadline=Deadline(5))
         voter_change = voters.change_to_replace(it, "n3", "n4", found)
         changed = voters.carry_out(it, voter_change, found, deadline=Deadline(30))
-        assert {e.node for e in changed.electorate.voters} == {"n1", "n2", "n4"}
+        assert {e.node for e in changed.voter_list.voters} == {"n1", "n2", "n4"}
     assert voters.plan(voters.change_to_remove(["n3"], found, ["n3"]), found).is_empty
     with pytest.raises(BadInput, match="n9 is not on the voter list"):
         voters.change_to_replace(it, "n9", "n4", found)

@@ -9,7 +9,7 @@ from importlib import import_module
 from pathlib import Path
 
 from polity_cli.units import storage
-from tests.support.releases import exported
+from tests.support.releases import exported, respelled
 
 RELEASE = "6dbe0d46"
 _CURRENT = "polity_cli.units.storage.mirror"
@@ -32,7 +32,7 @@ def released_mirror():
     package = folder / "released_mirror"
     package.mkdir()
     for path in exported(RELEASE, folder).glob("polity_cli/units/storage/mirror/*.py"):
-        source = path.read_text().replace(_CURRENT, _RELEASED)
+        source = respelled(path.read_text()).replace(_CURRENT, _RELEASED)
         for old, new in _RENAMED.items():
             source = re.sub(rf"\b{re.escape(old)}\b", new, source)
         (package / path.name).write_text(source)

@@ -36,8 +36,8 @@ from tests.simulation.runs.managed_services import HOLDER, Act, Care, Script, Se
 from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.schedule import simulate
-from tests.simulator.electorates import ROLE
 from tests.simulator.systemd import Mount
+from tests.simulator.voter_lists import ROLE
 
 _NODES = ("n0", "n1")
 _TICK_S = 0.25

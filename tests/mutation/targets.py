@@ -2,7 +2,7 @@
 
 _MODULES = {
     "the kernel": """
-        consensus/ballot consensus/quorum consensus/tenure consensus/electorate consensus/acceptor
+        consensus/ballot consensus/quorum consensus/tenure consensus/voter_list consensus/acceptor
         consensus/tally consensus/recovery consensus/operation consensus/verdicts consensus/proposer
     """,
     "the voter": "voter/handler",

@@ -16,9 +16,9 @@ from concurrent.futures import ThreadPoolExecutor
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import alive, signal_group
 from tests.checkers.cli_answers import operation
-from tests.checkers.electorates import Seen, check_electorates, seen
 from tests.checkers.history import check_roles
 from tests.checkers.operation import Operation, Undecided, Violation
+from tests.checkers.voter_lists import Seen, check_voter_lists, seen
 from tests.cluster.commands import Answer, in_json
 from tests.netns.cluster import NetNode
 
@@ -107,7 +107,7 @@ class Record:
         self.verdict = "not judged"
         self._lock = threading.Lock()
         self._operations: list[Operation] = []
-        self._electorates: list[Seen] = []
+        self._voter_lists: list[Seen] = []
         self._wrong: list[Violation] = []
         self._tasks: list[RunningCommand] = []
         self._started = time.monotonic()
@@ -116,7 +116,7 @@ class Record:
     def begin(self, node: NetNode, *args: str, halt: str = "") -> Iterator[RunningCommand]:
         """Starts a command for a role, such as ("elect", "leader"), and records its end, even a killed one.
 
-        It may also be a command for the electorate, such as ("voters", "add", "n4").
+        It may also be a command for the voter list, such as ("voters", "add", "n4").
         """
         with node.popen(*in_json(args), halt=halt) as process:
             command = RunningCommand(self, node, args, process)
@@ -152,7 +152,7 @@ class Record:
     def add(self, answer: Answer, started: float, ended: float) -> None:
         with self._lock:
             if answer.args[0] == "voters":
-                self._add_electorate(answer, started, ended)
+                self._add_voter_list(answer, started, ended)
                 return
             name = f"{answer.args[0]}{len(self._operations)}"
             try:
@@ -165,7 +165,7 @@ class Record:
             word = "killed" if answer.code < 0 else answer.data.get("outcome", "killed")
             self.outcomes[f"failed with {answer.code}" if word == "error" else word] += 1
 
-    def _add_electorate(self, answer: Answer, started: float, ended: float) -> None:
+    def _add_voter_list(self, answer: Answer, started: float, ended: float) -> None:
         try:
             result = seen(" ".join(answer.args), answer.node, started, ended, answer.code, answer.data)
         except Violation as violation:
@@ -173,14 +173,14 @@ class Record:
             self._wrong.append(violation)
             return
         if result is not None:
-            self._electorates.append(result)
+            self._voter_lists.append(result)
             self.outcomes["electorate changed" if result.changed else "electorate shown"] += 1
 
     @property
-    def electorates(self) -> list[Seen]:
-        """The answers about the electorate."""
+    def voter_lists(self) -> list[Seen]:
+        """The answers about the voter list."""
         with self._lock:
-            return list(self._electorates)
+            return list(self._voter_lists)
 
     @property
     def operations(self) -> list[Operation]:
@@ -196,7 +196,7 @@ class Record:
             raise wrong[0]
         try:
             check_roles(history)
-            check_electorates(self.electorates)
+            check_voter_lists(self.voter_lists)
         except (Violation, Undecided) as error:
             error.add_note("\n".join(map(str, history)))
             raise

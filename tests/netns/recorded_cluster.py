@@ -67,7 +67,7 @@ class RecordedCluster:
 
     def evidence(self) -> str:
         """Operations, ledgers and the ends of all logs, for the report of a failed test."""
-        parts = [*map(str, self.record.operations), *map(str, self.record.electorates)]
+        parts = [*map(str, self.record.operations), *map(str, self.record.voter_lists)]
         for node in self.cluster.nodes:
             for role in sorted({operation.role for operation in self.record.operations}):
                 with contextlib.suppress(PolityError, AssertionError):

@@ -4,7 +4,7 @@ One seed determines the faults, but not their timing (see `storm.py`). The judge
 commands recorded. After the storm both roles must have a running command, and each slot must have been run.
 
 In one kind of storm the agents recall the roles of failed nodes. In the other nothing is configured, and runs
-with short leases take the roles over. There the electorate changes too, and agents, hooks and runs of two
+with short leases take the roles over. There the voter list changes too, and agents, hooks and runs of two
 earlier releases take part. In both kinds, faults must have hit holders that only beats had renewed.
 """
 

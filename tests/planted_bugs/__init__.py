@@ -7,7 +7,7 @@ To add a bug, write a function that patches the shipped code, and name the check
 
     @bug(ModelCheck(TWO_ELECTIONS, "S3"), RandomSchedules("3"))
     def fast_quorum_is_the_classic_one(patch: Patch) -> None:
-        patch.setattr(electorate, "fast_quorum", lambda n, q: q)
+        patch.setattr(voter list, "fast_quorum", lambda n, q: q)
 
 The test suite runs the scripts and the first check of every bug, `scripts/prove` every check. With
 `pytest -s` a test prints how the bug shows itself.

@@ -31,11 +31,11 @@ from tests.planted_bugs.checks import Directed, RandomSchedules
 from tests.planted_bugs.registry import bug
 from tests.simulation import random_schedule
 from tests.simulation.checker import Checker
-from tests.simulation.monitors import ElectorateMonitor, RoleMonitor
-from tests.simulator.electorates import POLITY, ROLE, THREE, enter, founding_record, voter_id
+from tests.simulation.monitors import RoleMonitor, VoterListMonitor
 from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
 from tests.simulator.network import Seeded, SimNet
 from tests.simulator.source import replace_source
+from tests.simulator.voter_lists import POLITY, ROLE, THREE, enter, founding_record, voter_id
 
 Patch = pytest.MonkeyPatch
 
@@ -56,7 +56,7 @@ def _two_processes_answer_at_once(folder: Path) -> None:
     agent = _open(folder)
     enter(agent, founding_record(THREE))
     hook = _open(folder)
-    monitor = RoleMonitor(ElectorateMonitor.of(THREE))
+    monitor = RoleMonitor(VoterListMonitor.of(THREE))
     with agent.transaction(ROLE) as turn:
         step = acceptor.receive(turn.me, turn.register, _prepare(5))
         print(f"the agent has read promised {turn.register.promised} and is about to save 5")
@@ -80,7 +80,7 @@ def _a_node_loses_its_ledger(folder: Path) -> None:
         me = ledger.me().voter
         register = ledger.view(ROLE)[1]
         print(f"ledger {life}: voter {me.hex()}, promised {register.promised}")
-        monitor = monitors.setdefault(me, RoleMonitor(ElectorateMonitor.of(THREE)))
+        monitor = monitors.setdefault(me, RoleMonitor(VoterListMonitor.of(THREE)))
         monitor.changed("n0", register)
         handler.handle(ledger, _prepare(7))
         monitor.changed("n0", ledger.view(ROLE)[1])
@@ -90,7 +90,7 @@ def _a_node_loses_its_ledger(folder: Path) -> None:
 
 
 def _elect_beside_a_voter_that_refuses(_: Path) -> None:
-    """n1 is down and n2 has entered no electorate: only n0's own voter can take part."""
+    """n1 is down and n2 has entered no voter list: only n0's own voter can take part."""
     first = founding_record(THREE)
     checker = Checker(first, [THREE])
     checker.transcript = []
@@ -273,8 +273,8 @@ def a_refusal_counts_as_agreement(patch: Patch) -> None:
             reply = m.State(
                 reply.attempt,
                 reply.voter,
-                c.electorate.polity,
-                c.electorate.epoch,
+                c.voter_list.polity,
+                c.voter_list.epoch,
                 c.ballot,
                 accepted[0],
                 accepted[1] or VACANT,

@@ -38,9 +38,9 @@ def only_the_first_agent_may_bootstrap(patch):
 
 @bug(GroupStart("GS1", simulation.latecomers))
 def a_bootstrap_also_goes_to_late_nodes(patch):
-    shipped = records.ElectorateRecords.choose_nodes
+    shipped = records.VoterListRecords.choose_nodes
     patch.setattr(
-        records.ElectorateRecords,
+        records.VoterListRecords,
         "choose_nodes",
         lambda self, members: self.current and shipped(self, members),
     )

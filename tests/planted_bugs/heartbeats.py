@@ -3,7 +3,7 @@
 from math import inf
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.run import confirmer
 from polity_cli.voter import bound, events, handler, heartbeats, leases
 from polity_cli.voter.bound import KeptLease
@@ -47,7 +47,7 @@ def _unheard(*steps, lease_s=10, breaks="B1", **options):
 
 
 def _under_one_lease_for_all(other_at_s, other_s):
-    """The change of the voters hands on only the lease of ELECTORATE. n3 keeps beats for another role."""
+    """The change of the voters hands on only the lease of VOTER_LIST. n3 keeps beats for another role."""
     return _unheard(
         *new_agents(10.1, ("n1", "n2"), Kind.STOP_AGENT, "eca6b01"),
         replace(10.6, "n4", "n3"),
@@ -276,8 +276,8 @@ def a_list_counts_the_bound(patch):
     shipped = leases.running
 
     def running(db, memory):
-        whole = m.RunningLease(ELECTORATE, "any", 0, leases.noted(db)[1])
-        return [*(it for it in shipped(db, memory) if it.role != ELECTORATE), *[whole][: whole.left_ms]]
+        whole = m.RunningLease(VOTER_LIST, "any", 0, leases.noted(db)[1])
+        return [*(it for it in shipped(db, memory) if it.role != VOTER_LIST), *[whole][: whole.left_ms]]
 
     patch.setattr(leases, "running", running)
 

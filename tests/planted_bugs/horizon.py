@@ -60,12 +60,12 @@ def a_tombstone_is_settled_like_any_role(patch):
     Directed(horizon_scenarios.a_voter_lists_after_it_deleted_a_role_below_a_horizon_of_its_own),
 )
 def a_coordinator_learns_only_the_horizons_of_those_that_promise(patch):
-    patch.setattr(horizon.NextHorizon, "after_lists", lambda self, electorate, listing: self)
+    patch.setattr(horizon.NextHorizon, "after_lists", lambda self, voter_list, listing: self)
 
 
 @bug(ModelCheck(DELETED, "S3"))
 def a_horizon_is_not_handed_on(patch):
-    patch.setattr(horizon.NextHorizon, "sent_in", lambda self, electorate: ZERO)
+    patch.setattr(horizon.NextHorizon, "sent_in", lambda self, voter_list: ZERO)
 
 
 @bug(ModelCheck(FORGOTTEN, "S2"), RandomScripts())
@@ -104,7 +104,7 @@ def a_voter_that_does_not_list_a_role_has_never_heard_of_it(patch):
     """It may have deleted the role, whose old holder another voter still lists."""
     shipped = listing.read
 
-    def read(answers, electorate, without_horizon=(), **rest):
-        return shipped(answers, electorate, [it.voter for it in answers], **rest)
+    def read(answers, voter_list, without_horizon=(), **rest):
+        return shipped(answers, voter_list, [it.voter for it in answers], **rest)
 
     patch.setattr(listing, "read", read)

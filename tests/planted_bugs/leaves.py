@@ -33,8 +33,8 @@ def _nothing(*_):
     return None
 
 
-def _vote_after_work(self, session, electorate, shipped=NodeRetirement._hand_over_vote):
-    return None if self.has_jobs else shipped(self, session, electorate)
+def _vote_after_work(self, session, voter_list, shipped=NodeRetirement._hand_over_vote):
+    return None if self.has_jobs else shipped(self, session, voter_list)
 
 
 def _announce_with_mark(session, shipped=leave_tags.announce):

@@ -9,11 +9,11 @@ import pytest
 
 from polity_cli.consensus import operation, proposer, tally, verdicts
 from polity_cli.consensus.ballot import ID_BYTES
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Randomness, Step
 from polity_cli.consensus.operation import OperationPhase, Proposer, Purpose, Verdict
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.voter_list import VoterList
 from tests.model.operations.small_cases import (
     ELECTION_AND_RECALL,
     FIVE_VOTERS,
@@ -55,7 +55,7 @@ def a_classic_quorum_of_votes_elects_another(patch: Patch) -> None:
     def after_stand(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         states = dict(c.states)
         most = tally.most_votes(states, c.base.ballot)
-        if c.electorate.is_quorum(most) and states[min(most)].tenure != c.stood:
+        if c.voter_list.is_quorum(most) and states[min(most)].tenure != c.stood:
             verdict = verdicts.verdict(c, states[min(most)].tenure)
             assert verdict is not None
             return proposer._done(c, verdict, states[min(most)].tenure)
@@ -101,8 +101,8 @@ def a_result_is_reported_before_the_accept_quorum(patch: Patch) -> None:
 def a_result_is_reported_from_the_local_ledger(patch: Patch) -> None:
     shipped = proposer.start
 
-    def begin(order: operation.Order, electorate: Electorate, **rest: Any) -> Step[Proposer]:
-        step = shipped(order, electorate, **rest)
+    def begin(order: operation.Order, voter_list: VoterList, **rest: Any) -> Step[Proposer]:
+        step = shipped(order, voter_list, **rest)
         local = rest["local"]
         if order.purpose is Purpose.ELECT and local is not None and not local.confirmed.is_vacant:
             verdict = Verdict.HELD if local.confirmed.holder == order.node else Verdict.LOST
@@ -121,8 +121,8 @@ def a_read_ignores_that_a_proposal_is_pending(patch: Patch) -> None:
 
     def after_read(c: Proposer, now_s: float, rng: Randomness) -> Step[Proposer]:
         states = dict(c.states)
-        chosen = tally.settled(states, c.electorate)
-        if chosen is not None and c.electorate.is_quorum(frozenset(states)):
+        chosen = tally.settled(states, c.voter_list)
+        if chosen is not None and c.voter_list.is_quorum(frozenset(states)):
             verdict = verdicts.verdict(c, chosen.tenure)
             if verdict is not None:
                 return proposer._done(c, verdict, chosen.tenure)

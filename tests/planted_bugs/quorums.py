@@ -7,14 +7,14 @@ from collections.abc import Callable
 
 import pytest
 
-from polity_cli.consensus import electorate, listing, proposer, tally
+from polity_cli.consensus import listing, proposer, tally, voter_list
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Randomness, Step
 from polity_cli.consensus.messages import State
 from polity_cli.consensus.operation import Proposer
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import VoterList, VoterSet
 from tests.model.operations.small_cases import (
     COMPLETED_BY_RIVAL,
     ELECTION_AND_RECALL,
@@ -35,7 +35,7 @@ Patch = pytest.MonkeyPatch
 
 @bug(ModelCheck(TWO_ELECTIONS, "S3"), RandomSchedules("3"))
 def fast_quorum_is_the_classic_one(patch: Patch) -> None:
-    patch.setattr(electorate, "fast_quorum", lambda n, q: q)
+    patch.setattr(voter_list, "fast_quorum", lambda n, q: q)
 
 
 @bug(ModelCheck(TWO_ELECTIONS, "S3", assume=NOT_ANSWERS), RandomSchedules("3"))
@@ -44,7 +44,7 @@ def a_voter_counts_twice(patch: Patch) -> None:
 
     def on_reply(c: Proposer, state: State, now_s: float, rng: Randomness) -> Step[Proposer]:
         heard = dict(c.states)
-        silent = [e.voter for e in c.electorate.voters if e.voter not in heard]
+        silent = [e.voter for e in c.voter_list.voters if e.voter not in heard]
         if state.voter in heard and silent:
             state = state._replace(voter=silent[0])
         return shipped(c, state, now_s, rng)
@@ -135,18 +135,18 @@ def _settled_with(
 ) -> None:
     """Replace `settled` by one without some of its conditions."""
 
-    def settled(states: tally.States, electorate: Electorate) -> Chosen | None:
+    def settled(states: tally.States, voter_list: VoterList) -> Chosen | None:
         chosen = []
         newest = max(states.values(), key=lambda s: s.confirmed_ballot)
         behind = tally.select(states, lambda s: s.accepted <= newest.confirmed_ballot)
-        if electorate.is_quorum(behind) or (any_confirmed and not newest.confirmed.is_vacant):
+        if voter_list.is_quorum(behind) or (any_confirmed and not newest.confirmed.is_vacant):
             chosen.append(Chosen(newest.confirmed_ballot, newest.confirmed))
         for found in {Chosen(s.accepted, s.tenure) for s in states.values()}:
             same = tally.select(states, lambda s, found=found: (s.accepted, s.tenure) == found)
             if same_tenure:
                 same = tally.select(states, lambda s, found=found: s.tenure == found.tenure)
             fast = found.ballot.is_fast and not fast_is_classic
-            is_enough = electorate.is_fast_quorum if fast else electorate.is_quorum
+            is_enough = voter_list.is_fast_quorum if fast else voter_list.is_quorum
             if highest or is_enough(same):
                 chosen.append(found)
         return max(chosen, key=lambda c: c.ballot, default=None)
@@ -185,8 +185,8 @@ def settled_by_one_tenure_at_several_ballots(patch: Patch) -> None:
 
 @bug(ModelCheck(SECOND_AT_ONE_VOTER, "S3"), RandomSchedules("3all"))
 def a_stand_is_void_one_voter_early(patch: Patch) -> None:
-    def is_void(states: tally.States, electorate: Electorate, ballot: Ballot, tenure: Tenure) -> bool:
-        voter_set = electorate.current
+    def is_void(states: tally.States, voter_list: VoterList, ballot: Ballot, tenure: Tenure) -> bool:
+        voter_set = voter_list.current
         lost = tally.select(states, lambda s: s.promised == ballot and s.tenure != tenure)
         return voter_set.count(lost) >= 2 * voter_set.n - voter_set.q - voter_set.f
 

@@ -1,4 +1,4 @@
-"""Bugs in changes of the electorate."""
+"""Bugs in changes of the voter list."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from polity_cli.consensus import (
 )
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.recovery import recover
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
+from polity_cli.consensus.voter_list import VoterList, VoterSet
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
 from tests.model.reconfiguration.cases import (
@@ -60,7 +60,7 @@ def a_record_is_entered_when_it_is_accepted(patch: Patch) -> None:
     """A voter enters a record that need not be chosen."""
 
     def save(self: MemoryTransaction, register: m.Register, reason: str = "") -> None:
-        is_new = self._role == ELECTORATE and register.accepted > self.register.accepted
+        is_new = self._role == VOTER_LIST and register.accepted > self.register.accepted
         self.register = register
         if is_new and register.tenure.holder is not None and register.tenure.term > self.me.epoch:
             digest = bytes.fromhex(register.tenure.holder)
@@ -95,7 +95,7 @@ def an_older_epoch_is_not_refused(patch: Patch) -> None:
         *rest: Any,
         **options: Any,
     ) -> acceptor.Reaction:
-        if me.polity == message.polity and message.role != ELECTORATE:
+        if me.polity == message.polity and message.role != VOTER_LIST:
             me = me._replace(epoch=min(me.epoch, message.epoch))
         return shipped(me, register, message, *rest, **options)
 
@@ -125,7 +125,7 @@ def roles_are_listed_before_the_joint_epoch_is_entered(patch: Patch) -> None:
     def enter(c: Reconfiguration, phase: Phase, now_s: float, codec: Codec) -> Step[Reconfiguration]:
         if phase is Phase.ENTER and c.successor.is_joint:
             return reconfiguration._list(
-                c._replace(electorate=c.successor).with_proposal(record=None), now_s, _Ids(c.attempt), codec
+                c._replace(voter_list=c.successor).with_proposal(record=None), now_s, _Ids(c.attempt), codec
             )
         return shipped(c, phase, now_s, codec)
 
@@ -162,21 +162,21 @@ def bare_promises_are_not_listed(patch: Patch) -> None:
     patch.setattr(MemoryLedger, "roles", roles)
 
 
-def _quorum_of(patch: Patch, pick: Callable[[Electorate], VoterSet]) -> None:
-    def is_quorum(self: Electorate, ids: Collection[bytes], *, at_least: int = 0) -> bool:
+def _quorum_of(patch: Patch, pick: Callable[[VoterList], VoterSet]) -> None:
+    def is_quorum(self: VoterList, ids: Collection[bytes], *, at_least: int = 0) -> bool:
         voter_set = pick(self)
         return voter_set.count(ids) >= max(voter_set.q, at_least)
 
-    patch.setattr(Electorate, "is_quorum", is_quorum)
+    patch.setattr(VoterList, "is_quorum", is_quorum)
 
 
 def _judge_new_votes_where_there_are_no_old_ones(patch: Patch) -> None:
     shipped = tally.current_of
 
-    def current_of(states: tally.States, electorate: Electorate, ballot: Ballot) -> Tenure:
-        if any(electorate.current.node_of(v) for v in tally.promises(states, ballot)):
-            return shipped(states, electorate, ballot)
-        return shipped(states, electorate._replace(voter_sets=electorate.voter_sets[::-1]), ballot)
+    def current_of(states: tally.States, voter_list: VoterList, ballot: Ballot) -> Tenure:
+        if any(voter_list.current.node_of(v) for v in tally.promises(states, ballot)):
+            return shipped(states, voter_list, ballot)
+        return shipped(states, voter_list._replace(voter_sets=voter_list.voter_sets[::-1]), ballot)
 
     patch.setattr(tally, "current_of", current_of)
 
@@ -192,7 +192,7 @@ def the_old_voters_alone_are_a_joint_quorum(patch: Patch) -> None:
     _quorum_of(patch, lambda record: record.current)
 
 
-class _Open(Electorate):
+class _Open(VoterList):
     """A joint record that counts as a stable one."""
 
     is_joint = property(lambda self: False)
@@ -202,28 +202,28 @@ class _Open(Electorate):
 def nodes_stand_in_a_joint_epoch(patch: Patch) -> None:
     """The joint epoch has a fast round, decided by a fast quorum of the new voters."""
     patch.setattr(acceptor, "is_joint_epoch", lambda epoch: False)
-    patch.setattr(Electorate, "fast_quorum", property(lambda self: self.goal.f))
+    patch.setattr(VoterList, "fast_quorum", property(lambda self: self.goal.f))
     patch.setattr(
-        Electorate,
+        VoterList,
         "is_fast_quorum",
         lambda self, ids, at_least=0: self.goal.count(ids) >= max(self.goal.f, at_least),
     )
     begin, enter_epoch = proposer.start, proposer.enter_epoch
     patch.setattr(
-        proposer, "start", lambda order, electorate, **rest: begin(order, _Open(*electorate), **rest)
+        proposer, "start", lambda order, voter_list, **rest: begin(order, _Open(*voter_list), **rest)
     )
     patch.setattr(
         proposer,
         "enter_epoch",
-        lambda c, electorate, now_s, rng: enter_epoch(c, _Open(*electorate), now_s, rng),
+        lambda c, voter_list, now_s, rng: enter_epoch(c, _Open(*voter_list), now_s, rng),
     )
 
 
 @bug(ModelCheck(STANDS["1-3"], "S2"), RandomSchedules("1-3", 200))
 def fast_votes_of_old_are_judged_by_the_new_roll(patch: Patch) -> None:
-    def current_of(states: tally.States, electorate: Electorate, ballot: Ballot) -> Tenure:
+    def current_of(states: tally.States, voter_list: VoterList, ballot: Ballot) -> Tenure:
         promised = tally.promises(states, ballot)
-        voter_set = electorate.goal
+        voter_set = voter_list.goal
         return recover({v: s for v, s in states.items() if v in promised and voter_set.node_of(v)}, voter_set)
 
     patch.setattr(tally, "current_of", current_of)
@@ -236,9 +236,9 @@ def fast_votes_of_old_are_judged_by_the_new_roll(patch: Patch) -> None:
 def new_voters_are_not_heard_in_a_joint_epoch(patch: Patch) -> None:
     """What they accept there may be chosen in the next epoch."""
 
-    def current_of(states: tally.States, electorate: Electorate, ballot: Ballot) -> Tenure:
+    def current_of(states: tally.States, voter_list: VoterList, ballot: Ballot) -> Tenure:
         promised = tally.promises(states, ballot)
-        voter_set = electorate.current
+        voter_set = voter_list.current
         return recover({v: s for v, s in states.items() if v in promised and voter_set.node_of(v)}, voter_set)
 
     patch.setattr(tally, "current_of", current_of)
@@ -254,12 +254,12 @@ def nothing_is_carried_over(patch: Patch) -> None:
     patch.setattr(reconfiguration, "_carry_next", carry_next)
 
 
-def _carry_by(patch: Patch, pick: Callable[[Electorate], VoterSet]) -> None:
+def _carry_by(patch: Patch, pick: Callable[[VoterList], VoterSet]) -> None:
     shipped = carry_over._decided
 
     def decided(c: Reconfiguration, carry: carry_over.RoleCopyBatch) -> frozenset[str]:
-        alone = c.electorate._replace(voter_sets=(pick(c.electorate),))
-        return shipped(c._replace(electorate=alone), carry)
+        alone = c.voter_list._replace(voter_sets=(pick(c.voter_list),))
+        return shipped(c._replace(voter_list=alone), carry)
 
     patch.setattr(carry_over, "_decided", decided)
 
@@ -304,12 +304,12 @@ def what_a_quorum_of_the_old_voters_accepted_is_not_carried_over(patch):
     """The new voters may not know it."""
     shipped = inventory.read
 
-    def read(answers, electorate, is_ahead):
-        found = shipped(answers, electorate, is_ahead)
+    def read(answers, voter_list, is_ahead):
+        found = shipped(answers, voter_list, is_ahead)
         if found is None:
             return None
-        alone = electorate._replace(voter_sets=(electorate.current,) * 2)
-        return shipped({v: it for v, it in answers.items() if electorate.current.node_of(v)}, alone, is_ahead)
+        alone = voter_list._replace(voter_sets=(voter_list.current,) * 2)
+        return shipped({v: it for v, it in answers.items() if voter_list.current.node_of(v)}, alone, is_ahead)
 
     patch.setattr(inventory, "read", read)
 
@@ -318,18 +318,18 @@ def what_a_quorum_of_the_old_voters_accepted_is_not_carried_over(patch):
 def the_new_voters_list_the_roles(patch: Patch) -> None:
     """They need not know all roles."""
     shipped_list, shipped_carry = reconfiguration._on_list, reconfiguration._carry_next
-    right: dict[int, Electorate] = {}
+    right: dict[int, VoterList] = {}
 
     def on_list(
         c: Reconfiguration, answer: m.BallotList, now_s: float, rng: Randomness, codec: Codec
     ) -> Step[Reconfiguration]:
-        right[c.electorate.epoch] = c.electorate
-        new = c.electorate._replace(voter_sets=(c.electorate.goal,) * 2)
-        step = shipped_list(c._replace(electorate=new), answer, now_s, rng, codec)
-        return step._replace(state=step.state._replace(electorate=c.electorate))
+        right[c.voter_list.epoch] = c.voter_list
+        new = c.voter_list._replace(voter_sets=(c.voter_list.goal,) * 2)
+        step = shipped_list(c._replace(voter_list=new), answer, now_s, rng, codec)
+        return step._replace(state=step.state._replace(voter_list=c.voter_list))
 
     def carry_next(c: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Step[Reconfiguration]:
-        return shipped_carry(c._replace(electorate=right[c.electorate.epoch]), now_s, rng, codec)
+        return shipped_carry(c._replace(voter_list=right[c.voter_list.epoch]), now_s, rng, codec)
 
     patch.setattr(reconfiguration, "_on_list", on_list)
     patch.setattr(reconfiguration, "_carry_next", carry_next)
@@ -341,7 +341,7 @@ def a_second_coordinator_trusts_the_first(patch: Patch) -> None:
     shipped = reconfiguration.start
 
     def begin(
-        electorate: Electorate,
+        voter_list: VoterList,
         target: VoterSet | None,
         *,
         now_s: float,
@@ -349,7 +349,7 @@ def a_second_coordinator_trusts_the_first(patch: Patch) -> None:
         codec: Codec,
         **rest: Any,
     ) -> Step[Reconfiguration]:
-        step = shipped(electorate, target, now_s=now_s, rng=rng, codec=codec, **rest)
-        return next_record.prepare(step.state, now_s, rng, codec) if electorate.is_joint else step
+        step = shipped(voter_list, target, now_s=now_s, rng=rng, codec=codec, **rest)
+        return next_record.prepare(step.state, now_s, rng, codec) if voter_list.is_joint else step
 
     patch.setattr(reconfiguration, "start", begin)

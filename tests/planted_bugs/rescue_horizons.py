@@ -11,7 +11,7 @@ def a_group_rescue_creates_no_horizon(patch):
 
 
 def new_voters_get_no_horizon(patch):
-    patch.setattr(horizon.NextHorizon, "sent_in", lambda self, electorate: ZERO)
+    patch.setattr(horizon.NextHorizon, "sent_in", lambda self, voter_list: ZERO)
 
 
 def the_lowest_horizon_is_passed_on(patch):
@@ -19,9 +19,9 @@ def the_lowest_horizon_is_passed_on(patch):
 
 
 def a_change_raises_the_horizon(patch):
-    def sent_in(self, electorate):
+    def sent_in(self, voter_list):
         raised = self.ballot._replace(round=self.ballot.round + 25)
-        return raised if electorate.is_joint else ZERO
+        return raised if voter_list.is_joint else ZERO
 
     patch.setattr(horizon.NextHorizon, "sent_in", sent_in)
 

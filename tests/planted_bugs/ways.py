@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from polity_cli.consensus import carry_over, inventory, listing, proposer, reconfiguration
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.model.operations.small_cases import ONE_ELECTION, TRANSFER
@@ -29,7 +29,7 @@ def at_a_quick_pace_a_quorum_of_votes_wins(patch):
     def decided(op):
         with patch.context() as quick:
             if op.pace.grace_s < RetryTiming().grace_s:
-                quick.setattr(Electorate, "is_fast_quorum", Electorate.is_quorum)
+                quick.setattr(VoterList, "is_fast_quorum", VoterList.is_quorum)
             return shipped(op)
 
     patch.setattr(proposer, "_decided", decided)
@@ -65,9 +65,9 @@ def a_role_that_was_carried_ahead_is_not_carried_again(patch):
 def the_voters_that_stay_carry_roles_ahead_alone(patch):
     def deciding(change):
         return (
-            change.electorate._replace(voter_sets=(change.target,) * 2)
+            change.voter_list._replace(voter_sets=(change.target,) * 2)
             if change.roles.is_ahead
-            else change.electorate
+            else change.voter_list
         )
 
     patch.setattr(Reconfiguration, "deciding", property(deciding))

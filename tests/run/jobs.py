@@ -8,9 +8,9 @@ from signal import SIGTERM
 
 from polity_cli.client.client import Client
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.run import run_locks
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import Bounds, CommandSpec, Job, Slot
@@ -19,7 +19,7 @@ from polity_cli.run.runner import Runner
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import boottime_s
 
-ELECTORATE = first_record(b"polity-1", [Enrolled(b"voter--1", "n1")], QuorumRule(500_000, 1))
+VOTER_LIST = first_record(b"polity-1", [Enrolled(b"voter--1", "n1")], QuorumRule(500_000, 1))
 SETTINGS = Settings("127.0.0.1:1", None, "", "polity", None)
 
 
@@ -41,7 +41,7 @@ def held_role(
         client=Client(SETTINGS._replace(state_dir=str(folder))),
         node="n1",
         tenure=Tenure(7, "n1", b"claim---", slot="2026-W9"),
-        electorate=ELECTORATE,
+        voter_list=VOTER_LIST,
         lock=lock,
         confirmed_s=boottime_s() - ago_s,
     )

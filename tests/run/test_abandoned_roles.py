@@ -16,7 +16,7 @@ from polity_cli.run import run_locks
 from polity_cli.run.abandoned_roles import AbandonedRoles, clear, release_abandoned
 from polity_cli.system import processes
 from polity_cli.system.clock import Deadline
-from tests.run.jobs import ELECTORATE, SETTINGS, held_role
+from tests.run.jobs import SETTINGS, VOTER_LIST, held_role
 from tests.simulator.source import replace_source
 from tests.support.needs import demand
 
@@ -26,7 +26,7 @@ def session_of(**verdicts):
     return SimpleNamespace(
         node="n1",
         ignoring_other_polities=nullcontext,
-        electorate=lambda: ELECTORATE,
+        voter_list=lambda: VOTER_LIST,
         recall=lambda role, **_: Outcome(verdicts[role], None, None, frozenset(), frozenset(), 2, 3, 1),
     )
 
@@ -134,7 +134,7 @@ def test_a_dead_hold_is_released_only_if_it_had_finished_waiting_for_its_predece
     with closing(run_locks.lock_run(*place, agent=cluster.folder, is_block=True)) as lock:
         lock.write("job", 1)
         if free_in != "none yet":
-            lock.note_free("job", 1, session.electorate().polity if free_in == "this polity" else b"12345678")
+            lock.note_free("job", 1, session.voter_list().polity if free_in == "this polity" else b"12345678")
     assert [run_locks.is_left_behind(lock.path) for _ in range(2)] == [True, False], "a hook tries at once"
     with closing(run_locks.lock_run(*place, agent=cluster.folder)) as lock:
         ended_up_to = clear(session, lock, Deadline(5.0))

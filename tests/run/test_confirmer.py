@@ -8,9 +8,9 @@ from itertools import count, pairwise
 import pytest
 
 from polity_cli.client.connect import Dialer
-from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumRule
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
+from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.run import confirmer
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.job import Bounds
@@ -42,7 +42,7 @@ class World(Dialer, NoNews):
         self.agents = {node: Agent(folder / node, opened) for node in NODES}
         voters = [Enrolled(agent.ledger.me().voter, node) for node, agent in self.agents.items()]
         self.held = held_role(folder)._replace(
-            electorate=first_record(POLITY, voters, QuorumRule(500_000, 1))
+            voter_list=first_record(POLITY, voters, QuorumRule(500_000, 1))
         )
         self.held.client.dialer = self
         opened.callback(self.held.lock.close)
@@ -57,7 +57,7 @@ class World(Dialer, NoNews):
 
     def enter(self, epoch):
         for agent in self.agents.values():
-            with agent.ledger.transaction(ELECTORATE) as transaction:
+            with agent.ledger.transaction(VOTER_LIST) as transaction:
                 transaction.enter(transaction.me._replace(polity=POLITY, epoch=epoch))
 
     def hold(self, role="job", bounds=TEN):
@@ -271,7 +271,7 @@ def test_agents_of_earlier_versions_get_few_heartbeats(world):
 def test_a_role_that_cannot_use_heartbeats_gets_a_renewer_at_its_first_check(world, why):
     world.has_agent = why != "no agent"
     if why == "a joint epoch":
-        world.held = world.held._replace(electorate=world.held.electorate._replace(epoch=2))
+        world.held = world.held._replace(voter_list=world.held.voter_list._replace(epoch=2))
     bounds = Bounds.of_lease(61) if why == "a long lease" else TEN
     world.hold(bounds=bounds)
     world.run(20)

@@ -38,7 +38,7 @@ def test_a_later_term_of_the_same_node_belongs_to_another_run(tmp_path):
 def test_the_run_file_records_the_role_until_it_is_released(simulated, tmp_path):
     cluster = simulated(3)
     won = cluster.session("n1").elect("job").tenure
-    held = held_role(tmp_path)._replace(client=cluster.client("n1"), electorate=cluster.record, tenure=won)
+    held = held_role(tmp_path)._replace(client=cluster.client("n1"), voter_list=cluster.record, tenure=won)
     held.lock.write("job", 1)
     with cluster.without("n2", "n3"), pytest.raises(NoQuorum):
         held.release(released=True, reason="")
@@ -75,7 +75,7 @@ def test_the_lease_is_renewed_before_the_holder_is_queried(simulated, tmp_path):
 def test_a_job_queries_only_its_own_cluster(simulated, tmp_path):
     cluster = simulated(3, 4)
     cluster.found_another("n4")
-    held = held_role(tmp_path)._replace(client=cluster.client("n1"), electorate=cluster.record)
+    held = held_role(tmp_path)._replace(client=cluster.client("n1"), voter_list=cluster.record)
     with held.session(1.0, Stop()) as session:
         assert held.confirm(session, Deadline(1.0)) == VACANT
 
@@ -84,7 +84,7 @@ def test_a_job_queries_only_its_own_cluster(simulated, tmp_path):
 def test_a_lost_message_uses_little_of_a_short_grace_period(simulated, tmp_path, lost):
     cluster = simulated(3)
     held = held_role(tmp_path, bounds=Bounds.of_lease(2))
-    held = held._replace(client=cluster.client("n1"), electorate=cluster.record)
+    held = held._replace(client=cluster.client("n1"), voter_list=cluster.record)
     sent_s = []
 
     def lose_all(message):

@@ -23,7 +23,7 @@ def confirm(cluster, tmp_path):
     def run(bounds, for_s, *, hurried_s=()):
         tenure = cluster.session("n1").elect("job").tenure
         held = held_role(tmp_path, bounds=bounds)._replace(
-            client=cluster.client("n1"), electorate=cluster.record, tenure=tenure, confirmed_s=0.0
+            client=cluster.client("n1"), voter_list=cluster.record, tenure=tenure, confirmed_s=0.0
         )
         answers = []
         thread = renewer.Renewer(held, lambda *answer: answers.append(answer), Stop(), took_s=0.0)

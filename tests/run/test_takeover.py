@@ -160,7 +160,7 @@ def test_a_lease_carried_over_late_by_a_voter_change_is_not_a_renewal(cluster, l
     seen = {look()}
     cluster.on_ask = die_at_the_leases
     with pytest.raises(Died):
-        alter(cluster, n1.electorate(), voter_set(1, 2, 3, 4))
+        alter(cluster, n1.voter_list(), voter_set(1, 2, 3, 4))
     cluster.on_ask = lambda _: None
     for _ in range(3):
         cluster.sleep(3.0)
@@ -168,7 +168,7 @@ def test_a_lease_carried_over_late_by_a_voter_change_is_not_a_renewal(cluster, l
             cluster.ledger(node).give_lease(handed_on[0])
         if looks_while_joint:
             seen.add(look())
-    alter(cluster, n1.electorate(), voter_set(1, 2, 3, 4))
+    alter(cluster, n1.voter_list(), voter_set(1, 2, 3, 4))
     assert {*seen, look()} == {takeover.LeaseVerdict.UNKNOWN}
 
 

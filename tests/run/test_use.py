@@ -93,7 +93,7 @@ def test_a_usage_record_survives_the_replacement_of_all_voters(simulated):
     cluster = simulated(1, 2)
     run(cluster, SERVICE)
     session = cluster.session("n1")
-    found = voters.voter_list(session, deadline=Deadline(10))
+    found = voters.read_voter_status(session, deadline=Deadline(10))
     voter_change = voters.change_to_add(session, ["n2"], found)._replace(remove=frozenset({"n1"}))
     voters.carry_out(session, voter_change, found, deadline=Deadline(30))
     cluster.kill("n1")

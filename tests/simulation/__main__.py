@@ -4,7 +4,7 @@ A schedule that breaks a promise is shortened first; `--full` prints all of it. 
 
 `--random COUNT` runs many schedules, with the seeds from `--first-seed` on, and `--minutes M` as many as
 there is time for. Each has the next of all shapes; with `--changes`, the next of those in which the
-electorate changes. Both stop at the first schedule that fails, and print how to replay it.
+voter list changes. Both stop at the first schedule that fails, and print how to replay it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import time
 
 from tests.simulation.campaign import CHANGES, Failure, Totals, campaign, explain
 from tests.simulation.random_schedule import RandomSchedule
-from tests.simulator.electorates import CHANGING, FIXED
+from tests.simulator.voter_lists import CHANGING, FIXED
 
 
 def main() -> int:

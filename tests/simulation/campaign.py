@@ -20,8 +20,8 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as ChangeVerdict
 from tests.simulation.random_schedule import RandomSchedule, run_schedule
 from tests.simulation.shrink import shorten
-from tests.simulator.electorates import CHANGING, FIXED
 from tests.simulator.faults import Route
+from tests.simulator.voter_lists import CHANGING, FIXED
 
 LIMIT_S = 60.0
 _BATCH = 200
@@ -64,7 +64,7 @@ class Totals:
         self.events.update(schedule.events)
         self.events["several roles"] += len(schedule.plan.roles) > 1
         self.changes.update(op.outcome and op.outcome.verdict for op in schedule.changes)
-        self.epochs[checker.electorates.newest.epoch] += 1
+        self.epochs[checker.voter_lists.newest.epoch] += 1
         tenures = [tenure for monitor in checker.roles.values() for tenure in monitor.chosen.values()]
         self.terms[max((tenure.term for tenure in tenures), default=0)] += 1
 

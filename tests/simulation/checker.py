@@ -13,20 +13,20 @@ from collections.abc import Callable, Iterable
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import reconfiguration_state, tally
 from polity_cli.consensus.describe import describe as describe_message
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Step
 from polity_cli.consensus.operation import OperationPhase, Outcome, Proposer, Purpose
 from polity_cli.consensus.reconfiguration_state import Reconfiguration, ReconfigurationPhase
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.wire import codec
 from tests.checkers.answers import check_answer
 from tests.checkers.history import Entry, evaluate
 from tests.checkers.operation import Violation
-from tests.simulation.monitors import ElectorateMonitor, RoleMonitor
-from tests.simulator.electorates import REPLACED, Voters, name_of, node_of, voter_id
+from tests.simulation.monitors import RoleMonitor, VoterListMonitor
 from tests.simulator.faults import Caller, Parcel, Route
 from tests.simulator.network import Observer, SimNet
 from tests.simulator.operations import SimChange, SimOperation
+from tests.simulator.voter_lists import REPLACED, Voters, name_of, node_of, voter_id
 
 
 class Checker(Observer):
@@ -35,12 +35,12 @@ class Checker(Observer):
     `wanted` are the sets of voters that may vote in this schedule, the first one first.
     """
 
-    def __init__(self, first: Electorate, wanted: Iterable[Voters]) -> None:
+    def __init__(self, first: VoterList, wanted: Iterable[Voters]) -> None:
         wanted = list(wanted)
         self.net: SimNet
         self.operations: list[SimOperation] = []
         self.changes: list[SimChange] = []
-        self.electorates = ElectorateMonitor(first, wanted)
+        self.voter_lists = VoterListMonitor(first, wanted)
         self.roles: dict[str, RoleMonitor] = {}
         self.events: Counter[str] = Counter()
         """How often each thing happened to a node."""
@@ -57,7 +57,7 @@ class Checker(Observer):
     def monitor(self, role: str) -> RoleMonitor:
         found = self.roles.get(role)
         if found is None:
-            found = self.roles[role] = RoleMonitor(self.electorates)
+            found = self.roles[role] = RoleMonitor(self.voter_lists)
         return found
 
     def check(self, node: str, role: str) -> None:
@@ -65,18 +65,18 @@ class Checker(Observer):
         ledger = self.net.ledger(node)
         me, register = ledger.view(role)
         voter = self._voters[me.voter]
-        if me.epoch != self.electorates.epoch_of(voter):
-            self.electorates.entered(voter, me.epoch, me.digest, ledger.record(me.digest))
+        if me.epoch != self.voter_lists.epoch_of(voter):
+            self.voter_lists.entered(voter, me.epoch, me.digest, ledger.record(me.digest))
             self.say(lambda: f"{node}: enters epoch {me.epoch}")
             for each, monitor in self.roles.items():
                 monitor.entered(voter, ledger.view(each)[1])
-        if role == ELECTORATE:
-            self.electorates.accepted(voter, register)
+        if role == VOTER_LIST:
+            self.voter_lists.accepted(voter, register)
         elif me.epoch:
             self.monitor(role).changed(voter, register)
 
     def check_all(self, node: str) -> None:
-        for role in (ELECTORATE, *self.roles):
+        for role in (VOTER_LIST, *self.roles):
             self.check(node, role)
 
     # Called by the simulated network.
@@ -130,7 +130,7 @@ class Checker(Observer):
 
     def change_began(self, op: SimChange) -> None:
         self.changes.append(op)
-        voter_set, epoch = op.target, op.electorate.epoch
+        voter_set, epoch = op.target, op.voter_list.epoch
         wants = (
             "finish a change"
             if voter_set is None
@@ -145,9 +145,9 @@ class Checker(Observer):
         self._say_step(op, is_waiting=_has_yielded(before.phase, op.state.phase), send=step.send)
         if outcome is None:
             return
-        self.say(lambda: f"{op.name}: {outcome.verdict.value.upper()}, epoch {outcome.electorate.epoch}")
-        if not self.electorates.is_chosen(outcome.electorate):
-            raise Violation(f"S5: {op.name} calls a record chosen that is not: {outcome.electorate}")
+        self.say(lambda: f"{op.name}: {outcome.verdict.value.upper()}, epoch {outcome.voter_list.epoch}")
+        if not self.voter_lists.is_chosen(outcome.voter_list):
+            raise Violation(f"S5: {op.name} calls a record chosen that is not: {outcome.voter_list}")
 
     # After the schedule.
 
@@ -168,14 +168,14 @@ class Checker(Observer):
         stored = {role: {tenure for _, tenure in self.monitor(role).voted} for role in self.role_names()}
         for each in self.operations:
             if each.outcome is not None:
-                check_answer(each.name, each.outcome, each.state.electorate, stored[each.order.role])
+                check_answer(each.name, each.outcome, each.state.voter_list, stored[each.order.role])
         for op in self.changes:
             verdict = None if op.outcome is None else op.outcome.verdict
             denies = verdict in (
                 reconfiguration_state.ReconfigurationVerdict.NO_QUORUM,
                 reconfiguration_state.ReconfigurationVerdict.NOTHING,
             )
-            if denies and op.state.claim in self.electorates.claims:
+            if denies and op.state.claim in self.voter_lists.claims:
                 raise Violation(f"S3: {op.name} said {verdict}, and its record was accepted")
 
     # The transcript.

@@ -10,22 +10,22 @@ from random import Random
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import on_entering
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.simulation.checker import Checker
 from tests.simulation.random_schedule import FAULTS_WITH_CHANGES_S, MemoryLedgers, RandomSchedule
-from tests.simulator.electorates import node_count, voter_id
 from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
+from tests.simulator.voter_lists import node_count, voter_id
 
 
 class EarlierLedger(MemoryLedger):
     is_upgraded = False
 
     @property
-    def _electorate(self):
-        """The register of the electorate, as far as it bears on roles."""
-        return super()._electorate if self.is_upgraded else m.Register()
+    def _voter_list(self):
+        """The register of the voter list, as far as it bears on roles."""
+        return super()._voter_list if self.is_upgraded else m.Register()
 
     def has_promised(self, ballot):
         return self.is_upgraded and super().has_promised(ballot)
@@ -37,8 +37,8 @@ class EarlierLedger(MemoryLedger):
 class _EarlierTransaction(MemoryTransaction):
     def save(self, register, reason=""):
         # Today's acceptor takes a stored horizon for confirmed when it accepts a joint record.
-        is_electorate = self._role == ELECTORATE
-        super().save(m.Register(*register[:3]) if is_electorate else register, reason)
+        is_voter_list = self._role == VOTER_LIST
+        super().save(m.Register(*register[:3]) if is_voter_list else register, reason)
 
     def enter(self, me):
         if me != self.me:
@@ -55,8 +55,8 @@ def answer(ledger, data, *reply_bytes):
         raise codec.Garbled("a message of a kind unknown here")
     message = codec.decode_message(data)
     reply = handler.handle(ledger, message)
-    if isinstance(reply, m.State) and message.role == ELECTORATE:
-        reply = m.State(*reply[:4], *ledger.register(ELECTORATE), reply.serial)
+    if isinstance(reply, m.State) and message.role == VOTER_LIST:
+        reply = m.State(*reply[:4], *ledger.register(VOTER_LIST), reply.serial)
     return None if reply is None else codec.encode(reply)
 
 

@@ -23,11 +23,11 @@ from polity_cli.client.local import entered_record
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import AskEnd
 from polity_cli.consensus.operation import Verdict
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.errors import PolityError, TwoPolities
 from polity_cli.membership.bootstrapper import Bootstrapper
 from polity_cli.membership.maintainer import MembershipMaintainer
-from polity_cli.operations.electorate import fetch_electorate
+from polity_cli.operations.voter_list import fetch_voter_list
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
 from polity_cli.transport.spares import NO_CLUSTER, cluster_label
@@ -38,8 +38,8 @@ from tests.simulation.take_over import ProcessPort, ProcessStop
 from tests.simulator.bootstraps import accept
 from tests.simulator.cluster import unreliable
 from tests.simulator.elections import elect_role
-from tests.simulator.electorates import MAJORITY
 from tests.simulator.sessions import SessionCluster
+from tests.simulator.voter_lists import MAJORITY
 
 SEEDS = range(4)
 NODES = [f"n{number:02}" for number in range(1, 21)]
@@ -207,11 +207,11 @@ def latecomers(group, seed):
     """Tags keep arriving during the bootstrap."""
     group.expect = len(NODES) - 2
     group.start_agents(NODES[:-2])
-    group.run(30, done=lambda: group.ledger(_FIRST).register(ELECTORATE).promised != ZERO)
+    group.run(30, done=lambda: group.ledger(_FIRST).register(VOTER_LIST).promised != ZERO)
     group.show_tags_at_once(NODES[-2:])
     group.start_agents(NODES[-2:])
     group.check_settles(NODES)
-    if group.ledger(NODES[-1]).register(ELECTORATE).tenure.term == 1:
+    if group.ledger(NODES[-1]).register(VOTER_LIST).tenure.term == 1:
         raise Violation("GS1: a late node has accepted the bootstrap, and would be stranded if that failed")
 
 
@@ -275,7 +275,7 @@ def second_cluster(group, seed):
     group.down.clear()
     group.sleep(2)
     node = large[0] if group.unlabelled else new
-    (result,) = group.run_on([node], lambda session: fetch_electorate(session, Deadline(15)))
+    (result,) = group.run_on([node], lambda session: fetch_voter_list(session, Deadline(15)))
     if not isinstance(result, TwoPolities) or group.record_on(new):
         raise Violation(f"GS4: {node} has overlooked the second cluster: {result!r}")
 

@@ -11,8 +11,8 @@ from polity_cli.consensus import operation
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from tests.simulation.scripted import Script, scenario
-from tests.simulator.electorates import enter
 from tests.simulator.operations import SimChange
+from tests.simulator.voter_lists import enter
 
 
 def _forget_another_role(script: Script, floor: int = 0) -> None:
@@ -26,12 +26,12 @@ def a_dead_coordinator_leaves_a_horizon_with_one_voter(script: Script) -> None:
     _forget_another_role(script)
     first = script.change(0, floor=50, raises=True)
     script.talk(
-        first, (0, 1, 3), until=lambda: first.state.electorate.is_joint and first.state.phase is Phase.ACCEPT
+        first, (0, 1, 3), until=lambda: first.state.voter_list.is_joint and first.state.phase is Phase.ACCEPT
     )
     script.reach(first, 3, back=False)
     first.stop()
     script.talk(script.begin(Purpose.ELECT, 0, role="typo"), (0, 1, 2))
-    second = script.change(1, known=first.state.electorate, floor=50)
+    second = script.change(1, known=first.state.voter_list, floor=50)
     script.talk(second, (0, 1, 2), until=lambda: second.state.phase is Phase.ENTER)
     script.talk(second, range(4))
     script.talk(script.begin(Purpose.ELECT, 0), (0, 1, 2))
@@ -125,7 +125,7 @@ def a_rival_leaves_a_horizon(
     for answer in carried:
         script.deliver(answer)
     script.talk(first, promising, until=lambda: first.state.phase is Phase.ENTER)
-    rival = script.change(1, known=first.state.electorate, floor=80, raises=True)
+    rival = script.change(1, known=first.state.voter_list, floor=80, raises=True)
     script.talk(rival, listing, until=lambda: is_about_to_end(rival))
     script.lose(rival)
     script.talk(rival, promising, until=lambda: rival.state.phase is Phase.ACCEPT)
@@ -133,7 +133,7 @@ def a_rival_leaves_a_horizon(
     rival.stop()
     script.lose(first)
     script.talk(first, range(9))
-    script.first = first.state.electorate
+    script.first = first.state.voter_list
 
 
 def _n3_and_n5_are_elected(script: Script) -> None:
@@ -210,4 +210,4 @@ def a_forgotten_role_stays_above_a_rivals_horizon_through_the_next_change(script
 
 
 def is_about_to_end(change: SimChange) -> bool:
-    return change.state.electorate.is_joint and change.state.phase is Phase.PREPARE
+    return change.state.voter_list.is_joint and change.state.phase is Phase.PREPARE

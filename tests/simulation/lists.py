@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.tenure import VACANT
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
 from tests.checkers.operation import Violation
@@ -15,7 +15,7 @@ from tests.simulation.checker import Checker
 WAIT_LIMIT_S = 1.5
 
 
-def list_roles(checker: Checker, home: str, known: Electorate, rng: Randomness) -> None:
+def list_roles(checker: Checker, home: str, known: VoterList, rng: Randomness) -> None:
     """List all roles from the node `home`, while all else goes on. Raises Violation for an untrue list.
 
     Each role must be shown with a tenure that was the newest chosen one at some instant since the list began.

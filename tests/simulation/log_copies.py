@@ -17,9 +17,9 @@ import pytest
 
 from polity_cli.client.client import Client
 from polity_cli.consensus.drain_marks import mark_of
-from polity_cli.consensus.electorate import Enrolled
 from polity_cli.consensus.tenure import MAX_TERM, PAUSED
 from polity_cli.consensus.voter_change import VoterChange
+from polity_cli.consensus.voter_list import Enrolled
 from polity_cli.errors import SerfUnreachable
 from polity_cli.membership.log_copier import LogCopier
 from polity_cli.membership.voters import answering_voters, carry_out
@@ -30,9 +30,9 @@ from polity_cli.transport.questions import QUESTION, decode, encode
 from polity_cli.voter import log_store
 from polity_cli.wire.log_pages import LOG_PAGE
 from tests.checkers.operation import Violation
-from tests.simulator.electorates import MAJORITY
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.sessions import SessionCluster
+from tests.simulator.voter_lists import MAJORITY
 
 SEEDS = range(12)
 OLD = "n1", "n2", "n3"

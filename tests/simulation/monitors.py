@@ -4,7 +4,7 @@
     S2  tenures form one chain, in which terms only grow
     S5  a reconfiguration never lets two disjoint quorums decide
 
-A vote counts in the epoch of the electorate that its voter has entered, and in the next one while it is the
+A vote counts in the epoch of the voter list that its voter has entered, and in the next one while it is the
 newest vote of that voter. A tenure is chosen once, in one epoch, every roll of voters has a quorum of votes
 for it at one ballot; at a fast ballot a fast quorum, and only where there is a single roll.
 
@@ -18,15 +18,15 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from polity_cli.consensus.ballot import CLASSIC, ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT, Tenure
-from polity_cli.wire import electorate_codec
+from polity_cli.consensus.voter_list import VoterList
+from polity_cli.wire import voter_list_codec
 from tests.checkers.invariants import check_parity, check_register, conflict, is_use, without_fast_vote
 from tests.checkers.operation import Violation
-from tests.simulator.electorates import Voters, founding_record, name_of
+from tests.simulator.voter_lists import Voters, founding_record, name_of
 
 
 class _Quorums(NamedTuple):
@@ -35,14 +35,14 @@ class _Quorums(NamedTuple):
     f: int
 
 
-class ElectorateMonitor:
-    """Checks S5: which electorate each voter enters, and that it was chosen before.
+class VoterListMonitor:
+    """Checks S5: which voter list each voter enters, and that it was chosen before.
 
     `wanted` are the sets of voters that some coordinator may propose, beside the first one. Voters are known
     by name, see `name_of`.
     """
 
-    def __init__(self, first: Electorate, wanted: Iterable[Voters]) -> None:
+    def __init__(self, first: VoterList, wanted: Iterable[Voters]) -> None:
         self._quorums = {
             voters.voter_set: _Quorums(frozenset(map(name_of, voters.numbers)), voters.q, voters.f)
             for voters in wanted
@@ -55,15 +55,15 @@ class ElectorateMonitor:
         """The claims of the reconfigurations whose record some voter has accepted."""
 
     @classmethod
-    def of(cls, voters: Voters) -> ElectorateMonitor:
-        """The monitor of an electorate that does not change, and that all its voters have entered."""
+    def of(cls, voters: Voters) -> VoterListMonitor:
+        """The monitor of a voter list that does not change, and that all its voters have entered."""
         monitor = cls(founding_record(voters), [voters])
         monitor._epochs = {name_of(number): 1 for number in voters.numbers}
         return monitor
 
     @property
-    def newest(self) -> Electorate:
-        """The newest electorate that a voter has entered."""
+    def newest(self) -> VoterList:
+        """The newest voter list that a voter has entered."""
         return self._records[max(self._records)]
 
     def epoch_of(self, voter: str) -> int:
@@ -71,7 +71,7 @@ class ElectorateMonitor:
         return self._epochs.get(voter, 0)
 
     def entered(self, voter: str, epoch: int, digest: bytes, data: bytes | None) -> None:
-        """A voter has entered the electorate whose record is `data`."""
+        """A voter has entered the voter list whose record is `data`."""
         before = self.epoch_of(voter)
         if epoch < before:
             raise Violation(f"S5: {voter} goes back from epoch {before} to {epoch}")
@@ -80,7 +80,7 @@ class ElectorateMonitor:
             raise Violation(f"S5: {voter} enters a record of epoch {epoch} that is not chosen")
         if epoch not in self._records:
             assert data is not None, "a voter that enters a record holds it"
-            record = electorate_codec.decode_record(data)
+            record = voter_list_codec.decode_record(data)
             if record.epoch != epoch or any(
                 voter_set not in self._quorums for voter_set in record.voter_sets
             ):
@@ -93,7 +93,7 @@ class ElectorateMonitor:
             self._records[epoch] = record
 
     def accepted(self, voter: str, register: Register) -> None:
-        """A voter's register of the electorate holds this now.
+        """A voter's register of the voter list holds this now.
 
         The new voters alone are enough to choose the successor of a joint record: only one can be proposed.
         """
@@ -109,7 +109,7 @@ class ElectorateMonitor:
         if self._chosen.setdefault(epoch + 1, bytes.fromhex(digest)) != bytes.fromhex(digest):
             raise Violation(f"S5: two records of epoch {epoch + 1} are chosen")
 
-    def is_chosen(self, record: Electorate) -> bool:
+    def is_chosen(self, record: VoterList) -> bool:
         return self._chosen.get(record.epoch) == _digest_of(record)
 
     def is_enough(self, votes: set[str], epoch: int, *, fast: bool) -> bool:
@@ -131,8 +131,8 @@ class RoleMonitor:
     - a confirmation of a tenure that is not chosen, and an answer that says more than the ledger holds.
     """
 
-    def __init__(self, electorates: ElectorateMonitor) -> None:
-        self._electorates = electorates
+    def __init__(self, voter_lists: VoterListMonitor) -> None:
+        self._voter_lists = voter_lists
         self._votes: dict[Chosen, dict[int, set[str]]] = {}
         self._values: dict[Ballot, Tenure] = {ZERO: VACANT}
         self._registers: dict[str, Register] = {}
@@ -207,11 +207,11 @@ class RoleMonitor:
             votes = self._votes[vote] = defaultdict(set)
             for chosen in self.chosen.items():
                 _check_continued(Chosen(*chosen), vote)
-        epoch = self._electorates.epoch_of(voter)
+        epoch = self._voter_lists.epoch_of(voter)
         votes[epoch].add(voter)
         if self.has_chosen(ballot, tenure):
             return
-        if self._electorates.is_enough(votes[epoch], epoch, fast=ballot.is_fast):
+        if self._voter_lists.is_enough(votes[epoch], epoch, fast=ballot.is_fast):
             self._choose(vote)
 
     def _choose(self, vote: Chosen) -> None:
@@ -265,11 +265,11 @@ def _check_continued(chosen: Chosen, vote: Chosen) -> None:
         )
 
 
-def _digest_of(record: Electorate) -> bytes:
-    return electorate_codec.digest(electorate_codec.encode_record(record))
+def _digest_of(record: VoterList) -> bytes:
+    return voter_list_codec.digest(voter_list_codec.encode_record(record))
 
 
-def _follows(last: Electorate, record: Electorate) -> bool:
+def _follows(last: VoterList, record: VoterList) -> bool:
     if len(last.voter_sets) == 1:
         return len(record.voter_sets) == 2 and record.voter_sets[0] == last.voter_sets[0]
     return record.voter_sets == last.voter_sets[1:]

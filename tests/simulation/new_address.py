@@ -30,9 +30,9 @@ from polity_cli.transport.questions import QUESTION, decode, encode
 from tests.checkers.operation import Violation
 from tests.simulation.take_over import ROLE, ProcessPort, TakeOverRace
 from tests.simulator.cluster import unreliable
-from tests.simulator.electorates import MAJORITY
 from tests.simulator.faults import Way
 from tests.simulator.sessions import SessionCluster
+from tests.simulator.voter_lists import MAJORITY
 
 SEEDS = range(30)
 VOTERS = "n1", "n2", "n3"

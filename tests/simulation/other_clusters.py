@@ -30,8 +30,8 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError, TwoPolities
 from polity_cli.membership.bootstrapper import Bootstrapper
 from polity_cli.membership.voters import answering_voters
-from polity_cli.operations.electorate import fetch_electorate
 from polity_cli.operations.founding import is_automatic
+from polity_cli.operations.voter_list import fetch_voter_list
 from polity_cli.reports.affiliation import AffiliationReporter
 from polity_cli.reports.store import ReportStore
 from polity_cli.run.run_locks import lock_run
@@ -46,8 +46,8 @@ from tests.simulation.runs.process import Process, current
 from tests.simulation.take_over import ProcessPort, ProcessStop
 from tests.simulator.cluster import unreliable
 from tests.simulator.elections import elect_role
-from tests.simulator.electorates import MAJORITY
 from tests.simulator.sessions import SessionCluster
+from tests.simulator.voter_lists import MAJORITY
 
 SEEDS = range(24)
 OLD = "n1", "n2", "n3", "n4", "n5"
@@ -246,8 +246,8 @@ def stale_nodes(fleet, seed):
 
     fleet.start(LATE)
     with fleet.without(*NEW[: seed % 4]):
-        fleet.run_on([LATE], lambda session: fetch_electorate(session, Deadline(15)))
-    fleet.run_on([LATE], lambda session: fetch_electorate(session, Deadline(15)))
+        fleet.run_on([LATE], lambda session: fetch_voter_list(session, Deadline(15)))
+    fleet.run_on([LATE], lambda session: fetch_voter_list(session, Deadline(15)))
     _require(fleet.cluster_ids([LATE]) == {NEW_ID}, f"Y9: the new node is in {fleet.cluster_ids([LATE])}")
 
 

@@ -2,7 +2,7 @@
 
     operations   elections, recalls, transfers and queries
     changes      reconfigurations, see `reconfiguration_plan.py`
-    lists        of all roles, while the electorate changes
+    lists        of all roles, while the voter list changes
     events       of nodes: crashes, restarts with the ledger or without it, pauses; of their agents
     faults       of the network, often other ones for each of the two ways to the voters
     clocks       of nodes, some of them wrong: the rounds of ballots grow with the time of day
@@ -21,7 +21,6 @@ from typing import NamedTuple
 
 from polity_cli.consensus.operation import Purpose, RetryTiming
 from polity_cli.consensus.tenure import Tenure
-from tests.simulator.electorates import FIXED, ROLE
 from tests.simulator.faults import (
     Caller,
     Cut,
@@ -37,6 +36,7 @@ from tests.simulator.faults import (
     Stray,
     Way,
 )
+from tests.simulator.voter_lists import FIXED, ROLE
 
 ROLES = (ROLE, "cache", "cache warmer")
 
@@ -52,7 +52,7 @@ class PlannedOperation(NamedTuple):
 
     `hint` is the voter whose register it is given as its local ledger, its own node's if None; `alive` are
     the voters that it believes alive. Its clock goes at `rate`. It gives up after `limit_s`, and its process
-    dies after `dies_after` steps. A `stale` one knows only the first electorate.
+    dies after `dies_after` steps. A `stale` one knows only the first voter list.
 
     A `failover` does what `polity agent` does for a role with automatic failover: it waits until its own
     voter knows of a holder, recalls the role from that holder in that term, and stands for it.
@@ -170,7 +170,7 @@ class QuietPhase(NamedTuple):
 
 
 class Plan(NamedTuple):
-    """`unaware` is a voter that has not entered the electorate yet, and refuses to take part.
+    """`unaware` is a voter that has not entered the voter list yet, and refuses to take part.
 
     `goal` are the voters of `CHANGING` that there must be in the end, if there are changes.
     """

@@ -1,8 +1,8 @@
 """L1 in random schedules: once the faults are over, an operation that runs alone ends with an answer.
 
 Without reconfiguration a bare quorum may be alive, and one operation is checked. With reconfiguration all
-nodes are alive. A coordinator must first bring about the electorate that is wanted; then a query and an
-election must succeed for each role, even if they begin with the first electorate.
+nodes are alive. A coordinator must first bring about the voter list that is wanted; then a query and an
+election must succeed for each role, even if they begin with the first voter list.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from polity_cli.consensus import reconfiguration_state
 from polity_cli.consensus.operation import Outcome, Purpose, RetryTiming, Verdict
 from tests.checkers.operation import Violation
 from tests.simulation.plan import PlannedChange, PlannedOperation, QuietPhase
-from tests.simulator.electorates import ROLE, enter, founding_record
+from tests.simulator.voter_lists import ROLE, enter, founding_record
 
 if TYPE_CHECKING:  # that module imports this one
     from tests.simulation.random_schedule import RandomSchedule
@@ -27,7 +27,7 @@ ROUND_TRIPS = 8
 """More than a lone operation needs with a quorum alive: three reads, a stand, two ballots."""
 
 ROUND_TRIPS_AFTER_CHANGES = 20
-"""An operation may have to learn newer electorates first."""
+"""An operation may have to learn newer voter lists first."""
 
 WAIT_LIMIT_S = 12.0
 CHANGE_WAIT_LIMIT_S = 40.0
@@ -64,7 +64,7 @@ def _check_with_quorum(schedule: RandomSchedule, quiet: QuietPhase) -> None:
     net = schedule.net
     alive = [i for i in quiet.order if i not in schedule.lost][: quiet.size]
     for i in range(schedule.node_count):
-        enter(net.ledger(f"n{i}"), founding_record(schedule.electorates[0]))
+        enter(net.ledger(f"n{i}"), founding_record(schedule.voter_lists[0]))
         schedule.checker.check_all(f"n{i}")
         if i not in alive:
             net.crash(f"n{i}")
@@ -89,10 +89,10 @@ def _check_after_changes(schedule: RandomSchedule, quiet: QuietPhase) -> None:
     schedule.quiet_numbers.append(number)
     if number not in quiet.without:
         _finish_changes(schedule, quiet.order[0] if quiet.at_home else schedule.node_count)
-    voters = schedule.electorates[schedule.plan.goal].numbers
+    voters = schedule.voter_lists[schedule.plan.goal].numbers
     home = next(i for i in quiet.order if i in voters) if quiet.at_home else schedule.node_count
     # A node that no longer votes would give the same outdated hint for ever.
-    newest = schedule.checker.electorates.newest.epoch
+    newest = schedule.checker.voter_lists.newest.epoch
     is_behind = quiet.at_home and (home in schedule.lost or net.ledger(f"n{home}").me().epoch < newest)
     hint = schedule.node_count if is_behind else home
     for role in schedule.checker.role_names() or [ROLE]:
@@ -148,9 +148,9 @@ def _check_alone(
 
 
 def _finish_changes(schedule: RandomSchedule, home: int) -> None:
-    """Have one coordinator bring about the electorate that is wanted."""
+    """Have one coordinator bring about the voter list that is wanted."""
     net, goal = schedule.net, schedule.plan.goal
-    wanted = schedule.electorates[goal].voter_set
+    wanted = schedule.voter_lists[goal].voter_set
     known = schedule.record_known_to(home)
     for turn in range(CHANGES):
         net.clear()
@@ -162,7 +162,7 @@ def _finish_changes(schedule: RandomSchedule, home: int) -> None:
         if outcome is None or outcome.verdict in _UNFINISHED:
             raise Violation(f"L1: a change is stuck, alone with all voters: {outcome}, {op.state.phase}")
         overtaken = outcome.verdict is reconfiguration_state.ReconfigurationVerdict.OVERTAKEN
-        known = schedule.checker.electorates.newest if overtaken else outcome.electorate
+        known = schedule.checker.voter_lists.newest if overtaken else outcome.voter_list
         if not known.is_joint and known.current == wanted:
             return
     raise Violation(f"L1: {CHANGES} changes, alone with all voters, end in {known}")

@@ -10,9 +10,9 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Protocol
 
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.tenure import Tenure, forgetting_claim
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
 from tests.checkers.operation import Violation
@@ -29,20 +29,20 @@ from tests.simulation.plan import (
 )
 from tests.simulation.reconfiguration_plan import draw_reconfiguration_plan
 from tests.simulator.crashes import Point
-from tests.simulator.electorates import (
+from tests.simulator.faults import hits
+from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.network import Answer, Seeded, SimNet
+from tests.simulator.operations import SimChange, SimOperation, SimProcess
+from tests.simulator.voter_lists import (
     CHANGING,
-    electorates_of,
     enter,
     entered_record,
     founding_record,
     node_count,
     replacement_id,
     voter_id,
+    voter_lists_of,
 )
-from tests.simulator.faults import hits
-from tests.simulator.memory_ledger import MemoryLedger
-from tests.simulator.network import Answer, Seeded, SimNet
-from tests.simulator.operations import SimChange, SimOperation, SimProcess
 
 FAULTS_S = 8.0
 FAULTS_WITH_CHANGES_S = 14.0
@@ -70,12 +70,12 @@ class MemoryLedgers:
 
 
 class RandomSchedule:
-    """The schedule of a seed. `shape` names its electorates, see `tests/simulator/electorates.py`."""
+    """The schedule of a seed. `shape` names its voter lists, see `tests/simulator/voter_lists.py`."""
 
     def __init__(
         self, seed: int, shape: str, ledgers: Ledgers | None = None, answer: Answer | None = None
     ) -> None:
-        self.electorates = electorates_of(shape)
+        self.voter_lists = voter_lists_of(shape)
         self.has_changes = shape in CHANGING
         self.node_count = node_count(shape)
         """Nodes with a voter; the next node, which has none, only asks."""
@@ -86,8 +86,8 @@ class RandomSchedule:
         self.quiet_numbers: list[int] = []
         """The numbers of the operations in the quiet phase."""
         self._ahead_s: dict[int, float] = {}
-        self._first = founding_record(self.electorates[0])
-        self.checker = Checker(self._first, self.electorates)
+        self._first = founding_record(self.voter_lists[0])
+        self.checker = Checker(self._first, self.voter_lists)
         self.net = self.checker.net = SimNet(answer or handler.answer, seed=seed, observer=self.checker)
         self.checker.clock = lambda: f"{self.net.now_s:7.3f}  "
         self.checker.shows_hearing = True
@@ -95,7 +95,7 @@ class RandomSchedule:
         self.plan = draw(seed, shape, lambda: self.callers)
         for i in range(self.node_count):
             ledger = self.ledgers.new(voter_id(i))
-            if i in self.electorates[0].numbers and i != self.plan.unaware:
+            if i in self.voter_lists[0].numbers and i != self.plan.unaware:
                 enter(ledger, self._first)
             self.net.add(f"n{i}", ledger)
             self.checker.check_all(f"n{i}")
@@ -136,8 +136,8 @@ class RandomSchedule:
             quiet_phase.run(self, plan.quiet)
         self.checker.evaluate()
 
-    def record_known_to(self, home: int) -> Electorate:
-        """The electorate that a node's voter has entered; a node without a voter has learnt the first one."""
+    def record_known_to(self, home: int) -> VoterList:
+        """The voter list that a node's voter has entered; a node without a voter has learnt the first one."""
         entered = None if home == self.node_count else entered_record(self.net.ledger(f"n{home}"))
         return entered or self._first
 
@@ -204,11 +204,11 @@ class RandomSchedule:
         known = self._first if planned.stale else self.record_known_to(planned.home)
         self.begin_change(planned, known)
 
-    def begin_change(self, planned: PlannedChange, known: Electorate) -> SimChange:
+    def begin_change(self, planned: PlannedChange, known: VoterList) -> SimChange:
         op = SimChange(
             self.net,
             known,
-            None if planned.target is None else self.electorates[planned.target].voter_set,
+            None if planned.target is None else self.voter_lists[planned.target].voter_set,
             name=planned.name,
             home=f"n{planned.home}",
             rng=self._randomness(planned.number, planned.home),

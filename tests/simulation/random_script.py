@@ -15,14 +15,14 @@ from random import Random
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.operation import OperationPhase, Purpose
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Change
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.wire import codec
 from tests.checkers.operation import Violation
 from tests.simulation import earlier_version
 from tests.simulation.scripted import Script
-from tests.simulator.electorates import ROLE, WANDERING, entered_record
 from tests.simulator.faults import Way
 from tests.simulator.operations import SimChange
+from tests.simulator.voter_lists import ROLE, WANDERING, entered_record
 
 _STEPS = 40
 """After so many phases a change that cannot end is given up."""
@@ -109,7 +109,7 @@ class RandomScript(Script):
         """Change the voters phase by phase, with trouble in between. A rival may take over at any phase."""
         chance = self._chance
         target = chance.choice(
-            [at for at, it in enumerate(self.electorates) if it.voter_set != self._newest().current]
+            [at for at, it in enumerate(self.voter_lists) if it.voter_set != self._newest().current]
         )
         change, epoch = None, self._newest().epoch | 1
         for _ in range(_STEPS):
@@ -123,7 +123,7 @@ class RandomScript(Script):
                 change = self.change(home, known=known, target=target, floor=floor, raises=raises)
                 self._floors[change] = floor
             self._step(change)
-            if change.state.electorate.is_joint or chance.random() < 0.1:
+            if change.state.voter_list.is_joint or chance.random() < 0.1:
                 if chance.random() < (0.5 if change.state.phase is Change.ACCEPT else 0.05):
                     self._stop(change)
                     change = None
@@ -200,7 +200,7 @@ class RandomScript(Script):
         """The round that a process begins with. Rounds that are in use are the most dangerous ones."""
         chance = self._chance
         ledger = self.net.ledger(f"n{chance.choice(self._nodes)}")
-        register = ledger.register(chance.choice((ROLE, ROLE, ELECTORATE)))
+        register = ledger.register(chance.choice((ROLE, ROLE, VOTER_LIST)))
         used = chance.choice((register.promised, register.accepted)).round
         return chance.choice((0, used, used, used, used + 1, self._now()))
 

@@ -1,7 +1,7 @@
-"""Plans of random schedules in which the electorate changes.
+"""Plans of random schedules in which the voter list changes.
 
 There are one to three coordinators, which want the same voters or different ones. Each runs on some node,
-knows the newest electorate or only the first one, and may die after any step. Operations go on all the time.
+knows the newest voter list or only the first one, and may die after any step. Operations go on all the time.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from tests.simulation.plan import (
     draw_operations,
     for_each_way,
 )
-from tests.simulator.electorates import CHANGING, REPLACED, ROLE, node_count, node_of
 from tests.simulator.faults import Caller, Fault, Only, Way
+from tests.simulator.voter_lists import CHANGING, REPLACED, ROLE, node_count, node_of
 
 SPAN_S = 5.0
 """The time in which operations begin; changes begin in the first half of it."""
@@ -42,14 +42,14 @@ FIRST_LIST = 50
 def draw_reconfiguration_plan(seed: int, shape: str, callers: Callable[[], Sequence[Caller]]) -> Plan:
     """The plan of a seed; answers may go astray to any of the `callers`."""
     rng = Random(seed)
-    n, electorates = node_count(shape), CHANGING[shape]
+    n, voter_lists = node_count(shape), CHANGING[shape]
     roles = (ROLE,) if rng.random() < 0.6 else ROLES[: rng.randrange(2, 4)]
     operations = tuple(
         it._replace(at_s=2 * it.at_s, stale=rng.random() < 0.4)
         for it in draw_operations(rng, n, rng.choice((3, 4, 5, 6)) + len(roles) - 1, roles)
     )
-    changes = _random_changes(rng, n, len(electorates))
-    voters = {voter for each in electorates for voter in each.numbers}
+    changes = _random_changes(rng, n, len(voter_lists))
+    voters = {voter for each in voter_lists for voter in each.numbers}
     replaced = frozenset(node_of(voter) for voter in voters if voter >= REPLACED)
     events = draw_events(rng, n, 0) + _random_losses(rng, replaced)
     faults = draw_faults(rng, n, callers)
@@ -59,7 +59,7 @@ def draw_reconfiguration_plan(seed: int, shape: str, callers: Callable[[], Seque
         events = (*events, *agents)
         faults = for_each_way(rng, faults, draw_faults(rng, n, callers))
     quiet = QuietPhase(tuple(rng.sample(range(n), n)), n, rng.random() < 0.8, Purpose.QUERY)
-    goal = rng.randrange(len(electorates))
+    goal = rng.randrange(len(voter_lists))
     clocks = draw_clocks(rng, n)
     if rng.random() < 0.4:
         operations = _random_forgetting(rng, n, roles)
@@ -107,14 +107,14 @@ def _loses_queries_or_answers(fault: Fault) -> bool:
     return isinstance(fault, Only) and fault.what is not Way.NEWS
 
 
-def _random_changes(rng: Random, n: int, electorates: int) -> tuple[PlannedChange, ...]:
+def _random_changes(rng: Random, n: int, voter_lists: int) -> tuple[PlannedChange, ...]:
     deaths = rng.choice((0.0, 0.3, 0.7))
     return tuple(
         PlannedChange(
             number=FIRST_CHANGE + number,
             at_s=SPAN_S / 2 * rng.random(),
             home=rng.randrange(n + 1),
-            target=None if rng.random() < 0.1 else rng.choice((1, 1, rng.randrange(electorates))),
+            target=None if rng.random() < 0.1 else rng.choice((1, 1, rng.randrange(voter_lists))),
             stale=rng.random() < 0.3,
             rate=1.0 if rng.random() < 0.8 else 3.0,
             limit_s=2.0 + 8.0 * rng.random(),

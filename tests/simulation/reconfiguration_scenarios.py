@@ -1,4 +1,4 @@
-"""Scripted schedules in which the electorate changes, for bugs that random schedules seldom meet.
+"""Scripted schedules in which the voter list changes, for bugs that random schedules seldom meet.
 
 Under the shipped rules each ends well.
 """
@@ -19,7 +19,7 @@ def a_promise_is_all_that_is_left_of_a_recall(script: Script) -> None:
     recall = script.begin(Purpose.RECALL, 0, floor=4, hint=False)
     script.talk(recall, (0, 1), until=lambda: recall.state.phase is operation.OperationPhase.ACCEPT)
     change = script.change(1)
-    script.talk(change, (1, 2, 3, 4), until=lambda: change.state.electorate.is_joint)
+    script.talk(change, (1, 2, 3, 4), until=lambda: change.state.voter_list.is_joint)
     script.reach(recall, 0, back=False)
     script.talk(change, (1, 2, 3, 4))
     first = script.begin(Purpose.ELECT, 3)
@@ -36,7 +36,7 @@ def an_election_between_the_lists_and_the_joint_epoch(script: Script) -> None:
     script.talk(
         change,
         (1, 2, 3, 4, 5),
-        until=lambda: change.state.electorate.is_joint and change.state.phase is Phase.PREPARE,
+        until=lambda: change.state.voter_list.is_joint and change.state.phase is Phase.PREPARE,
     )
     old = script.begin(Purpose.ELECT, 0)
     script.talk(old, (0, 1))
@@ -69,7 +69,7 @@ def new_voters_alone_accept_in_a_joint_epoch(script: Script) -> None:
     script.talk(
         change,
         (0, 1, 2),
-        until=lambda: change.state.electorate.is_joint and change.state.phase is Phase.PREPARE,
+        until=lambda: change.state.voter_list.is_joint and change.state.phase is Phase.PREPARE,
     )
     first = script.begin(Purpose.ELECT, 0, floor=2, hint=False)
     script.talk(first, (0, 2), until=lambda: first.state.phase is operation.OperationPhase.ACCEPT)
@@ -118,7 +118,7 @@ def a_coordinator_meets_two_accepted_records(script: Script) -> None:
     script.evaluate()
 
 
-def an_election_goes_on_while_the_electorate_changes(script: Script, steps: int) -> bool:
+def an_election_goes_on_while_the_voter_list_changes(script: Script, steps: int) -> bool:
     """An election gets promises in the first epoch, and goes on after so many steps of the change.
 
     Returns False if the change was over by then.

@@ -10,15 +10,15 @@ import random
 from contextlib import ExitStack, closing
 from unittest.mock import patch
 
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.membership import rejoin
 from polity_cli.serf.config import SerfConfig
 from polity_cli.serf.types import Member
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import MAJORITY, POLITY
+from tests.simulator.voter_lists import MAJORITY, POLITY
 
 SEEDS = range(8)
-_ELECTORATE = Electorate(POLITY, 1, (voter_set(1, 2, 3, 4, 5, rule=MAJORITY),))
+_VOTER_LIST = VoterList(POLITY, 1, (voter_set(1, 2, 3, 4, 5, rule=MAJORITY),))
 
 
 class Node:
@@ -172,7 +172,7 @@ def simulate(seed, folder):
         rejoin,
         monotonic=lambda: site.now_s,
         shuffled=lambda items: site.rng.sample(items, len(items)),
-        stored_electorate=lambda *_: _ELECTORATE,
+        stored_voter_list=lambda *_: _VOTER_LIST,
         read_serf_config=lambda _: SerfConfig("", {}, {}),
     )
     with ports, ExitStack() as stack:

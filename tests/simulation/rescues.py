@@ -28,12 +28,12 @@ import pytest
 from polity_cli.client.client import Client
 from polity_cli.client.local import entered_record
 from polity_cli.consensus.acceptor import VoterIdentity
-from polity_cli.consensus.electorate import Enrolled
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.rescue import RESCUE_RULE
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
+from polity_cli.consensus.voter_list import Enrolled
 from polity_cli.errors import TwoPolities, Unfit
 from polity_cli.membership.log_copier import LogCopier
 from polity_cli.membership.recovery import coordinator, notes
@@ -72,7 +72,7 @@ _open_existing = Ledger.open_existing
 
 
 def _empty(ledger, voter):
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         transaction.reset_to(VoterIdentity(voter, NO_POLITY, 0, b""), b"", {})
 
 
@@ -235,13 +235,13 @@ class _Group(SessionCluster):
             self.finish(*(self.start(node, self.followers[node].check) for node in agents))
 
     def change_list(self, node, nodes=(), rule=None):
-        electorate = self.list_of(node)
+        voter_list = self.list_of(node)
         added = {Enrolled(self.ledger(name).me().voter, name) for name in nodes}
-        target = electorate.goal._replace(
-            voters=tuple(sorted({*electorate.voters, *added})), rule=rule or electorate.goal.rule
+        target = voter_list.goal._replace(
+            voters=tuple(sorted({*voter_list.voters, *added})), rule=rule or voter_list.goal.rule
         )
         self.do(
-            node, lambda session: reconfigure(session, electorate, target, deadline=Deadline(60), retry=True)
+            node, lambda session: reconfigure(session, voter_list, target, deadline=Deadline(60), retry=True)
         )
 
     def check_stays(self, nodes, why):
@@ -526,7 +526,7 @@ def _start_waiter(group, node, results, bounds=None):
         job = Job(node, CommandSpec(("true",)), bounds or Bounds(), wait=True, wait_for_s=600)
         with closing(Run(job, Mock(), group.client(node), frontend)) as run:
             try:
-                results[node] = run.acquire().electorate.polity
+                results[node] = run.acquire().voter_list.polity
             except TwoPolities as error:
                 results[node] = error
 

@@ -25,11 +25,11 @@ from polity_cli.wire import codec
 from polity_cli.wire.fields import pack
 from tests.checkers.operation import Violation
 from tests.simulator.agent import TimedAgent
-from tests.simulator.electorates import POLITY, ROLE
 from tests.simulator.faults import Cut, Only, Route, Slow, Way
 from tests.simulator.network import Observer
 from tests.simulator.ports import SimPort
 from tests.simulator.three_voters import network, operation, run
+from tests.simulator.voter_lists import POLITY, ROLE
 
 SEEDS = range(5)
 VOTERS = ("n0", "n1", "n2")
@@ -45,7 +45,7 @@ class Site(Observer):
     def __init__(self, seed):
         self.seed = seed
         self.sent, self.handled = [], []
-        self.net, self.electorate = network(seed=seed, observer=self)
+        self.net, self.voter_list = network(seed=seed, observer=self)
         self.net.agent_type = TimedAgent
         for node in VOTERS:
             self.net.start_agent(node)
@@ -78,7 +78,7 @@ class Site(Observer):
         self.net.run(self.net.now_s + seconds)
 
     def elects_within(self, timeout_s):
-        return run(self.net, self.electorate, Purpose.ELECT, timeout_s=timeout_s).verdict is Verdict.WON
+        return run(self.net, self.voter_list, Purpose.ELECT, timeout_s=timeout_s).verdict is Verdict.WON
 
     def count(self, message):
         return sum(parcel.data == message for parcel in self.sent)
@@ -108,7 +108,7 @@ def simultaneous_candidates(site):
 def _all_vote_for_themselves(site):
     site.block(0.3)
     for seed, node in enumerate(VOTERS):
-        candidate = operation(site.net, site.electorate, node, node, seed=seed)
+        candidate = operation(site.net, site.voter_list, node, node, seed=seed)
         if site.seed % 2:  # a process that knows the voters lists them
             candidate.network.addressing.choose_nodes = lambda members: set(VOTERS)
         candidate.begin(local=m.Register())

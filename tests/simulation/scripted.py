@@ -22,31 +22,31 @@ from typing import NamedTuple
 from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import OperationPhase, Order, Purpose, RetryTiming, Verdict
-from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN
+from polity_cli.consensus.tenure import FORGOTTEN, VOTER_LIST
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.checkers.operation import Violation
 from tests.simulation import lists
 from tests.simulation.checker import Checker, describe
 from tests.simulation.random_schedule import Ledgers, MemoryLedgers
-from tests.simulator.electorates import (
+from tests.simulator.faults import Parcel, Way
+from tests.simulator.network import Answer, SimNet
+from tests.simulator.operations import SimChange, SimOperation, SimProcess
+from tests.simulator.voter_lists import (
     ROLE,
-    electorates_of,
     enter,
     entered_record,
     founding_record,
     node_count,
     voter_id,
+    voter_lists_of,
 )
-from tests.simulator.faults import Parcel, Way
-from tests.simulator.network import Answer, SimNet
-from tests.simulator.operations import SimChange, SimOperation, SimProcess
 
 
 class Scenario(NamedTuple):
-    """A script with the shape of its electorates; `steps` raise Violation if a promise is broken."""
+    """A script with the shape of its voter lists; `steps` raise Violation if a promise is broken."""
 
     shape: str
     steps: Callable[[Script], None]
@@ -90,20 +90,20 @@ class _Randomness:
 class Script:
     """A cluster in which only those messages arrive that the test delivers.
 
-    `shape` names its electorates, see `tests/simulator/electorates.py`; the voters of the first one have
+    `shape` names its voter lists, see `tests/simulator/voter_lists.py`; the voters of the first one have
     entered it.
     """
 
     def __init__(self, shape: str, ledgers: Ledgers | None = None, answer: Answer | None = None) -> None:
-        self.electorates = electorates_of(shape)
-        self.first = founding_record(self.electorates[0])
-        self.checker = Checker(self.first, self.electorates)
+        self.voter_lists = voter_lists_of(shape)
+        self.first = founding_record(self.voter_lists[0])
+        self.checker = Checker(self.first, self.voter_lists)
         self.net = self.checker.net = SimNet(
             answer or handler.answer, faults=[self._hold], observer=self.checker
         )
         for i in range(node_count(shape)):
             ledger = (ledgers or MemoryLedgers()).new(voter_id(i))
-            if i in self.electorates[0].numbers:
+            if i in self.voter_lists[0].numbers:
                 enter(ledger, self.first)
             self.net.add(f"n{i}", ledger)
             self.checker.check_all(f"n{i}")
@@ -169,19 +169,19 @@ class Script:
         self,
         home: int,
         *,
-        known: Electorate | None = None,
+        known: VoterList | None = None,
         target: int = 1,
         floor: int = 0,
         raises: bool = False,
     ) -> SimChange:
-        """Begin to change the voters to the second electorate or another one, or finish the change under way
+        """Begin to change the voters to the second voter list or another one, or finish the change under way
         in `known`. All ballots have a round of `floor` at least from then on. With `raises` the
         coordinator is that of commit 290e780."""
         self._rng.floor = floor
         op = SimChange(
             self.net,
             known or self.first,
-            None if known else self.electorates[target].voter_set,
+            None if known else self.voter_lists[target].voter_set,
             name=f"C{len(self.checker.changes)}",
             home=f"n{home}",
             rng=self._rng,
@@ -287,7 +287,7 @@ class Script:
     def horizons(self) -> list[Ballot]:
         """The horizon that each voter has accepted."""
         ledgers = [self.net.ledger(f"n{voter}") for voter in range(self._node_count)]
-        return [horizon.accepted(ledger.register(ELECTORATE)) for ledger in ledgers]
+        return [horizon.accepted(ledger.register(VOTER_LIST)) for ledger in ledgers]
 
     def evaluate(self) -> None:
         """Raise Violation unless all answers so far are true."""

@@ -32,10 +32,10 @@ from tests.checkers.operation import Violation
 from tests.simulation.runs.process import Process, current
 from tests.simulator.cluster import unreliable
 from tests.simulator.elections import elect_role
-from tests.simulator.electorates import MAJORITY
 from tests.simulator.only_if import SimulatedOnlyIf
 from tests.simulator.ports import SimPort
 from tests.simulator.sessions import SessionCluster
+from tests.simulator.voter_lists import MAJORITY
 
 SEEDS = range(130)
 SERF_OUTAGES = SEEDS[80:100]

@@ -30,9 +30,9 @@ from tests.checkers.operation import Violation
 from tests.simulation.runs.process import current
 from tests.simulation.take_over import ROLE, ProcessPort, TakeOverRace
 from tests.simulator.dialer import GivenLedger
-from tests.simulator.electorates import MAJORITY
 from tests.simulator.only_if import SimulatedOnlyIf
 from tests.simulator.sessions import SessionCluster
+from tests.simulator.voter_lists import MAJORITY
 
 VOTERS = [f"a{number}" for number in range(1, 6)]
 HOLDER, SECOND_HOLDER = "b1", "b2"

@@ -66,7 +66,7 @@ def test_a_voter_that_trusts_a_proposed_vacancy_is_found(simulated, monkeypatch)
 
 
 def test_a_reader_that_needs_no_quorum_for_a_role_is_found(simulated, monkeypatch):
-    def read(answers, electorate):
+    def read(answers, voter_list):
         registers = sorted(
             (pair for answer in answers for pair in answer.registers), key=lambda pair: pair[1].accepted
         )

@@ -9,13 +9,13 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.operation import Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.voter import handler
 from tests.simulation.campaign import CHANGES, shape_of
 from tests.simulation.earlier_version import MixedLedgers, answer, mixed_schedule, upgrade
 from tests.simulation.scripted import Script
 from tests.simulation.sqlite_ledgers import SqliteLedgers
-from tests.simulator.electorates import (
+from tests.simulator.voter_lists import (
     CHANGING,
     ONE,
     POLITY,
@@ -42,7 +42,7 @@ def script(monkeypatch):
 
 
 def _horizon(script, voter):
-    return horizon.accepted(script.net.ledger(f"n{voter}").register(ELECTORATE))
+    return horizon.accepted(script.net.ledger(f"n{voter}").register(VOTER_LIST))
 
 
 def _second_change(script):
@@ -60,7 +60,7 @@ def test_an_upgraded_voter_does_not_count_for_a_horizon_against_its_promise(scri
     script.talk(
         change,
         (0, 1, 3),
-        until=lambda: change.state.phase is Phase.ACCEPT and change.state.electorate.is_joint,
+        until=lambda: change.state.phase is Phase.ACCEPT and change.state.voter_list.is_joint,
     )
     script.lose(change)
     script.talk(change, (0, 2))
@@ -74,7 +74,7 @@ def test_an_upgraded_voter_does_not_count_for_a_horizon_against_its_promise(scri
 def test_an_upgraded_voter_keeps_its_horizon_in_the_next_change(script):
     upgrade(script.checker, "n2")
     change = _second_change(script)
-    script.talk(change, (0, 2, 3), until=lambda: change.state.electorate.is_joint)
+    script.talk(change, (0, 2, 3), until=lambda: change.state.voter_list.is_joint)
     assert _horizon(script, 2) == _horizon(script, 0)
 
 
@@ -85,7 +85,7 @@ def test_a_late_prepare_does_not_make_an_upgraded_voter_count_for_a_horizon():
         script.talk(script.begin(purpose, 0), (0,))
     change = script.change(0, floor=50, raises=True)
     script.talk(
-        change, (0, 1), until=lambda: change.state.phase is Phase.PREPARE and change.state.electorate.is_joint
+        change, (0, 1), until=lambda: change.state.phase is Phase.PREPARE and change.state.voter_list.is_joint
     )
     prepare = len(change.sent) - 1
     script.talk(change, (0, 1, 2), until=lambda: change.state.phase is Phase.ACCEPT)
@@ -112,7 +112,7 @@ def test_a_ledger_deletes_what_is_below_a_kept_horizon_when_it_adopts_the_next_v
     enter(ledger, first)
     handler.handle(ledger, m.Prepare(b"attempt1", POLITY, 1, ROLE, Ballot(1, b"attempt1")))
     above = horizon.at(4, 6)
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         transaction.save(m.Register(confirmed_ballot=above, confirmed=horizon.vacancy(above)))
     enter(ledger, first.joint_with(ONE.voter_set))
     assert ledger.roles() == []

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.tenure import VACANT, Tenure
-from polity_cli.wire import electorate_codec
+from polity_cli.consensus.voter_list import VoterList
+from polity_cli.wire import voter_list_codec
 from tests.checkers.operation import Violation
-from tests.simulation.monitors import ElectorateMonitor, RoleMonitor
-from tests.simulator.electorates import FIVE, THREE, founding_record, majority_of
+from tests.simulation.monitors import RoleMonitor, VoterListMonitor
+from tests.simulator.voter_lists import FIVE, THREE, founding_record, majority_of
 
 B, C, D = Ballot(1, b"b"), Ballot(2, b"c"), Ballot(3, b"d")
 T1 = Tenure(1, "n0", b"E0", b"")
@@ -21,7 +21,7 @@ T3 = Tenure(3, "n1", b"E1", b"R0E0")
 
 
 def of_three() -> RoleMonitor:
-    return RoleMonitor(ElectorateMonitor.of(THREE))
+    return RoleMonitor(VoterListMonitor.of(THREE))
 
 
 def accept(monitor: RoleMonitor, voters: str, ballot: Ballot, tenure: Tenure) -> None:
@@ -90,33 +90,33 @@ OTHERS = majority_of(3, 4, 5)
 JOINT = FIRST.joint_with(OTHERS.voter_set)
 
 
-def electorates() -> ElectorateMonitor:
+def voter_lists() -> VoterListMonitor:
     """Of three voters that have entered the first epoch."""
-    monitor = ElectorateMonitor(FIRST, (THREE, OTHERS, FIVE))
+    monitor = VoterListMonitor(FIRST, (THREE, OTHERS, FIVE))
     for voter in ("n0", "n1", "n2"):
         enter(monitor, voter, FIRST)
     return monitor
 
 
-def enter(monitor: ElectorateMonitor, voter: str, record: Electorate) -> None:
-    data = electorate_codec.encode_record(record)
-    monitor.entered(voter, record.epoch, electorate_codec.digest(data), data)
+def enter(monitor: VoterListMonitor, voter: str, record: VoterList) -> None:
+    data = voter_list_codec.encode_record(record)
+    monitor.entered(voter, record.epoch, voter_list_codec.digest(data), data)
 
 
-def accept_record(monitor: ElectorateMonitor, voters: str, record: Electorate, ballot: Ballot = B) -> None:
-    digest = electorate_codec.digest(electorate_codec.encode_record(record))
+def accept_record(monitor: VoterListMonitor, voters: str, record: VoterList, ballot: Ballot = B) -> None:
+    digest = voter_list_codec.digest(voter_list_codec.encode_record(record))
     value = Tenure(record.epoch, digest.hex(), b"claim")
     for voter in voters:
         monitor.accepted(f"n{voter}", Register(ballot, ballot, value))
 
 
 def test_a_voter_list_is_adopted_once_a_quorum_has_accepted_it_at_one_ballot():
-    monitor = electorates()
+    monitor = voter_lists()
     accept_record(monitor, "0", JOINT)
     accept_record(monitor, "1", JOINT, C)
     with pytest.raises(Violation, match="S5: n0 enters a record of epoch 2 that is not chosen"):
         enter(monitor, "n0", JOINT)
-    monitor = electorates()
+    monitor = voter_lists()
     accept_record(monitor, "01", JOINT)
     enter(monitor, "n0", JOINT)
     assert monitor.is_chosen(JOINT)
@@ -124,7 +124,7 @@ def test_a_voter_list_is_adopted_once_a_quorum_has_accepted_it_at_one_ballot():
 
 
 def test_two_voter_lists_of_one_epoch_are_refused():
-    monitor = electorates()
+    monitor = voter_lists()
     accept_record(monitor, "01", JOINT)
     with pytest.raises(Violation, match="S5: two records of epoch 2 are chosen"):
         accept_record(monitor, "12", FIRST.joint_with(FIVE.voter_set), C)
@@ -141,14 +141,14 @@ def test_two_voter_lists_of_one_epoch_are_refused():
     ],
 )
 def test_a_voter_list_that_does_not_follow_its_predecessor_is_rejected(record, why):
-    monitor = electorates()
+    monitor = voter_lists()
     accept_record(monitor, "01", record)
     with pytest.raises(Violation, match=why):
         enter(monitor, "n0", record)
 
 
 def test_no_voter_goes_back_to_an_older_epoch():
-    monitor = electorates()
+    monitor = voter_lists()
     accept_record(monitor, "01", JOINT)
     enter(monitor, "n0", JOINT)
     with pytest.raises(Violation, match="goes back"):
@@ -157,7 +157,7 @@ def test_no_voter_goes_back_to_an_older_epoch():
 
 def in_joint_epoch() -> RoleMonitor:
     """All six voters are in the joint epoch."""
-    monitor = electorates()
+    monitor = voter_lists()
     accept_record(monitor, "01", JOINT)
     for number in range(6):
         enter(monitor, f"n{number}", JOINT)
@@ -178,7 +178,7 @@ def test_fast_votes_choose_nothing_in_a_joint_epoch():
 
 
 def test_votes_count_together_only_once_their_voters_are_in_the_same_epoch():
-    known = electorates()
+    known = voter_lists()
     monitor = RoleMonitor(known)
     accept_record(known, "01", JOINT)
     monitor.changed("n0", Register(B, B, VACANT))
@@ -203,7 +203,7 @@ def test_entering_an_epoch_may_withdraw_a_fast_vote_and_change_nothing_else():
         (voted._replace(promised=base.fast), False),
         (voted._replace(accepted=base), False),
     ):
-        monitor = RoleMonitor(electorates())
+        monitor = RoleMonitor(voter_lists())
         monitor.changed("n0", Register(base, base, vacancy))
         monitor.changed("n0", voted)
         if is_right:

@@ -8,7 +8,7 @@ from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.operation import OperationPhase, Purpose, Verdict
 from tests.simulation.random_script import run_script
 from tests.simulation.scripted import Script
-from tests.simulator.electorates import entered_record
+from tests.simulator.voter_lists import entered_record
 
 
 @pytest.mark.parametrize("seeds", [range(40), pytest.param(range(40, 300), marks=pytest.mark.release)])
@@ -35,7 +35,7 @@ def test_the_checker_accepts_a_term_above_the_horizon_that_only_its_recall_has_c
         script.talk(script.begin(purpose, 0), (0, 1, 2))
     change = script.change(0, floor=50, raises=True)
     script.talk(
-        change, range(4), lambda: change.state.electorate.is_joint and change.state.phase.name == "ACCEPT"
+        change, range(4), lambda: change.state.voter_list.is_joint and change.state.phase.name == "ACCEPT"
     )
     script.reach(change, 0, back=False)
     assert entered_record(script.net.ledger("n0")).is_joint

@@ -16,19 +16,19 @@ from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.operation import OperationPhase, Purpose, Verdict
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as ChangePhase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as ChangeVerdict
-from polity_cli.consensus.tenure import ELECTORATE, is_joint_epoch
+from polity_cli.consensus.tenure import VOTER_LIST, is_joint_epoch
 from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.planted_bugs.registry import all_bugs
 from tests.simulation.campaign import CHANGES, Totals, shape_of
 from tests.simulation.random_schedule import run_schedule
 from tests.simulation.reconfiguration_scenarios import (
-    an_election_goes_on_while_the_electorate_changes,
+    an_election_goes_on_while_the_voter_list_changes,
 )
 from tests.simulation.scripted import Script
 from tests.simulation.sqlite_ledgers import SqliteLedgers
-from tests.simulator.electorates import CHANGING, FOUR, ONE, enter
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.voter_lists import CHANGING, FOUR, ONE, enter
 
 
 @pytest.mark.slow
@@ -39,11 +39,11 @@ def test_schedules_with_changes_reach_every_verdict_and_phase():
         schedule = run_schedule(seed, shape_of(seed, CHANGES))
         totals.count(schedule)
         died |= {op.state.phase for op in schedule.changes if op.stopped}
-        epochs |= {op.state.electorate.epoch for op in schedule.operations if op.outcome is not None}
-        went_on += sum(op.state.electorate.epoch > op.electorate.epoch for op in schedule.operations)
+        epochs |= {op.state.voter_list.epoch for op in schedule.operations if op.outcome is not None}
+        went_on += sum(op.state.voter_list.epoch > op.voter_list.epoch for op in schedule.operations)
         tombstones += sum(len(op.state.roles.forgotten) for op in schedule.changes)
         ledgers = map(schedule.net.ledger, schedule.net.voters())
-        assert {horizon.accepted(ledger.register(ELECTORATE)) for ledger in ledgers} == {ZERO}
+        assert {horizon.accepted(ledger.register(VOTER_LIST)) for ledger in ledgers} == {ZERO}
     assert tombstones >= 20
     assert set(totals.changes) == {*ChangeVerdict, None}
     seldom = {ChangePhase.READ, ChangePhase.LEARN, ChangePhase.YIELD}
@@ -141,7 +141,7 @@ def test_an_election_can_proceed_at_any_step_of_a_change(harmless, monkeypatch):
     if harmless:
         all_bugs()[harmless].plant(monkeypatch)
     steps = 0
-    while an_election_goes_on_while_the_electorate_changes(Script("3-others"), steps):
+    while an_election_goes_on_while_the_voter_list_changes(Script("3-others"), steps):
         steps += 1
     assert steps > 60
 
@@ -163,7 +163,7 @@ def _vote_unseen(script, stand, lists, joint):
         script.talk(first, (node,), until=lambda node=node: script.register(node).accepted.is_fast)
     change = script.change(lists[0])
     everybody = tuple(sorted({*lists, *last}))
-    script.talk(change, lists, until=lambda: change.state.electorate.is_joint)
+    script.talk(change, lists, until=lambda: change.state.voter_list.is_joint)
     script.talk(change, everybody, until=lambda: change.state.phase is not ChangePhase.ENTER)
     script.talk(change, everybody, until=lambda: change.state.phase is ChangePhase.PREPARE)
     second = script.begin(Purpose.ELECT, lists[-1], floor=9, hint=False)
@@ -194,7 +194,7 @@ def test_a_change_begins_with_a_quorum_in_which_one_voter_has_missed_the_horizon
         script.talk(script.begin(purpose, 0), (0, 1, 2))
     first = script.change(0, floor=50, raises=True)
     script.talk(first, (0, 1, 2))
-    script.first = first.outcome.electorate
+    script.first = first.outcome.voter_list
     second = script.change(2, target=2)
     script.talk(second, (0, 2, 3))
     assert second.outcome is not None

@@ -18,7 +18,7 @@ FOLDER = Path(__file__).parent / "transcripts"
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_the_messages_match_the_recorded_transcript(name, request):
     script, doc = SCENARIOS[name].run(), SCENARIOS[name].steps.__doc__
-    voters = len(script.electorates[0].numbers)
+    voters = len(script.voter_lists[0].numbers)
     text = "\n".join([f"# {voters} voters. {doc}", "", *script.transcript, ""])
     path = FOLDER / f"{name}.txt"
     if request.config.getoption("--regenerate-scenarios"):

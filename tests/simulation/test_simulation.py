@@ -23,8 +23,8 @@ from tests.simulation.plan import SECOND, NodeEvent
 from tests.simulation.random_schedule import run_schedule
 from tests.simulation.sqlite_ledgers import SqliteLedgers
 from tests.simulator.crashes import Point
-from tests.simulator.electorates import CHANGING, FIXED
 from tests.simulator.faults import Route
+from tests.simulator.voter_lists import CHANGING, FIXED
 
 ROOT = Path(__file__).parents[2]
 

@@ -17,11 +17,11 @@ from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as P
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as ChangeVerdict
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from tests.simulation import horizon_scenarios
 from tests.simulation.horizon_scenarios import is_about_to_end
 from tests.simulation.scripted import Scenario, Script
-from tests.simulator.electorates import ROLE, voter_id
+from tests.simulator.voter_lists import ROLE, voter_id
 from tests.support.releases import WITH_HORIZONS, export
 
 SCENARIOS = {name: it for name, it in vars(horizon_scenarios).items() if isinstance(it, Scenario)}
@@ -60,7 +60,7 @@ def complete(script, change, voters):
     """Let a change end, and the next one begin with its record."""
     script.talk(change, voters)
     assert change.outcome.verdict is ChangeVerdict.CHANGED
-    script.first = change.outcome.electorate
+    script.first = change.outcome.voter_list
 
 
 HALF_DONE = {"entered": (), "accepted by one voter": (3,), "accepted by a quorum": (0, 1, 3, 4)}
@@ -82,7 +82,7 @@ def raise_a_horizon(script, accepting):
         complete(script, old, EVERYBODY)
     knowing = [voter for voter, known in enumerate(script.horizons()) if known != ZERO]
     assert knowing == [*(accepting or EVERYBODY)]
-    return old.state.electorate
+    return old.state.voter_list
 
 
 def change_twice_and_elect(script, record, voters):
@@ -125,7 +125,7 @@ def test_ledgers_that_an_old_version_wrote_with_a_horizon_open_and_repeat_no_ter
 
     script = Script("among-6", answer=answer)
     for voter in (0, 1, 2):
-        founding = epochs.offers(b"founding", script.first, electorate_codec, chosen=True)
+        founding = epochs.offers(b"founding", script.first, voter_list_codec, chosen=True)
         received[voter_id(voter)] += map(codec.encode, founding)
     record = raise_a_horizon(script, HALF_DONE[state])
     messages = pickle.dumps({f"n{i}": (voter_id(i), received[voter_id(i)]) for i in EVERYBODY})
@@ -159,7 +159,7 @@ def interrupted_change():
     script.talk(dead, ALIVE, until=lambda: dead.state.phase is Phase.LIST)
     script.talk(dead, ALIVE, until=lambda: len(dead.state.roles.lists) == 3)
     dead.stop()
-    return script, dead.state.electorate
+    return script, dead.state.voter_list
 
 
 def leave_a_bare_promise_with_n3(script):
@@ -199,7 +199,7 @@ def test_the_next_change_merges_the_horizons_of_two_competing_old_changes():
     script.talk(script.begin(Purpose.FORGET, 0, floor=30), (0, 1, 2))
     slow = script.change(0, target=3, floor=50, raises=True)
     script.talk(slow, (0, 1, 3), until=lambda: slow.state.promise != ZERO and slow.state.phase is Phase.LIST)
-    joint = slow.state.electorate
+    joint = slow.state.voter_list
     script.lose(slow)
     late_lists = [script.answer(slow, voter) for voter in (0, 1, 3)]
     forget(script, everybody, role="typo", floor=60)

@@ -25,13 +25,13 @@ from itertools import combinations
 from pathlib import Path
 
 from polity_cli.config.settings import ReconcileSettings
-from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.voter_change import change_for
+from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.membership import policy, readiness
 from polity_cli.membership.placement import NodePosition
 from polity_cli.membership.policy import Absence, VoterFacts, failures_tolerated, next_change, nodes_of
-from tests.support.releases import BEFORE_ZONES, exported
+from tests.support.releases import BEFORE_ZONES, exported, respelled
 
 SETTINGS = ReconcileSettings(leave_grace_s=200)
 """A shorter grace period saves simulated time. It is not marked as explicit."""
@@ -58,6 +58,7 @@ def previous_policy(release=BEFORE_ZONES):
     """Return the policy of a release, by default 0.5.0, from its source."""
     with tempfile.TemporaryDirectory() as folder:
         source = exported(release, Path(folder)) / "polity_cli/membership/policy.py"
+        source.write_text(respelled(source.read_text()))
         return runpy.run_path(str(source))["next_change"]
 
 

@@ -8,10 +8,10 @@ from unittest import mock
 
 from polity_cli.client.run_operation import run_operation
 from polity_cli.consensus.operation import Order, Purpose
-from polity_cli.operations.reconfigure import change_electorate
+from polity_cli.operations.reconfigure import change_voter_list
 from polity_cli.system.clock import Deadline
-from tests.simulator.electorates import ROLE
 from tests.simulator.raising import reconfiguration as raising
+from tests.simulator.voter_lists import ROLE
 
 TIMEOUT_S = 15.0
 PATIENT_S = 60.0
@@ -53,8 +53,8 @@ def who(cluster, record, node="n1", **options):
 
 
 def alter(cluster, record, target, *, node="n1", timeout_s=PATIENT_S):
-    """Change the electorate to the roll `target`, or finish the change under way."""
-    return change_electorate(
+    """Change the voter list to the roll `target`, or finish the change under way."""
+    return change_voter_list(
         cluster.broadcaster(),
         record,
         target,

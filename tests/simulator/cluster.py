@@ -14,15 +14,15 @@ from __future__ import annotations
 from contextlib import contextmanager
 
 from polity_cli.client.broadcast import Broadcaster
-from polity_cli.consensus.electorate import Enrolled, VoterSet, first_record
 from polity_cli.consensus.quorum import SimpleMajority
+from polity_cli.consensus.voter_list import Enrolled, VoterSet, first_record
 from polity_cli.voter import handler
 from polity_cli.wire import codec
-from tests.simulator.electorates import MAJORITY, POLITY, enter, voter_id
 from tests.simulator.faults import Delay, Drop, Duplicate, Parcel, Route, Way
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.network import Seeded, SimNet
 from tests.simulator.ports import SimPort
+from tests.simulator.voter_lists import MAJORITY, POLITY, enter, voter_id
 
 ROUND_TRIP_S = 0.02
 

@@ -7,8 +7,8 @@ from polity_cli.client.connections import Connections
 from polity_cli.client.session import Session
 from polity_cli.transport.spares import cluster_label
 from polity_cli.voter import handler
-from tests.simulator.electorates import MAJORITY, entered_record
 from tests.simulator.sessions import SessionCluster
+from tests.simulator.voter_lists import MAJORITY, entered_record
 
 
 @pytest.fixture

@@ -10,13 +10,13 @@ from polity_cli.consensus import horizon, log_copy, places
 from polity_cli.consensus.acceptor import VoterIdentity, on_entering
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import NO_POLITY, Leased, Register, RoleBallots, RunningLease
-from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM
+from polity_cli.consensus.tenure import MAX_TERM, VOTER_LIST
 from polity_cli.errors import LedgerError
 from polity_cli.system.clock import boottime_s
 from polity_cli.voter import leases
 from polity_cli.voter.ledger import Ledger, Transaction
 from polity_cli.voter.registers import Snapshot, new_entries
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 
 
 class MemoryLedger(Ledger):
@@ -42,17 +42,17 @@ class MemoryLedger(Ledger):
         """Nothing to close."""
 
     def view(self, role):
-        register, electorate = self._registers.get(role), self._electorate
-        if role != ELECTORATE:
-            register = horizon.applied(register, electorate.confirmed_ballot, horizon.accepted(electorate))
+        register, voter_list = self._registers.get(role), self._voter_list
+        if role != VOTER_LIST:
+            register = horizon.applied(register, voter_list.confirmed_ballot, horizon.accepted(voter_list))
         return self._me, register or Register()
 
     @property
-    def _electorate(self):
-        return self._registers.get(ELECTORATE, Register())
+    def _voter_list(self):
+        return self._registers.get(VOTER_LIST, Register())
 
     def has_promised(self, ballot):
-        roles = [register for role, register in self._registers.items() if role != ELECTORATE]
+        roles = [register for role, register in self._registers.items() if role != VOTER_LIST]
         return any(register.accepted < ballot <= register.promised for register in roles)
 
     def idle_roles(self):
@@ -127,7 +127,7 @@ class MemoryLedger(Ledger):
                 self._leases[lease.role] = lease.term, now_s + lease.left_ms / 1000, lease.node
 
     def lease(self, role):
-        older_s = self._left_s(ELECTORATE)
+        older_s = self._left_s(VOTER_LIST)
         if role not in self._leases:
             return Leased(older_s=older_s)
         term, _, node = self._leases[role]
@@ -173,7 +173,7 @@ class MemoryLedger(Ledger):
         return nullcontext()
 
     def change_registers(self, roles, change):
-        with self.transaction(ELECTORATE) as transaction:
+        with self.transaction(VOTER_LIST) as transaction:
             registers = {role: self.view(role)[1] for role in roles}
             for role, register in change(Snapshot(self._me, transaction.promised, registers)).items():
                 transaction.switch_to(role)
@@ -220,9 +220,9 @@ class MemoryTransaction(Transaction):
             raise LedgerError("the ledger in memory fails: a transaction within a transaction")
         ledger._is_locked = True
         self.me, self.register = ledger.view(self._role)
-        self.promised = ledger._electorate.promised
+        self.promised = ledger._voter_list.promised
         self._pages = ledger._pages
-        if self._role == ELECTORATE:
+        if self._role == VOTER_LIST:
             self.held = frozenset(d for d in ledger._pages if ledger.record(d) is not None)
         return self
 
@@ -256,7 +256,7 @@ class MemoryTransaction(Transaction):
 
     def _add_history(self, role, before, register, reason):
         at = self._ledger.time_of_day
-        for entry in new_entries(before, register, at, reason) if role != ELECTORATE else ():
+        for entry in new_entries(before, register, at, reason) if role != VOTER_LIST else ():
             key = role, entry.term, entry.claim
             known = self._ledger._history.get(key, entry)
             self._ledger._history[key] = entry._replace(
@@ -274,7 +274,7 @@ class MemoryTransaction(Transaction):
         record = self._ledger.record(digest)
         if record is None:
             return False
-        if digest != electorate_codec.digest(record):
+        if digest != voter_list_codec.digest(record):
             self._ledger._pages = {d: p for d, p in self._ledger._pages.items() if d != digest}
             return False
         self.held |= {digest}
@@ -285,13 +285,13 @@ class MemoryTransaction(Transaction):
             return
         self._has_changed = True
         above = ZERO
-        if self._role == ELECTORATE:
+        if self._role == VOTER_LIST:
             self.register = horizon.entered(self.register)
             above = self.register.confirmed_ballot
         self.register = on_entering(self.me, me.epoch, self.register)
         self._entered = {
             role: on_entering(self.me, me.epoch, register)
             for role, register in self._ledger._registers.items()
-            if role == ELECTORATE or register.promised >= above
+            if role == VOTER_LIST or register.promised >= above
         }
         self.me = me

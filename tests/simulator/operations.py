@@ -13,11 +13,11 @@ from typing import Any
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import proposer, reconfiguration
-from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Randomness, Step
 from polity_cli.consensus.operation import Order, Proposer, RetryTiming
 from polity_cli.consensus.reconfiguration_state import Reconfiguration
-from polity_cli.wire import electorate_codec
+from polity_cli.consensus.voter_list import VoterList, VoterSet
+from polity_cli.wire import voter_list_codec
 from tests.simulator.faults import Parcel
 from tests.simulator.network import SimNet
 from tests.simulator.ports import EventPort, Later
@@ -27,7 +27,7 @@ from tests.simulator.raising import reconfiguration as raising
 class SimProcess:
     """An operation of the node `home`, run by the state machine `machine`. `sent` are its messages.
 
-    It begins with the record `electorate`, even if that is out of date. `on_step` is called after each step,
+    It begins with the record `voter_list`, even if that is out of date. `on_step` is called after each step,
     before the messages of the step are sent.
 
     `started` and `ended` are ticks of the net: of two processes the one that ended at a lower tick than
@@ -40,7 +40,7 @@ class SimProcess:
     def __init__(
         self,
         net: SimNet,
-        electorate: Electorate,
+        voter_list: VoterList,
         state: Any,
         *,
         name: str,
@@ -53,7 +53,7 @@ class SimProcess:
         alive: Callable[[], Collection[bytes] | None] = lambda: None,
     ) -> None:
         self.net = net
-        self.electorate = electorate
+        self.voter_list = voter_list
         self.state = state
         self.name = name
         self.home = home
@@ -99,7 +99,7 @@ class SimProcess:
                 assert heard is not None
                 self.net.observer.heard(self, *heard)
                 self._take(
-                    self.machine.on_reply(self.state, *heard, self._now_s, self._rng, electorate_codec)
+                    self.machine.on_reply(self.state, *heard, self._now_s, self._rng, voter_list_codec)
                 )
         except Later as later:
             if later.until_s < self._listens_at_s:
@@ -113,7 +113,7 @@ class SimProcess:
     def wake(self, alive: Collection[bytes] | None = None) -> None:
         """Continue, as the wait is over."""
         if self.is_active:
-            self._take(self.machine.wake(self.state, self._now_s, self._rng, alive, electorate_codec))
+            self._take(self.machine.wake(self.state, self._now_s, self._rng, alive, voter_list_codec))
             self._listen()
 
     def give_up(self) -> None:
@@ -172,8 +172,8 @@ class SimOperation(SimProcess):
     machine = proposer
     state: Proposer
 
-    def __init__(self, net: SimNet, order: Order, electorate: Electorate, **rest: Any) -> None:
-        super().__init__(net, electorate, Proposer(order, electorate, RetryTiming(), frozenset()), **rest)
+    def __init__(self, net: SimNet, order: Order, voter_list: VoterList, **rest: Any) -> None:
+        super().__init__(net, voter_list, Proposer(order, voter_list, RetryTiming(), frozenset()), **rest)
         self.order = order
         self.news: m.Announce | None = None
 
@@ -189,7 +189,7 @@ class SimOperation(SimProcess):
         self._start()
         begun = proposer.start(
             self.order,
-            self.electorate,
+            self.voter_list,
             local=local,
             alive=alive,
             now_s=self._now_s,
@@ -203,13 +203,13 @@ class SimOperation(SimProcess):
         super()._take(step)
         c = self.state
         if c.outcome is not None and c.outcome.chosen is not None and not self.stopped:
-            head = (c.electorate.polity, c.electorate.epoch, self.order.role)
+            head = (c.voter_list.polity, c.voter_list.epoch, self.order.role)
             self.news = m.Announce(*head, *c.outcome.chosen)
             self.network.announce(self.news)
 
 
 class SimChange(SimProcess):
-    """A change of the electorate to `target`; without a target it finishes the change under way.
+    """A change of the voter list to `target`; without a target it finishes the change under way.
 
     With `raises` the coordinator is that of commit 290e780, which raises the horizon.
     """
@@ -219,7 +219,7 @@ class SimChange(SimProcess):
     def __init__(
         self,
         net: SimNet,
-        electorate: Electorate,
+        voter_list: VoterList,
         target: VoterSet | None,
         *,
         home: str,
@@ -227,21 +227,21 @@ class SimChange(SimProcess):
         **rest: Any,
     ) -> None:
         self.raises, self.machine = raises, raising if raises else reconfiguration
-        state = self.machine.Reconfiguration(electorate, target, b"", home, frozenset())
-        super().__init__(net, electorate, state, home=home, **rest)
+        state = self.machine.Reconfiguration(voter_list, target, b"", home, frozenset())
+        super().__init__(net, voter_list, state, home=home, **rest)
         self.target = target
 
     def begin(self, *, alive: Collection[bytes] | None = None, retry: bool = False) -> None:
         """Start it now; see `reconfiguration.start`."""
         self._start()
         begun = self.machine.start(
-            self.electorate,
+            self.voter_list,
             self.target,
             node=self.home,
             alive=alive,
             now_s=self._now_s,
             rng=self._rng,
-            codec=electorate_codec,
+            codec=voter_list_codec,
             retry=retry,
             message_bytes=self.network.message_bytes,
         )

@@ -31,9 +31,9 @@ from polity_cli.system.stop import Stop
 from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.simulator.cluster import Cluster, ClusterPort
 from tests.simulator.dialer import GivenLedger, SimDialer, SimSerf
-from tests.simulator.electorates import MAJORITY
 from tests.simulator.network import Seeded
 from tests.simulator.source import in_own_threads, replace_source
+from tests.simulator.voter_lists import MAJORITY
 
 
 @pytest.fixture
@@ -123,9 +123,9 @@ class SessionCluster(Cluster):
 
         self._patch.setattr(owner, name, once)
 
-    def _run_operation(self, voters, order, electorate, *, deadline, **options):
+    def _run_operation(self, voters, order, voter_list, *, deadline, **options):
         begun_s, timeout_s = self.now_s, deadline.left_s()
-        outcome = run_operation(voters, order, electorate, deadline=deadline, **options)
+        outcome = run_operation(voters, order, voter_list, deadline=deadline, **options)
         self.done.append(Done(begun_s, order, timeout_s, outcome))
         return outcome
 

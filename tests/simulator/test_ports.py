@@ -7,31 +7,31 @@ from collections.abc import Sequence
 import pytest
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Purpose, Verdict
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.transport.direct import DirectNetwork
-from tests.simulator.electorates import POLITY, ROLE
 from tests.simulator.faults import Cut, Delay, Fault, Only, Route
 from tests.simulator.network import SimNet
 from tests.simulator.three_voters import Log, network, operation, run
+from tests.simulator.voter_lists import POLITY, ROLE
 
 
-def with_agents(*faults: Fault, nodes: Sequence[str] = ("n0", "n1", "n2")) -> tuple[SimNet, Log, Electorate]:
+def with_agents(*faults: Fault, nodes: Sequence[str] = ("n0", "n1", "n2")) -> tuple[SimNet, Log, VoterList]:
     log = Log()
-    net, electorate = network(*faults, observer=log)
+    net, voter_list = network(*faults, observer=log)
     for node in nodes:
         net.start_agent(node)
-    return net, log, electorate
+    return net, log, voter_list
 
 
 @pytest.mark.parametrize("step_by_step", [False, True])
 def test_between_agents_messages_travel_directly(step_by_step):
-    net, log, electorate = with_agents()
+    net, log, voter_list = with_agents()
     if step_by_step:
-        operation(net, electorate, "E", "n0", seed=1).begin(local=m.Register())
+        operation(net, voter_list, "E", "n0", seed=1).begin(local=m.Register())
         net.run(1.0)
     else:
-        assert run(net, electorate, Purpose.ELECT).verdict is Verdict.WON
+        assert run(net, voter_list, Purpose.ELECT).verdict is Verdict.WON
     assert {line for line in log.lines if line.startswith("ask")} == {
         f"ask directly at n{i}: answer" for i in range(3)
     }
@@ -42,13 +42,13 @@ def test_between_agents_messages_travel_directly(step_by_step):
 def test_what_does_not_arrive_directly_arrives_by_serf(step_by_step, hook):
     """n1 has no agent, or n0 is cut off on the direct way alone: the other voters answer Serf queries."""
     if hook:
-        net, log, electorate = with_agents(nodes=["n0", "n2"])
+        net, log, voter_list = with_agents(nodes=["n0", "n2"])
     else:
-        net, log, electorate = with_agents(Only(Route.DIRECT, Cut({"n0"}, {"n1", "n2"})))
+        net, log, voter_list = with_agents(Only(Route.DIRECT, Cut({"n0"}, {"n1", "n2"})))
     if step_by_step:
-        operation(net, electorate, "E", "n0", seed=1).begin(local=m.Register())
+        operation(net, voter_list, "E", "n0", seed=1).begin(local=m.Register())
     else:
-        assert run(net, electorate, Purpose.ELECT).verdict is Verdict.WON
+        assert run(net, voter_list, Purpose.ELECT).verdict is Verdict.WON
     net.run(1.0)
     assert "ask by Serf at n1: answer" in log.lines
     assert "ask directly at n1: answer" not in log.lines
@@ -57,8 +57,8 @@ def test_what_does_not_arrive_directly_arrives_by_serf(step_by_step, hook):
 
 
 def test_an_operation_continues_over_serf_when_its_agent_exits():
-    net, log, electorate = with_agents(Only(Route.DIRECT, Delay(1.0, 0.01)))
-    e = operation(net, electorate, "E", "n0", seed=1)
+    net, log, voter_list = with_agents(Only(Route.DIRECT, Delay(1.0, 0.01)))
+    e = operation(net, voter_list, "E", "n0", seed=1)
     e.begin(local=m.Register())
     net.stop_agent("n0")
     net.run(1.0)

@@ -17,7 +17,6 @@ from polity_cli.operations.founding import run_founding
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from tests.simulator.crashes import Point
-from tests.simulator.electorates import POLITY, ROLE, enter, voter_id
 from tests.simulator.faults import (
     Cut,
     Delay,
@@ -37,15 +36,16 @@ from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.network import DETECTION_S, Seeded, SimNet
 from tests.simulator.operations import SimOperation
 from tests.simulator.three_voters import Log, network, operation, operations, run
+from tests.simulator.voter_lists import POLITY, ROLE, enter, voter_id
 
 
 def test_the_real_operation_runner_works_in_the_simulator():
-    net, electorate = network()
-    won = run(net, electorate, Purpose.ELECT, "n1")
+    net, voter_list = network()
+    won = run(net, voter_list, Purpose.ELECT, "n1")
     assert (won.verdict, won.round_trips) == (Verdict.WON, 2)
-    assert run(net, electorate, Purpose.ELECT, "n2").verdict is Verdict.LOST
-    assert run(net, electorate, Purpose.RECALL, "n3").verdict is Verdict.RECALLED
-    answer = run(net, electorate, Purpose.QUERY, "n3")
+    assert run(net, voter_list, Purpose.ELECT, "n2").verdict is Verdict.LOST
+    assert run(net, voter_list, Purpose.RECALL, "n3").verdict is Verdict.RECALLED
+    answer = run(net, voter_list, Purpose.QUERY, "n3")
     assert answer.tenure is not None
     assert (answer.tenure.term, answer.tenure.holder) == (2, None)
 
@@ -57,24 +57,24 @@ def test_a_simulated_cluster_is_bootstrapped_and_its_voter_set_is_fetched():
     nodes = [f"n{number}" for number in range(4)]
     founded = run_founding(operations(net, "n0"), nodes, POLITY, SimpleMajority, deadline=Deadline(30))
     assert founded.verdict is BootstrapVerdict.FOUNDED
-    learnt = queries.learn_electorate(operations(net, "n3"), deadline=Deadline(10))
+    learnt = queries.learn_voter_list(operations(net, "n3"), deadline=Deadline(10))
     assert learnt == founded.record
 
 
 def test_simulated_time_advances_only_during_waits():
-    net, electorate = network(Drop(1.0))
+    net, voter_list = network(Drop(1.0))
     assert net.clock() == 0
-    outcome = run(net, electorate, Purpose.QUERY, timeout_s=5)
+    outcome = run(net, voter_list, Purpose.QUERY, timeout_s=5)
     assert outcome.verdict is Verdict.NO_QUORUM
     assert net.clock() == 5
 
 
 def test_simulated_operations_run_concurrently_with_an_operation_runner():
-    net, electorate = network()
-    rivals = [operation(net, electorate, f"E{i}", f"n{i}", seed=100 + i) for i in range(3)]
+    net, voter_list = network()
+    rivals = [operation(net, voter_list, f"E{i}", f"n{i}", seed=100 + i) for i in range(3)]
     for rival in rivals:
         net.call_at(0.005, lambda op: op.begin(local=None), rival)
-    mine = run(net, electorate, Purpose.ELECT, "n3")
+    mine = run(net, voter_list, Purpose.ELECT, "n3")
     net.run(20.0)
     verdicts = [mine.verdict, *(rival.outcome.verdict for rival in rivals if rival.outcome is not None)]
     assert sorted(v.value for v in verdicts) == ["lost", "lost", "lost", "won"]
@@ -82,21 +82,21 @@ def test_simulated_operations_run_concurrently_with_an_operation_runner():
 
 @pytest.mark.parametrize("step", range(1, 9))
 def test_an_operation_can_be_killed_after_any_step(step):
-    net, electorate = network()
-    dying = operation(net, electorate, "E0", "n0", seed=1, dies_after=step)
+    net, voter_list = network()
+    dying = operation(net, voter_list, "E0", "n0", seed=1, dies_after=step)
     dying.begin(local=m.Register())
     net.run(20.0)
     assert dying.stopped == (step <= 4), "beginning and three answers are all the steps it takes"
-    assert run(net, electorate, Purpose.ELECT, "n1").verdict in (Verdict.LOST, Verdict.WON)
+    assert run(net, voter_list, Purpose.ELECT, "n1").verdict in (Verdict.LOST, Verdict.WON)
 
 
 def test_a_faster_clock_ends_waits_earlier():
-    net, electorate = network(Drop(1.0))
+    net, voter_list = network(Drop(1.0))
     rng = Seeded(1)
     fast = SimOperation(
         net,
         Order(Purpose.QUERY, ROLE, "n3", rng.id()),
-        electorate,
+        voter_list,
         name="W",
         home="n3",
         rng=rng,
@@ -113,8 +113,8 @@ def test_a_faster_clock_ends_waits_earlier():
 
 def events(seed: int) -> list[str]:
     log = Log()
-    net, electorate = network(Drop(0.2), Delay(0.3, 0.3), Duplicate(0.2, 0.5), seed=seed, observer=log)
-    run(net, electorate, Purpose.ELECT, "n1")
+    net, voter_list = network(Drop(0.2), Delay(0.3, 0.3), Duplicate(0.2, 0.5), seed=seed, observer=log)
+    run(net, voter_list, Purpose.ELECT, "n1")
     return [*log.lines, str(net.now_s)]
 
 
@@ -200,9 +200,9 @@ def test_an_answer_can_be_misdelivered_to_another_caller():
 )
 def test_a_voter_that_dies_while_it_handles_a_message_does_not_answer(point, remembers):
     log = Log()
-    net, electorate = network(observer=log)
+    net, voter_list = network(observer=log)
     net.arm("n2", point)
-    e = operation(net, electorate, "E0", "n0", seed=1)
+    e = operation(net, voter_list, "E0", "n0", seed=1)
     e.begin(local=m.Register())
     net.run(0.2)
     assert "ask by Serf at n2: silence" in log.lines
@@ -213,37 +213,37 @@ def test_a_voter_that_dies_while_it_handles_a_message_does_not_answer(point, rem
 
 def test_a_voter_that_is_down_gets_no_messages_and_keeps_its_ledger():
     log = Log()
-    net, electorate = network(observer=log)
-    run(net, electorate, Purpose.ELECT)
+    net, voter_list = network(observer=log)
+    run(net, voter_list, Purpose.ELECT)
     net.run(net.now_s + 1)
     register = net.ledger("n2").view(ROLE)[1]
     net.crash("n2")
-    run(net, electorate, Purpose.RECALL)
+    run(net, voter_list, Purpose.RECALL)
     assert net.ledger("n2").view(ROLE)[1] == register
     net.restart("n2")
-    run(net, electorate, Purpose.ELECT, "n3")
+    run(net, voter_list, Purpose.ELECT, "n3")
     assert net.ledger("n2").view(ROLE)[1] != register
     assert log.lines.count("n2 starts again") == 1
 
 
 def test_votes_of_a_voter_with_a_new_ledger_do_not_count():
     log = Log()
-    net, electorate = network(observer=log)
+    net, voter_list = network(observer=log)
     net.crash("n1")
     for node in ("n1", "n2"):
         stranger = MemoryLedger(b"stranger" if node == "n1" else b"newcomer")
-        enter(stranger, electorate)
+        enter(stranger, voter_list)
         net.restart(node, stranger)
-    outcome = run(net, electorate, Purpose.ELECT, timeout_s=5)
+    outcome = run(net, voter_list, Purpose.ELECT, timeout_s=5)
     assert outcome.verdict in (Verdict.NO_QUORUM, Verdict.UNKNOWN)
     assert "n1 starts without its ledger" in log.lines
 
 
 def test_a_paused_node_handles_its_messages_afterwards():
     log = Log()
-    net, electorate = network(observer=log)
+    net, voter_list = network(observer=log)
     net.pause("n2")
-    e = operation(net, electorate, "E0", "n0", seed=1)
+    e = operation(net, voter_list, "E0", "n0", seed=1)
     e.begin(local=m.Register())
     net.run(3.0)
     assert e.outcome is not None
@@ -255,8 +255,8 @@ def test_a_paused_node_handles_its_messages_afterwards():
 
 
 def test_an_operation_on_a_paused_node_is_paused_too():
-    net, electorate = network()
-    e = operation(net, electorate, "E0", "n3", seed=1)
+    net, voter_list = network()
+    e = operation(net, voter_list, "E0", "n3", seed=1)
     e.begin(local=None)
     net.pause("n3")
     net.run(10.0)
@@ -287,9 +287,9 @@ def test_a_message_that_is_not_a_reply_is_counted_and_ignored():
 
 
 def test_clearing_drops_all_events():
-    net, electorate = network()
+    net, voter_list = network()
     net.pause("n1")
-    operation(net, electorate, "E0", "n0", seed=1).begin(local=m.Register())
+    operation(net, voter_list, "E0", "n0", seed=1).begin(local=m.Register())
     net.run(0.05)
     net.clear()
     net.resume("n1")
@@ -302,4 +302,4 @@ def test_without_a_voter_there_is_no_answer():
     net = SimNet(handler.answer)
     net.add("n0")
     with pytest.raises(NoQuorum):
-        queries.learn_electorate(operations(net, "n0"), deadline=Deadline(5))
+        queries.learn_voter_list(operations(net, "n0"), deadline=Deadline(5))

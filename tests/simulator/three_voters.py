@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.run_operation import run_operation
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Outcome, Purpose
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
-from tests.simulator.electorates import ROLE, THREE, enter, founding_record, voter_id
 from tests.simulator.faults import Fault, Parcel
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.network import Observer, Seeded, SimNet
 from tests.simulator.operations import SimOperation
+from tests.simulator.voter_lists import ROLE, THREE, enter, founding_record, voter_id
 
 
 class Log(Observer):
@@ -31,16 +31,16 @@ class Log(Observer):
         self.lines.append(f"{node} {what}")
 
 
-def network(*faults: Fault, seed: int = 1, observer: Observer | None = None) -> tuple[SimNet, Electorate]:
-    """Three voters on n0 to n2 that have entered an electorate, and n3 without a voter."""
-    electorate = founding_record(THREE)
+def network(*faults: Fault, seed: int = 1, observer: Observer | None = None) -> tuple[SimNet, VoterList]:
+    """Three voters on n0 to n2 that have entered a voter list, and n3 without a voter."""
+    voter_list = founding_record(THREE)
     net = SimNet(handler.answer, seed=seed, faults=faults, observer=observer)
     for number in range(3):
         ledger = MemoryLedger(voter_id(number))
-        enter(ledger, electorate)
+        enter(ledger, voter_list)
         net.add(f"n{number}", ledger)
     net.add("n3")
-    return net, electorate
+    return net, voter_list
 
 
 def operations(net: SimNet, node: str, seed: int = 1) -> Broadcaster:
@@ -48,24 +48,24 @@ def operations(net: SimNet, node: str, seed: int = 1) -> Broadcaster:
 
 
 def run(
-    net: SimNet, electorate: Electorate, purpose: Purpose, node: str = "n0", *, timeout_s: float = 15.0
+    net: SimNet, voter_list: VoterList, purpose: Purpose, node: str = "n0", *, timeout_s: float = 15.0
 ) -> Outcome:
     """Run an operation with the shipped `Broadcaster`."""
     order = Order(purpose, ROLE, node, Seeded(net.tick).id())
     return run_operation(
         operations(net, node, net.tick),
         order,
-        electorate,
+        voter_list,
         local=None,
         deadline=Deadline(timeout_s),
     )
 
 
 def operation(
-    net: SimNet, electorate: Electorate, name: str, home: str, *, seed: int, dies_after: int | None = None
+    net: SimNet, voter_list: VoterList, name: str, home: str, *, seed: int, dies_after: int | None = None
 ) -> SimOperation:
     rng = Seeded(seed)
     order = Order(Purpose.ELECT, ROLE, home, rng.id())
     return SimOperation(
-        net, order, electorate, name=name, home=home, rng=rng, limit_s=20.0, dies_after=dies_after
+        net, order, voter_list, name=name, home=home, rng=rng, limit_s=20.0, dies_after=dies_after
     )

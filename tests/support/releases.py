@@ -2,6 +2,7 @@
 
 import compileall
 import fcntl
+import re
 import subprocess
 import tempfile
 from dataclasses import replace
@@ -55,9 +56,22 @@ BEFORE_STATUS = RELEASES[:4]
 BEFORE_TAKE_OVER = "290e780"
 """A release whose runs neither mark their tenures nor queue."""
 WITH_HORIZONS = "290e780"
-"""A release whose changes of the electorate delete forgotten roles, and raise the horizon."""
+"""A release whose changes of the voter list delete forgotten roles, and raise the horizon."""
 BEFORE_HEARTBEATS = "eca6b01"
 """A release whose runs take over by `--lease`, and renew only by commits."""
+
+
+_RENAMED = {
+    "electorate": "voter_list",
+    "Electorate": "VoterList",
+    "ELECTORATE": "VOTER_LIST",
+}
+"""Today's spelling of the names in the parts of a release that tests run next to today's modules."""
+
+
+def respelled(source):
+    """Return a release's source with today's names."""
+    return re.sub(rf"\b({'|'.join(map(re.escape, _RENAMED))})\b", lambda old: _RENAMED[old[0]], source)
 
 
 def export(commit, folder):

@@ -15,12 +15,12 @@ from polity_cli.consensus import horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import CLASSIC, FAST, ID_BYTES, MAX_ROUND, ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.slot import MAX_SLOT_BYTES
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_REASON_BYTES, MAX_ROLE_BYTES, MAX_TERM, Tenure
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
 from polity_cli.wire import codec
 
 MAX_EPOCH = 2**32
@@ -100,8 +100,8 @@ def registers(draw: st.DrawFn) -> m.Register:
 
 
 @st.composite
-def electorate_registers(draw: st.DrawFn) -> m.Register:
-    """Valid registers of the electorate: nobody votes on it in a fast round, and its confirmed part is a
+def voter_list_registers(draw: st.DrawFn) -> m.Register:
+    """Valid registers of the voter list: nobody votes on it in a fast round, and its confirmed part is a
     horizon (see `consensus/horizon.py`)."""
     horizons = st.just(ZERO) | builds(horizon.at, st.integers(1, 9), st.integers(1, 9))
     confirmed, accepted = sorted((draw(horizons), draw(horizons)))
@@ -226,8 +226,8 @@ def voter_sets(draw: st.DrawFn, *, most: int = 8) -> VoterSet:
 
 
 @st.composite
-def records(draw: st.DrawFn) -> Electorate:
-    """The record of a stable or joint electorate."""
+def records(draw: st.DrawFn) -> VoterList:
+    """The record of a stable or joint voter list."""
     both = draw(st.lists(voter_sets(), min_size=1, max_size=2))
     epoch = draw(st.one_of(st.integers(0, 9), st.just(MAX_EPOCH // 2 - 1))) * 2 + len(both)
-    return Electorate(draw(ids), epoch, tuple(both))
+    return VoterList(draw(ids), epoch, tuple(both))

@@ -13,9 +13,9 @@ from pathlib import Path
 from polity_cli.devcluster import wait_for
 from polity_cli.watch.outbox import Outbox, RoleChange
 from polity_cli.watch.sinks import DeliveryFailed
-from tests.simulator import electorates
+from tests.simulator import voter_lists
 
-POLITY = electorates.POLITY.hex()
+POLITY = voter_lists.POLITY.hex()
 SECRET = "0123456789abcdef0123456789abcdef"
 
 

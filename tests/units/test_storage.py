@@ -188,7 +188,7 @@ def test_only_the_last_node_with_the_fence_frees_the_disk(fence_of_a, news, writ
     site = _Site(monkeypatch)
     site.on("b")
     session = Mock(node="b", members=lambda: [SimpleNamespace(name="a", is_retired=False)])
-    session.electorate().voters = []
+    session.voter_list().voters = []
     reports = {"a": NodeReport(work=(WorkReport("db", fence=fence_of_a),))} if fence_of_a else {}
     monkeypatch.setattr(disk_fence, "session_for", lambda line: nullcontext(session))
     monkeypatch.setattr(disk_fence, "read_reports", lambda *_, **__: reports)

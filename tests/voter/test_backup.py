@@ -8,24 +8,24 @@ import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.quorum import QuorumRule
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
 from polity_cli.errors import LedgerError
 from polity_cli.system import files
 from polity_cli.voter import handler
 from polity_cli.voter.backup import replace_voter
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from tests.support.ledgers import Child, open_ledger, promise, refused
 
-RECORD = electorate_codec.encode_record(
-    Electorate(b"polity-1", 1, (VoterSet((Enrolled(b"voter--1", "n1"),), QuorumRule(500_000, 1)),))
+RECORD = voter_list_codec.encode_record(
+    VoterList(b"polity-1", 1, (VoterSet((Enrolled(b"voter--1", "n1"),), QuorumRule(500_000, 1)),))
 )
 
 
 def founded(path):
     ledger = open_ledger(path)
-    handler.handle(ledger, m.Offer(b"founding", electorate_codec.digest(RECORD), 0, 1, RECORD, True))
+    handler.handle(ledger, m.Offer(b"founding", voter_list_codec.digest(RECORD), 0, 1, RECORD, True))
     promise(ledger, "leader", 7)
     ledger.remember({("n1", b"voter--1"): 5})
     return ledger

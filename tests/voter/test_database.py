@@ -19,7 +19,7 @@ import pytest
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.messages import Register
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
 from polity_cli.errors import LedgerError
 from polity_cli.voter import database, handler
 from polity_cli.voter.ledger import Ledger, Transaction
@@ -86,9 +86,9 @@ def voter_that_halts(path, data, stop_at, pipe):
 
 
 def found_polity(path):
-    """Create a ledger that has entered an electorate, and where `leader` is vacant at a classic ballot."""
+    """Create a ledger that has entered a voter list, and where `leader` is vacant at a classic ballot."""
     ledger = open_ledger(path)
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         transaction.enter(transaction.me._replace(polity=POLITY, epoch=1, digest=DIGEST))
     with ledger.transaction("leader") as transaction:
         transaction.save(Register(ballot(1), ballot(1), Tenure(2, None, b"claim--1")))

@@ -12,11 +12,11 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.describe import describe
 from polity_cli.consensus.messages import NO_POLITY, Register
-from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
+from polity_cli.consensus.tenure import VACANT, VOTER_LIST, Tenure
 from polity_cli.errors import LedgerError
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
 from tests.support import strategies as some
 from tests.support.ledgers import (
@@ -189,13 +189,13 @@ def test_an_announcement_from_another_cluster_is_ignored(ledger):
         (m.Prepare(ATTEMPT, b"polity-2", 1, "leader", ballot(1)), m.OTHER_POLITY),
         (m.Prepare(ATTEMPT, POLITY, 0, "leader", ballot(1)), m.OLD_EPOCH),
         (m.Read(ATTEMPT, POLITY, 2, "leader"), m.BEHIND),
-        (m.Prepare(ATTEMPT, NO_POLITY, 0, ELECTORATE, ballot(1)), m.FOUNDED),
+        (m.Prepare(ATTEMPT, NO_POLITY, 0, VOTER_LIST, ballot(1)), m.FOUNDED),
         (m.Prepare(ATTEMPT, POLITY, 1, "leader", Ballot(2**60, b"proposer")), m.UNUSABLE),
     ],
     ids=["another polity", "an older epoch", "a newer epoch", "a bootstrap", "an absurd round"],
 )
 def test_a_refusal_includes_the_reason_and_the_current_voter_set(ledger, message, reason):
-    digest = electorate_codec.digest(found(ledger))
+    digest = voter_list_codec.digest(found(ledger))
     me = ledger.me()
     refusal = m.Refusal(ATTEMPT, me.voter, POLITY, 1, digest, reason, me.serial)
     assert ask(ledger, message) == refusal
@@ -265,7 +265,7 @@ def test_a_message_about_several_roles_is_refused_in_another_epoch(ledger):
 
 def test_a_batch_message_has_at_least_one_role_and_never_the_voter_list(ledger):
     found(ledger)
-    for roles in ((), (ELECTORATE,), ("a", ELECTORATE)):
+    for roles in ((), (VOTER_LIST,), ("a", VOTER_LIST)):
         for message in prepare_and_accept(roles):
             with pytest.raises(codec.Garbled):
                 handler.answer(ledger, codec.encode(message))
@@ -341,7 +341,7 @@ def all_roles(ledger):
 @pytest.mark.parametrize("count", [0, 1, 64, 65, 200])
 def test_roles_are_listed_in_order_over_several_replies(ledger, count, size):
     found(ledger)
-    promise(ledger, ELECTORATE, 1)
+    promise(ledger, VOTER_LIST, 1)
     roles = [f"{number:04d}".ljust(size, "x") for number in range(count)]
     for role in random.Random(1).sample(roles, count):
         promise(ledger, role, 1)
@@ -380,7 +380,7 @@ def test_roles_are_listed_only_for_the_voters_own_epoch(ledger, polity, epoch, r
 
 def test_ballots_are_listed_with_leases_and_the_promise_for_the_voter_list(ledger):
     found(ledger)
-    promise(ledger, ELECTORATE, 9)
+    promise(ledger, VOTER_LIST, 9)
     ask(ledger, m.Renew(ATTEMPT, POLITY, 1, "r05", "n1", 1, 60))
     roles = [f"r{number:02}" for number in range(30)]
     for role in roles:
@@ -502,7 +502,7 @@ def test_a_list_of_registers_is_read_again_only_if_a_process_has_changed_one(tmp
 
 def test_a_voter_whose_ledger_was_rolled_back_refuses_everything(path):
     ledger = open_ledger(path)
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         transaction.enter(transaction.me._replace(polity=POLITY, epoch=1, digest=DIGEST))
     question = m.Prepare(ATTEMPT, POLITY, 1, "leader", ballot(1))
     above = serial_entries(ledger, ledger.me().serial + 1)

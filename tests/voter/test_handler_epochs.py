@@ -5,7 +5,7 @@ import pytest
 from polity_cli.consensus import active_roles
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
-from polity_cli.consensus.tenure import ELECTORATE, MAX_TERM, VACANT
+from polity_cli.consensus.tenure import MAX_TERM, VACANT, VOTER_LIST
 from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.simulator.memory_ledger import MemoryLedger
@@ -38,7 +38,7 @@ def enter_third_epoch(ledger):
 )
 def test_an_unused_role_accepts_nothing_below_the_membership_promise(ledger, message):
     enter_third_epoch(ledger)
-    ask(ledger, m.Prepare(*THIRD, ELECTORATE, ballot(9)))
+    ask(ledger, m.Prepare(*THIRD, VOTER_LIST, ballot(9)))
     handler.handle(ledger, message)
     assert ledger.register("job")[:3] == (ballot(9), ZERO, VACANT)
 
@@ -93,7 +93,7 @@ def test_every_reply_has_the_serial_number_by_which_a_restored_backup_is_detecte
 def test_the_lists_for_a_membership_change_show_the_leases_and_the_membership_promise(ledger):
     found(ledger)
     ask(ledger, m.Renew(*FIRST, "job", "n1", 1, 3600))
-    ask(ledger, m.Prepare(*FIRST, ELECTORATE, ballot(9)))
+    ask(ledger, m.Prepare(*FIRST, VOTER_LIST, ballot(9)))
     ballots = ask(ledger, m.ListBallots(*FIRST, ""))
     assert (ballots.promised, ballots.leased_s > 0) == (ballot(9), True)
     assert ask(ledger, m.ListRoles(*FIRST, "")).leased_s > 0

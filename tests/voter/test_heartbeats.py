@@ -11,7 +11,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.messages import NO_POLITY, RunningLease
 from polity_cli.consensus.places import key_of
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import LedgerError
 from polity_cli.system.clock import boottime_s
@@ -62,12 +62,12 @@ def bound_s(ledger):
 
 
 def enter(ledger, epoch):
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         transaction.enter(transaction.me._replace(epoch=epoch))
 
 
 def hand_on(ledger, lasts_s, epoch=2):
-    ask(ledger, m.Renew(ATTEMPT, POLITY, epoch, ELECTORATE, "n9", 0, lasts_s))
+    ask(ledger, m.Renew(ATTEMPT, POLITY, epoch, VOTER_LIST, "n9", 0, lasts_s))
 
 
 # What is kept
@@ -125,7 +125,7 @@ def test_a_heartbeat_sees_a_later_tenure_that_another_process_has_saved(agent, h
     [
         JOB._replace(left_ms=60_001),
         JOB._replace(left_ms=0),
-        JOB._replace(role=ELECTORATE),
+        JOB._replace(role=VOTER_LIST),
         JOB._replace(role=key_of("job")),
         JOB._replace(role="\x02job"),
     ],
@@ -350,7 +350,7 @@ def test_a_lease_carried_over_by_a_voter_change_survives_a_temporary_expiry_boun
     machine.now_s += 10
     assert (hook.lease("other").older_s, bound_s(hook)) == (20, BOUND_S - 10)
     assert [(it.role, it.term, it.left_ms) for it in agent.ledger.running_leases()] == [
-        (ELECTORATE, 0, 20_000)
+        (VOTER_LIST, 0, 20_000)
     ]
     agent.save_due()
     assert (hook.lease("other").older_s, bound_s(hook)) == (20, 20)
@@ -358,7 +358,7 @@ def test_a_lease_carried_over_by_a_voter_change_survives_a_temporary_expiry_boun
 
 def test_a_new_voter_waits_for_the_expiry_bound_and_inherits_no_term(agent, hook, machine):
     agent.keep(JOB)
-    with hook.transaction(ELECTORATE) as transaction:
+    with hook.transaction(VOTER_LIST) as transaction:
         transaction.reset_to(VoterIdentity(b"voter--2", NO_POLITY, 0, b""), b"", {})
     assert agent.heartbeat(JOB) == [False]
     machine.now_s += 10
@@ -368,7 +368,7 @@ def test_a_new_voter_waits_for_the_expiry_bound_and_inherits_no_term(agent, hook
 
 def test_a_heartbeat_lease_that_another_process_has_unregistered_is_not_kept(agent, hook):
     agent.keep(JOB)
-    with hook.transaction(ELECTORATE) as transaction:
+    with hook.transaction(VOTER_LIST) as transaction:
         transaction.reset_to(transaction.me._replace(voter=b"voter--2"), b"", {})
     assert agent.heartbeat(JOB) == [False]
 

@@ -13,7 +13,7 @@ from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.places import Place, key_of
-from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
+from polity_cli.consensus.tenure import VACANT, VOTER_LIST, Tenure
 from polity_cli.system import clock
 from polity_cli.voter import handler
 from polity_cli.wire import codec
@@ -71,7 +71,7 @@ def test_a_role_list_has_the_time_until_all_leases_expire(ledger, uptime):
         answer = ask(ledger, listing)
         assert isinstance(answer, m.RoleList)
         assert answer.leased_s == leased_s
-    assert lease_of(ledger, renew("n5", 0, 50, ELECTORATE))[3] == 50
+    assert lease_of(ledger, renew("n5", 0, 50, VOTER_LIST))[3] == 50
     assert lease_of(ledger, m.AskLease(ATTEMPT, POLITY, 1, "job")) == ("n1", 3, 41, 50)
     uptime[0] += 45.0
     assert ledger.leased_s() == 5
@@ -124,7 +124,7 @@ def test_a_replaced_voter_knows_how_long_commands_may_still_run(tmp_path, monkey
     ledger = open_ledger(tmp_path / "x.ledger")
     found(ledger)
     ask(ledger, renew("n1", 3, 41))
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         transaction.reset_to(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", {})
     assert ledger.lease("job") == m.Leased(None, 0, 0, 41)
     ledger.close()
@@ -136,7 +136,7 @@ def test_a_replaced_voter_ignores_leases_of_released_roles(tmp_path):
     ask(ledger, renew("n1", 1, 3600))
     vacant = VACANT.filled_by("n1", b"claim--1").emptied(b"claim--2", released=True)
     handler.answer(ledger, codec.encode(m.Announce(POLITY, 1, "job", Ballot(9, b"attempt9"), vacant)))
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         transaction.reset_to(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", {})
     assert ledger.leased_s() == 0
     ledger.close()
@@ -189,7 +189,7 @@ def machine(tmp_path, monkeypatch):
         replace_source(monkeypatch, boottime_s=lambda: made.uptime_s, boot_id=made.boot_id)
         found(ledger)
         ask(ledger, renew("n1", 3, 41))
-        ask(ledger, renew("n1", 0, 50, ELECTORATE))
+        ask(ledger, renew("n1", 0, 50, VOTER_LIST))
         yield made
 
 

@@ -19,12 +19,12 @@ from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.rollback import ROLLED_BACK, serial_entry
-from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
+from polity_cli.consensus.tenure import VACANT, VOTER_LIST, Tenure
 from polity_cli.errors import LedgerError
 from polity_cli.voter import handler
 from polity_cli.voter.backup import copy_ledger
 from polity_cli.voter.database import LedgerDb
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.source import replace_source
 from tests.support import strategies as some
@@ -105,15 +105,15 @@ def test_a_register_change_sees_what_another_process_wrote_before_the_lock_was_t
 
 
 def test_an_exception_rolls_the_transaction_back(ledger):
-    promise(ledger, ELECTORATE, 1)
-    before = ledger.view(ELECTORATE)
-    with contextlib.suppress(Oops), ledger.transaction(ELECTORATE) as transaction:
+    promise(ledger, VOTER_LIST, 1)
+    before = ledger.view(VOTER_LIST)
+    with contextlib.suppress(Oops), ledger.transaction(VOTER_LIST) as transaction:
         transaction.save(transaction.register._replace(promised=ballot(9)))
         transaction.save_page(DIGEST, 0, len(PAGES), PAGES[0])
         transaction.enter(transaction.me._replace(polity=POLITY, epoch=1, digest=DIGEST))
         raise Oops
-    assert ledger.view(ELECTORATE) == before
-    with ledger.transaction(ELECTORATE) as transaction:
+    assert ledger.view(VOTER_LIST) == before
+    with ledger.transaction(VOTER_LIST) as transaction:
         for page, data in enumerate(PAGES[1:], 1):
             assert not transaction.save_page(DIGEST, page, len(PAGES), data)
     assert ledger.record(DIGEST) is None
@@ -132,7 +132,7 @@ def test_reading_a_role_does_not_add_it(ledger):
     ledger.register("only read")
     with ledger.transaction("unchanged") as transaction:
         transaction.save(transaction.register)
-    promise(ledger, ELECTORATE, 1)
+    promise(ledger, VOTER_LIST, 1)
     assert ledger.roles() == ["promised"]
 
 
@@ -155,7 +155,7 @@ def test_roles_are_listed_in_byte_order(roles, limit):
 
 def test_the_adopted_voter_list_is_saved(ledger):
     voter = ledger.me().voter
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         transaction.enter(transaction.me._replace(polity=POLITY, epoch=7, digest=DIGEST))
         assert transaction.me.epoch == 7
     assert ledger.me() == VoterIdentity(voter, POLITY, 7, DIGEST, serial=transaction.me.serial)
@@ -165,7 +165,7 @@ def test_the_adopted_voter_list_is_saved(ledger):
 class BothLedgers(RuleBasedStateMachine):
     """Applies the same transactions to a ledger on disk and one in memory, and compares them."""
 
-    roles = st.sampled_from((ELECTORATE, "a", "é"))
+    roles = st.sampled_from((VOTER_LIST, "a", "é"))
     digests = st.sampled_from((DIGEST, b"0" * 16))
 
     @initialize()
@@ -184,7 +184,7 @@ class BothLedgers(RuleBasedStateMachine):
     @rule(
         role=roles,
         saved=st.lists(some.registers(), max_size=2),
-        saved_electorates=st.lists(some.electorate_registers(), max_size=2),
+        saved_voter_lists=st.lists(some.voter_list_registers(), max_size=2),
         pages=st.lists(
             st.tuples(digests, st.integers(0, 2), st.integers(1, 3), st.sampled_from((b"x", b"y"))),
             max_size=3,
@@ -197,7 +197,7 @@ class BothLedgers(RuleBasedStateMachine):
         self,
         role,
         saved,
-        saved_electorates,
+        saved_voter_lists,
         pages,
         true_pages,
         entered,
@@ -207,7 +207,7 @@ class BothLedgers(RuleBasedStateMachine):
         for ledger in (self.disk, self.memory):
             results = []
             with contextlib.suppress(Oops), ledger.transaction(role) as transaction:
-                for register in saved_electorates if role == ELECTORATE else saved:
+                for register in saved_voter_lists if role == VOTER_LIST else saved:
                     transaction.save(register)
                 results += [transaction.save_page(d, at, of, data) for d, at, of, data in pages if at < of]
                 results += [transaction.save_page(DIGEST, at, len(PAGES), PAGES[at]) for at in true_pages]
@@ -233,7 +233,7 @@ class BothLedgers(RuleBasedStateMachine):
     def are_alike(self):
         if not hasattr(self, "disk"):
             return
-        for role in (ELECTORATE, "a", "é", "never"):
+        for role in (VOTER_LIST, "a", "é", "never"):
             (disk, on_disk), (memory, in_memory) = self.disk.view(role), self.memory.view(role)
             assert (disk._replace(serial=memory.serial), on_disk) == (memory, in_memory)
             assert self.serials.setdefault(memory.serial, disk.serial) == disk.serial
@@ -249,7 +249,7 @@ TestBothLedgers.settings = settings(max_examples=25, stateful_step_count=12)
 
 def test_a_vote_for_a_forgotten_role_is_deleted_with_the_role() -> None:
     """A random schedule found that the role stayed in the ledger, without its holder."""
-    nothing = {"saved": [], "saved_electorates": [], "pages": [], "true_pages": [], "fails": False}
+    nothing = {"saved": [], "saved_voter_lists": [], "pages": [], "true_pages": [], "fails": False}
     both = BothLedgers()
     both.make()
     try:
@@ -258,7 +258,7 @@ def test_a_vote_for_a_forgotten_role_is_deleted_with_the_role() -> None:
         high = Ballot(9, b"proposer")
         record = Tenure(2, "digest", b"polity-1", horizon.packed(horizon.at(5, 6)))
         accepted = m.Register(high, high, record)
-        both.transaction(role=ELECTORATE, entered=2, **{**nothing, "saved_electorates": [accepted]})
+        both.transaction(role=VOTER_LIST, entered=2, **{**nothing, "saved_voter_lists": [accepted]})
         both.are_alike()
         assert both.disk.roles() == []
     finally:
@@ -275,7 +275,7 @@ def test_only_a_transaction_with_changes_increases_the_serial_number(ledger):
     assert first > 0
     promise(ledger, "leader", 3)
     assert ledger.me().serial == first, "nothing has changed"
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         for page, data in enumerate(PAGES):
             transaction.save_page(DIGEST, page, len(PAGES), data)
         transaction.enter(transaction.me._replace(polity=POLITY, epoch=1, digest=DIGEST))
@@ -283,7 +283,7 @@ def test_only_a_transaction_with_changes_increases_the_serial_number(ledger):
     second = ledger.me().serial
     assert second > first
     assert transaction.me.serial == second
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         transaction.save_page(DIGEST, 0, len(PAGES), PAGES[0])
     assert ledger.me().serial == second
     with contextlib.suppress(ZeroDivisionError), ledger.transaction("leader") as transaction:
@@ -415,7 +415,7 @@ def messages_without_effect():
 @pytest.mark.parametrize("what", messages_without_effect())
 def test_a_message_that_changes_nothing_writes_nothing(path, what):
     other = open_ledger(path)  # Or closing the other connection would move the log into the file.
-    with other.transaction(ELECTORATE) as transaction:
+    with other.transaction(VOTER_LIST) as transaction:
         for page, data in enumerate(PAGES):
             transaction.save_page(DIGEST, page, len(PAGES), data)
         transaction.save_page(b"d" * 16, 0, 2, b"half")
@@ -465,9 +465,9 @@ def test_a_read_shows_the_ledger_at_one_instant(path):
 
 def enter_next(ledger, data, epoch):
     """Make the ledger enter a record of this epoch that follows `data`, and return it."""
-    before = electorate_codec.decode_record(data)
+    before = voter_list_codec.decode_record(data)
     joint = before.joint_with(before.current) if epoch % 2 == 0 else before
-    after = electorate_codec.encode_record(joint._replace(epoch=epoch))
+    after = voter_list_codec.encode_record(joint._replace(epoch=epoch))
     assert offer_all(ledger, offers(after, chosen=True)).epoch == epoch
     return after
 
@@ -503,7 +503,7 @@ def test_if_entering_an_epoch_fails_the_votes_stay(ledger):
     ask(ledger, m.Accept(*head, "voted", first, vacancy))
     ask(ledger, m.Stand(*head, "voted", first, vacancy, vacancy.filled_by("n1", b"claim---"), second))
     before = ledger.me(), ledger.register("voted")
-    with suppress(ZeroDivisionError), ledger.transaction(ELECTORATE) as transaction:
+    with suppress(ZeroDivisionError), ledger.transaction(VOTER_LIST) as transaction:
         transaction.enter(transaction.me._replace(epoch=3, digest=b"d" * 16))
         raise ZeroDivisionError
     assert (ledger.me(), ledger.register("voted")) == before
@@ -517,7 +517,7 @@ def test_a_replaced_voter_may_keep_more_roles_than_sqlite_takes_variables(tmp_pa
     with ledger.transaction("left out") as transaction:
         transaction.save(register)
     kept = {f"role {number}": register for number in range(50)}
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         transaction.reset_to(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", kept)
     assert set(ledger.roles(limit=-1)) == set(kept)
     assert ledger.history("left out", 9, -1) == []

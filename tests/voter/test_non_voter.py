@@ -6,12 +6,12 @@ import pytest
 
 from polity_cli.consensus import epochs
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import SimpleMajority
-from polity_cli.consensus.tenure import ELECTORATE, VACANT
+from polity_cli.consensus.tenure import VACANT, VOTER_LIST
+from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.serf.types import QueryEvent, UserEvent
 from polity_cli.voter.events import Voter
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from tests.support.ledgers import ballot, open_ledger
 from tests.voter.voters import ATTEMPT, POLITY
 
@@ -32,7 +32,7 @@ class Node:
 
     def answers_offer(self, voters):
         record = first_record(POLITY, voters, SimpleMajority)
-        return self.answers(*epochs.offers(ATTEMPT, record, electorate_codec, chosen=True))
+        return self.answers(*epochs.offers(ATTEMPT, record, voter_list_codec, chosen=True))
 
 
 @pytest.fixture
@@ -63,7 +63,7 @@ def test_a_message_for_the_voters_is_neither_saved_nor_answered(node, message):
 
 def test_a_bootstrap_and_a_query_about_local_commands_are_answered(node):
     node.answers_offer(OTHERS)
-    assert node.answers(m.Prepare(ATTEMPT, m.NO_POLITY, 0, ELECTORATE, ballot(5)))
+    assert node.answers(m.Prepare(ATTEMPT, m.NO_POLITY, 0, VOTER_LIST, ballot(5)))
     assert node.answers(m.AskEnd(ATTEMPT, "n1", "leader"))
     assert not node.behind
 

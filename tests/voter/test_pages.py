@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from tests.voter.voters import (
     BIG_RECORD,
     DIGEST,
@@ -53,12 +53,12 @@ def test_pages_of_a_voter_list_may_be_saved_in_any_order_and_twice(ledger):
     random.Random(7).shuffle(order)
     missing = set(range(len(PAGES)))
     for page in order:
-        with ledger.transaction(ELECTORATE) as transaction:
+        with ledger.transaction(VOTER_LIST) as transaction:
             missing.discard(page)
             assert transaction.save_page(DIGEST, page, len(PAGES), PAGES[page]) == (not missing)
             assert (DIGEST in transaction.held) == (not missing)
     assert ledger.record(DIGEST) == BIG_RECORD
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         assert transaction.held == {DIGEST}
     with ledger.transaction("leader") as transaction:
         assert transaction.held == frozenset()
@@ -69,7 +69,7 @@ def test_pages_of_another_size_replace_the_earlier_ones(ledger, size):
     """Another version of the program may split the same record into other pages."""
     other = [BIG_RECORD[at : at + size] for at in range(0, len(BIG_RECORD), size)]
     assert len(other) != len(PAGES)
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         for page, data in enumerate(PAGES[:-1]):
             assert not transaction.save_page(DIGEST, page, len(PAGES), data)
         for page, data in enumerate(other):
@@ -78,7 +78,7 @@ def test_pages_of_another_size_replace_the_earlier_ones(ledger, size):
 
 
 def test_a_voter_list_can_be_read_in_the_transaction_that_completes_it(ledger):
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         for page, data in enumerate(PAGES):
             transaction.save_page(DIGEST, page, len(PAGES), data)
         assert ledger.record(DIGEST) == BIG_RECORD

@@ -14,13 +14,13 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.consensus.tenure import ELECTORATE, FORGOTTEN, VACANT, Tenure
+from polity_cli.consensus.tenure import FORGOTTEN, VACANT, VOTER_LIST, Tenure
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
-from polity_cli.wire import codec, electorate_codec
-from tests.simulator.electorates import THREE, enter, founding_record
+from polity_cli.wire import codec, voter_list_codec
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.source import replace_source
+from tests.simulator.voter_lists import THREE, enter, founding_record
 from tests.support import strategies as some
 from tests.support.ledgers import (
     ballot,
@@ -45,8 +45,8 @@ def accept_in(ledger, epoch, role, number, tenure):
 
 
 def offer(ledger, record, *, chosen):
-    data = electorate_codec.encode_record(record)
-    digest = electorate_codec.digest(data)
+    data = voter_list_codec.encode_record(record)
+    digest = voter_list_codec.digest(data)
     handler.handle(ledger, m.Offer(b"attempt!", digest, 0, 1, data, chosen))
     return digest.hex()
 
@@ -63,7 +63,7 @@ def prepare_to_end(ledger):
 
 def test_registers_below_the_horizon_read_as_vacant_and_are_deleted_with_the_next_voter_list(ledger):
     last = prepare_to_end(ledger)
-    state = accept_in(ledger, 2, ELECTORATE, 30, last)
+    state = accept_in(ledger, 2, VOTER_LIST, 30, last)
     assert (state.accepted, state.confirmed_ballot) == (ballot(30), ABOVE)
     for role in ("gone", "stale"):
         register = ledger.register(role)
@@ -78,21 +78,21 @@ def test_registers_below_the_horizon_read_as_vacant_and_are_deleted_with_the_nex
 def test_a_horizon_is_refused_if_more_was_promised_for_a_role_below_it(ledger):
     last = prepare_to_end(ledger)
     handler.handle(ledger, m.Prepare(b"attempt!", FIRST.polity, 2, "gone", ballot(22)))
-    assert isinstance(accept_in(ledger, 2, ELECTORATE, 30, last), m.Refusal)
+    assert isinstance(accept_in(ledger, 2, VOTER_LIST, 30, last), m.Refusal)
 
 
 def test_a_lower_horizon_is_refused(ledger):
     """A coordinator of an earlier version proposes none."""
     last = prepare_to_end(ledger)
-    accept_in(ledger, 2, ELECTORATE, 30, last)
+    accept_in(ledger, 2, VOTER_LIST, 30, last)
     for after in (b"", horizon.packed(horizon.at(19, 6))):
-        assert isinstance(accept_in(ledger, 2, ELECTORATE, 31, last._replace(after=after)), m.Refusal)
+        assert isinstance(accept_in(ledger, 2, VOTER_LIST, 31, last._replace(after=after)), m.Refusal)
 
 
 def test_earlier_versions_cannot_vote_with_a_ledger_that_has_a_horizon(tmp_path):
     path = str(tmp_path / "ledger")
     ledger = Ledger.open(path, "n0")
-    accept_in(ledger, 2, ELECTORATE, 30, prepare_to_end(ledger))
+    accept_in(ledger, 2, VOTER_LIST, 30, prepare_to_end(ledger))
     offer(ledger, JOINT.completed(), chosen=True)
     assert [len(ledger.history(role, 99, 9)) for role in ("gone", "stale")] == [0, 1]
     ledger.close()
@@ -185,7 +185,7 @@ def test_an_absurd_wall_clock_does_not_prevent_history(tmp_path, monkeypatch, sa
 
 @given(
     st.lists(st.tuples(some.roles, some.registers()), min_size=1, max_size=4)
-    | st.tuples(st.tuples(st.just(ELECTORATE), some.electorate_registers()))
+    | st.tuples(st.tuples(st.just(VOTER_LIST), some.voter_list_registers()))
 )
 @settings(max_examples=40)
 def test_any_register_is_read_as_it_was_saved(saved):

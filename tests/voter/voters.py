@@ -1,14 +1,14 @@
-"""Records, messages and ledgers that have entered an electorate."""
+"""Records, messages and ledgers that have entered a voter list."""
 
 from __future__ import annotations
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.consensus.rollback import serial_entry
 from polity_cli.consensus.tenure import MAX_TERM, Tenure
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
 from polity_cli.voter import handler
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from tests.support.ledgers import (
     NODE,
     ballot,
@@ -24,12 +24,12 @@ def record(*, polity=POLITY, epoch=1, size=12, me=None):
     if me is not None:
         ids[0] = me
     voters = tuple(Enrolled(voter, f"node-{voter.hex()}".ljust(128, "x")) for voter in sorted(ids))
-    return electorate_codec.encode_record(Electorate(polity, epoch, (VoterSet(voters, SimpleMajority),)))
+    return voter_list_codec.encode_record(VoterList(polity, epoch, (VoterSet(voters, SimpleMajority),)))
 
 
 def offers(data, *, chosen=False):
-    pages = electorate_codec.pages(data)
-    digest = electorate_codec.digest(data)
+    pages = voter_list_codec.pages(data)
+    digest = voter_list_codec.digest(data)
     return [m.Offer(ATTEMPT, digest, at, len(pages), page, chosen) for at, page in enumerate(pages)]
 
 
@@ -49,7 +49,7 @@ def offer_all(ledger, messages):
 
 
 def found(ledger):
-    """Make the ledger enter the first electorate, and return its encoded record."""
+    """Make the ledger enter the first voter list, and return its encoded record."""
     data = record(me=ledger.me().voter)
     assert offer_all(ledger, offers(data, chosen=True)).epoch == 1
     return data
@@ -86,15 +86,15 @@ def renew(node, term, lasts_s, role="job"):
     return m.Renew(ATTEMPT, POLITY, 1, role, node, term, lasts_s)
 
 
-BIG_RECORD = electorate_codec.encode_record(
-    Electorate(
+BIG_RECORD = voter_list_codec.encode_record(
+    VoterList(
         POLITY,
         1,
         (VoterSet(tuple(Enrolled(i.to_bytes(8, "big"), f"{i:0128d}") for i in range(12)), SimpleMajority),),
     )
 )
-PAGES = electorate_codec.pages(BIG_RECORD)
-DIGEST = electorate_codec.digest(BIG_RECORD)
+PAGES = voter_list_codec.pages(BIG_RECORD)
+DIGEST = voter_list_codec.digest(BIG_RECORD)
 
 
 VACANCY = Tenure(2, None, b"claim--1")

@@ -20,8 +20,8 @@ from polity_cli.watch import poller as module
 from polity_cli.watch.outbox import Outbox
 from polity_cli.watch.poller import Poller, Reading, WakeUp
 from polity_cli.wire import codec
-from tests.simulator.electorates import voter_id
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.voter_lists import voter_id
 from tests.support.watching import POLITY, until
 
 

@@ -9,13 +9,13 @@ import msgpack
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import FAST, MAX_ROUND, Ballot
-from polity_cli.consensus.electorate import Enrolled, VoterSet
 from polity_cli.consensus.history import MAX_AT, HistoryEntry
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.slot import MAX_SLOT_BYTES
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, MAX_TERM, Tenure
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.consensus.voter_list import Enrolled, VoterSet
+from polity_cli.wire import codec, voter_list_codec
 from tests.support import strategies as some
 
 ID = b"\xff" * 8
@@ -108,7 +108,7 @@ def only_garbled(data: bytes) -> bool:
     decoders: tuple[Callable[[bytes], object], ...] = (
         codec.decode_message,
         codec.decode_reply,
-        electorate_codec.decode_record,
+        voter_list_codec.decode_record,
     )
     for decoder in decoders:
         try:

@@ -7,8 +7,8 @@ import tracemalloc
 import pytest
 
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.consensus.voter_list import VoterList
+from polity_cli.wire import codec, voter_list_codec
 from polity_cli.wire.fields import array, each, pack
 from tests.wire.samples import (
     DIGEST,
@@ -51,7 +51,7 @@ def test_a_future_version_is_reported_as_such() -> None:
             with pytest.raises(codec.FutureVersion, match=f"version {fields[0]}"):
                 decoder(packed(*fields))
     with pytest.raises(codec.FutureVersion, match="voter list of version 2"):
-        electorate_codec.decode_record(packed(2, "of another shape"))
+        voter_list_codec.decode_record(packed(2, "of another shape"))
 
 
 def test_a_message_of_the_previous_version_is_refused_by_its_version() -> None:
@@ -64,9 +64,9 @@ def test_a_message_of_the_previous_version_is_refused_by_its_version() -> None:
 
 @pytest.mark.parametrize("version", [0, -1, True, 1.0, "1", b"1", None, [1]])
 def test_an_invalid_version_is_rejected_as_garbled(version: object) -> None:
-    for whole in (*SAMPLES, electorate_codec.encode_record(Electorate(ID, 1, (voter_set(3),)))):
+    for whole in (*SAMPLES, voter_list_codec.encode_record(VoterList(ID, 1, (voter_set(3),)))):
         data = with_field(whole, (0,), version)
-        for decoder in (codec.decode_message, codec.decode_reply, electorate_codec.decode_record):
+        for decoder in (codec.decode_message, codec.decode_reply, voter_list_codec.decode_record):
             with pytest.raises(codec.Garbled) as caught:
                 decoder(data)
             assert caught.type is codec.Garbled
@@ -84,7 +84,7 @@ def test_a_message_that_is_too_long_is_refused_before_it_is_decoded() -> None:
     with pytest.raises(codec.Garbled, match="too many"):
         codec.decode_message(b"\x90" * (2 * codec.RESPONSE_BYTES + 1))
     with pytest.raises(codec.Garbled, match="too many"):
-        electorate_codec.decode_record(b"\x90" * (codec.MAX_PAGES * codec.PAGE_BYTES + 1))
+        voter_list_codec.decode_record(b"\x90" * (codec.MAX_PAGES * codec.PAGE_BYTES + 1))
 
 
 MOST = codec.MAX_PAGES * codec.PAGE_BYTES

@@ -6,15 +6,15 @@ from typing import TypeVar
 import click
 
 from polity_cli.cli.common.answer import Answer
-from polity_cli.cli.common.electorate_text import counted, describe_voter_set
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, Percent, with_options
-from polity_cli.consensus.electorate import Electorate, VoterSet
+from polity_cli.cli.common.voter_list_text import counted, describe_voter_set
 from polity_cli.consensus.voter_change import VoterChange
+from polity_cli.consensus.voter_list import VoterList, VoterSet
 from polity_cli.membership import voters
 from polity_cli.membership.policy import nodes_of, size_with_spares
 from polity_cli.membership.reconcile import nodes_that_left
-from polity_cli.membership.voters import VoterList, VoterSetPlan
+from polity_cli.membership.voters import VoterListStatus, VoterSetPlan
 
 F = TypeVar("F", bound=Callable[..., object])
 
@@ -108,7 +108,7 @@ def rule(
         raise click.UsageError("specify --percent, --min-votes or both", ctx=click.get_current_context())
     with open_invocation("voters rule", options) as invocation:
         status = _ask_voters(invocation)
-        change = VoterChange(rule=voters.rule_with(status.electorate.goal, percent, min_votes))
+        change = VoterChange(rule=voters.rule_with(status.voter_list.goal, percent, min_votes))
         return invocation.report(_apply_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
@@ -124,7 +124,7 @@ def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
     """
     with open_invocation("voters sync", options) as invocation:
         status = _ask_voters(invocation)
-        names = [voter.node for voter in status.electorate.voters]
+        names = [voter.node for voter in status.voter_list.voters]
         gone = nodes_that_left(invocation.session, names, invocation.settings.state_dir)
         change = voters.change_to_sync(
             invocation.session,
@@ -136,22 +136,22 @@ def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
         return invocation.report(_apply_change(invocation, change, status, dry_run, even_if_it_blocks))
 
 
-def _ask_voters(invocation: Invocation, *, awaited: tuple[str, ...] = ()) -> VoterList:
+def _ask_voters(invocation: Invocation, *, awaited: tuple[str, ...] = ()) -> VoterListStatus:
     """Connect, and find out which voters answer. Waits for answers from the `awaited` nodes."""
     session = invocation.connect()
     session.suppress_hook_checks()
     return invocation.with_retries(
-        lambda: voters.voter_list(session, deadline=invocation.deadline, awaited=awaited)
+        lambda: voters.read_voter_status(session, deadline=invocation.deadline, awaited=awaited)
     )
 
 
 def _apply_change(
-    invocation: Invocation, change: VoterChange, status: VoterList, dry_run: bool, may_block: bool
+    invocation: Invocation, change: VoterChange, status: VoterListStatus, dry_run: bool, may_block: bool
 ) -> Answer:
     """Change the voter list, or with `dry_run` only describe the change."""
     plan = voters.plan(change, status)
     if dry_run:
-        return Answer(_data("planned", plan, plan.electorate, (), invocation.seconds()), _describe_plan(plan))
+        return Answer(_data("planned", plan, plan.voter_list, (), invocation.seconds()), _describe_plan(plan))
     session = invocation.session
     retry = invocation.options.wait
     changed = invocation.with_retries(
@@ -159,10 +159,10 @@ def _apply_change(
             session, change, status, deadline=invocation.deadline, retry=retry, may_block=may_block
         )
     )
-    electorate = changed.electorate
+    voter_list = changed.voter_list
     carried = changed.carried
-    outcome = "unchanged" if electorate == status.electorate else "changed"
-    removed = set(plan.removals) - {voter.node for voter in electorate.voters}
+    outcome = "unchanged" if voter_list == status.voter_list else "changed"
+    removed = set(plan.removals) - {voter.node for voter in voter_list.voters}
     still_tagged = [node.name for node in session.members() if node.is_live_voter and node.name in removed]
     note = ""
     if still_tagged:
@@ -171,19 +171,19 @@ def _apply_change(
             "automatically."
         )
     else:
-        size = electorate.current.n
-        unlisted = {node.name for node in session.members() if node.may_be_spare} - nodes_of(electorate.goal)
+        size = voter_list.current.n
+        unlisted = {node.name for node in session.members() if node.may_be_spare} - nodes_of(voter_list.goal)
         spares = sorted(unlisted & removed)
         if spares and size_with_spares(size, len(unlisted), invocation.settings.reconcile.max_voters) > size:
             note = (
                 f"Run `polity leave` on {', '.join(spares)}, or polity will undo this removal automatically."
             )
-    data = _data(outcome, plan, electorate, carried, invocation.seconds())
-    return Answer(data, _describe_change(electorate, plan, outcome, carried), note=note)
+    data = _data(outcome, plan, voter_list, carried, invocation.seconds())
+    return Answer(data, _describe_change(voter_list, plan, outcome, carried), note=note)
 
 
 def _data(
-    outcome: str, plan: VoterSetPlan, electorate: Electorate, carried: tuple[str, ...], seconds: float
+    outcome: str, plan: VoterSetPlan, voter_list: VoterList, carried: tuple[str, ...], seconds: float
 ) -> dict[str, object]:
     def size(voter_set: VoterSet, answering: int) -> dict[str, int]:
         return {
@@ -195,9 +195,9 @@ def _data(
 
     return {
         "outcome": outcome,
-        "polity": electorate.polity.hex(),
-        "epoch": electorate.epoch,
-        "before": size(plan.electorate.current, plan.answer_before),
+        "polity": voter_list.polity.hex(),
+        "epoch": voter_list.epoch,
+        "before": size(plan.voter_list.current, plan.answer_before),
         "after": size(plan.target, plan.answer_after),
         "enrols": list(plan.additions),
         "strikes": list(plan.removals),
@@ -209,7 +209,7 @@ def _data(
 
 def _describe_plan(plan: VoterSetPlan) -> str:
     lines = [
-        f"now:  {describe_voter_set(plan.electorate.current, plan.answer_before)}",
+        f"now:  {describe_voter_set(plan.voter_list.current, plan.answer_before)}",
         f"then: {describe_voter_set(plan.target, plan.answer_after)}",
         f"adds {', '.join(plan.additions) or 'no node'}, removes {', '.join(plan.removals) or 'no node'}",
     ]
@@ -224,13 +224,13 @@ def _describe_plan(plan: VoterSetPlan) -> str:
 
 
 def _describe_change(
-    electorate: Electorate, plan: VoterSetPlan, outcome: str, carried: tuple[str, ...]
+    voter_list: VoterList, plan: VoterSetPlan, outcome: str, carried: tuple[str, ...]
 ) -> str:
-    names = ", ".join(e.node for e in electorate.voters)
+    names = ", ".join(e.node for e in voter_list.voters)
     done = "nothing to do"
     if outcome == "changed":
         done = f"changed, {counted(len(carried), 'role')} carried over"
     # Another node may have changed the voter list at the same time.
-    answering = plan.answer_after if electorate.current == plan.target else None
-    size = describe_voter_set(electorate.current, answering)
-    return f"{done}: voter list version {electorate.epoch}, {size}: {names}"
+    answering = plan.answer_after if voter_list.current == plan.target else None
+    size = describe_voter_set(voter_list.current, answering)
+    return f"{done}: voter list version {voter_list.epoch}, {size}: {names}"

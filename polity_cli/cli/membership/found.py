@@ -5,11 +5,11 @@ from click.core import ParameterSource
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
-from polity_cli.cli.common.electorate_text import founded
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, Percent, with_options
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.cli.common.voter_list_text import founded
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule, SimpleMajority
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.membership import founding
@@ -73,35 +73,35 @@ def found(
     with open_invocation("found", options) as invocation:
         session = invocation.connect()
         session.suppress_hook_checks()
-        electorate, is_new = invocation.with_retries(
+        voter_list, is_new = invocation.with_retries(
             lambda: founding.found(session, expect=expect, rule=given_rule, deadline=invocation.deadline)
         )
         if is_new and ManagedService.all():
             terminal.say(f"warning: {LOST_LOCKS}")
         # Even a new cluster may not match, if this command has finished an interrupted bootstrap.
         has_minimum = context.get_parameter_source("min_votes") is not ParameterSource.DEFAULT
-        _check_match(electorate, expect, given_rule, has_minimum=has_minimum)
-        voter_set = electorate.current
+        _check_match(voter_list, expect, given_rule, has_minimum=has_minimum)
+        voter_set = voter_list.current
         data = {
             "outcome": "founded" if is_new else "already_founded",
-            "polity": electorate.polity.hex(),
-            "epoch": electorate.epoch,
+            "polity": voter_list.polity.hex(),
+            "epoch": voter_list.epoch,
             "quorum": voter_set.q,
             "population": voter_set.n,
             "may_fail": voter_set.n - voter_set.q,
             "rule": str(voter_set.rule),
-            "voters": [{"node": e.node, "voter": e.voter.hex()} for e in electorate.voters],
-            "hint": advice(electorate),
+            "voters": [{"node": e.node, "voter": e.voter.hex()} for e in voter_list.voters],
+            "hint": advice(voter_list),
             "seconds": invocation.seconds(),
         }
-        return invocation.report(Answer(data, founded(electorate, is_new=is_new), note=advice(electorate)))
+        return invocation.report(Answer(data, founded(voter_list, is_new=is_new), note=advice(voter_list)))
 
 
 def _check_match(
-    electorate: Electorate, expect: int | None, rule: QuorumRule | None, *, has_minimum: bool
+    voter_list: VoterList, expect: int | None, rule: QuorumRule | None, *, has_minimum: bool
 ) -> None:
     """Raise FoundingRefused if the existing cluster does not match the given options."""
-    voter_set = electorate.current
+    voter_set = voter_list.current
     hint = (
         "run `polity voters` to see the current voters and quorum. To change them, use `polity voters add` "
         "or `polity voters rule`"

@@ -5,18 +5,18 @@ from contextlib import suppress
 import click
 
 from polity_cli.cli.common.answer import Answer
-from polity_cli.cli.common.electorate_text import counted
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
 from polity_cli.cli.common.terminal import printable, say
+from polity_cli.cli.common.voter_list_text import counted
 from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.connect import connect_to_serf
 from polity_cli.client.local import node_name, voter_nodes
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.rescue import TERM_JUMP
 from polity_cli.consensus.term_floor import floor_of
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput, SerfError, Unfit
 from polity_cli.membership import rescue as rescuing
@@ -168,7 +168,7 @@ def _session_of(invocation: Invocation, node: str) -> Session | None:
 
 
 def _data(content: LedgerContent) -> dict[str, object]:
-    voter_set = content.electorate.current
+    voter_set = content.voter_list.current
     return {
         "outcome": "shown",
         "node": content.node,
@@ -177,7 +177,7 @@ def _data(content: LedgerContent) -> dict[str, object]:
         "epoch": content.me.epoch,
         "quorum": voter_set.q,
         "population": voter_set.n,
-        "voters": [{"node": e.node, "voter": e.voter.hex()} for e in content.electorate.voters],
+        "voters": [{"node": e.node, "voter": e.voter.hex()} for e in content.voter_list.voters],
         "roles": [row._asdict() | {"old_term": None} for row in content.roles],
         "ledger": content.path,
         "old_polity": None,
@@ -191,9 +191,9 @@ def _data(content: LedgerContent) -> dict[str, object]:
 
 def _show(content: LedgerContent) -> Answer:
     me = content.me
-    electorate = content.electorate
-    head = f"{content.node}, voter {me.voter.hex()}: {_describe(electorate)}"
-    if electorate.node_of(me.voter) != content.node:
+    voter_list = content.voter_list
+    head = f"{content.node}, voter {me.voter.hex()}: {_describe(voter_list)}"
+    if voter_list.node_of(me.voter) != content.node:
         head += f"; {content.node} is NOT one of the voters"
     rows = _table(
         [(row, f"{row.known}  accepted {row.accepted}, promised {row.promised}") for row in content.roles]
@@ -222,7 +222,7 @@ def _rescue_answer(done: Rescued, pending: list[PendingStep]) -> Answer:
     lines = [
         (
             f"rescued: {after.node} (voter {after.me.voter.hex()}) is now the only voter: "
-            f"{_describe(after.electorate)}"
+            f"{_describe(after.voter_list)}"
         ),
         *_table([(row, f"(before: term {term}, {row.known})") for row, term in done.changes()]),
         f"old ledger: {done.kept}",
@@ -259,10 +259,10 @@ def _table(rows: list[tuple[LatestTenure, str]]) -> list[str]:
     ] or ["  no roles"]
 
 
-def _describe(electorate: Electorate) -> str:
-    voter_set = electorate.current
-    names = ", ".join(e.node for e in electorate.voters)
+def _describe(voter_list: VoterList) -> str:
+    voter_set = voter_list.current
+    names = ", ".join(e.node for e in voter_list.voters)
     return (
-        f"voter list version {electorate.epoch} of cluster {electorate.polity.hex()}, "
+        f"voter list version {voter_list.epoch} of cluster {voter_list.polity.hex()}, "
         f"{counted(voter_set.n, 'voter')} ({names}), quorum {voter_set.q}"
     )

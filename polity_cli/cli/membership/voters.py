@@ -7,11 +7,11 @@ import click
 from click.core import ParameterSource
 
 from polity_cli.cli.common.answer import Answer
-from polity_cli.cli.common.electorate_text import counted, describe_voter_set
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import CommandGroup, Options, with_options
 from polity_cli.cli.common.repeat import print_changes
 from polity_cli.cli.common.terminal import printable
+from polity_cli.cli.common.voter_list_text import counted, describe_voter_set
 from polity_cli.cli.membership import change as voters_change
 from polity_cli.cli.membership.reconcile import reconcile
 from polity_cli.cli.membership.rescue import rescue
@@ -20,7 +20,7 @@ from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.errors import NoQuorum, NotFounded, SerfUnreachable, StillWorking, Unfit
 from polity_cli.membership.advice import summary
 from polity_cli.membership.readiness import check_readiness
-from polity_cli.membership.voters import VoterList, VoterStatus, check_spares, voter_list
+from polity_cli.membership.voters import VoterListStatus, VoterStatus, check_spares, read_voter_status
 from polity_cli.operations.drains import list_drained
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
@@ -99,15 +99,17 @@ def _connect(invocation: Invocation, *, waits_for_serf: bool) -> None:
 
 def _ask_voters(invocation: Invocation) -> Answer:
     invocation.restart_clock()  # with --watch, each poll has the full time limit
-    status = invocation.with_retries(lambda: voter_list(invocation.session, deadline=invocation.deadline))
+    status = invocation.with_retries(
+        lambda: read_voter_status(invocation.session, deadline=invocation.deadline)
+    )
     return _answer(invocation, check_spares(invocation.session, status, invocation.deadline))
 
 
 def _await_readiness(invocation: Invocation) -> Answer:
     session = invocation.session
 
-    def check() -> tuple[VoterList, str]:
-        status = voter_list(session, deadline=invocation.deadline)
+    def check() -> tuple[VoterListStatus, str]:
+        status = read_voter_status(session, deadline=invocation.deadline)
         return status, check_readiness(session, status, invocation.deadline)
 
     def wait_for_next_check(reason: str) -> bool:
@@ -135,7 +137,7 @@ def _await_readiness(invocation: Invocation) -> Answer:
     return Answer(answer.data, error=error)
 
 
-def _answer(invocation: Invocation, status: VoterList) -> Answer:
+def _answer(invocation: Invocation, status: VoterListStatus) -> Answer:
     data = summary(status)
     # Monitors poll this command, and with hooks each further query starts a process on every node.
     drained = (
@@ -167,16 +169,16 @@ def _drained(session: Session) -> dict[str, str] | None:
     return None
 
 
-def voter_table(status: VoterList) -> str:
+def voter_table(status: VoterListStatus) -> str:
     """Return a table of the voters, with the quorum above it and the number that may still fail below."""
-    electorate = status.electorate
+    voter_list = status.voter_list
     head = (
-        f"{counted(electorate.current.n, 'voter')}, quorum {status.quorum} ({electorate.current.rule}), "
-        f"voter list version {electorate.epoch} of cluster {electorate.polity.hex()}"
+        f"{counted(voter_list.current.n, 'voter')}, quorum {status.quorum} ({voter_list.current.rule}), "
+        f"voter list version {voter_list.epoch} of cluster {voter_list.polity.hex()}"
     )
-    if electorate.is_joint:
+    if voter_list.is_joint:
         head += (
-            f"\nCHANGING to {describe_voter_set(electorate.goal)}; until then, decisions need both the old "
+            f"\nCHANGING to {describe_voter_set(voter_list.goal)}; until then, decisions need both the old "
             "and the new voters"
         )
     width = max(len(_with_zone(row.node, status)) for row in status.voters)
@@ -195,7 +197,7 @@ def voter_table(status: VoterList) -> str:
         state = f"{answering}; {quorum_margin} of them may still fail"
     elif quorum_margin == 0:
         state = f"{answering}; none of them may fail"
-    elif electorate.is_joint:
+    elif voter_list.is_joint:
         state = f"NO QUORUM: {answering}; a quorum of both the old and the new voters is needed"
     else:
         state = f"NO QUORUM: {answering}, {status.quorum} are needed"
@@ -205,7 +207,7 @@ def voter_table(status: VoterList) -> str:
     return "\n".join([head, *rows, state])
 
 
-def _with_zone(node: str, status: VoterList) -> str:
+def _with_zone(node: str, status: VoterListStatus) -> str:
     return printable(f"{node} ({status.zones[node]})" if node in status.zones else node)
 
 

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
-from polity_cli.cli.common.electorate_text import counted
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.terminal import columns, printable
+from polity_cli.cli.common.voter_list_text import counted
 from polity_cli.run.slots.cron import time_of
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.kinds import ProblemKind
@@ -151,12 +151,12 @@ def _job_row(job: ScheduledJob) -> _Row:
 
 
 def _nodes(data: dict[str, Any], limit: int | None) -> list[str]:
-    electorate = data["electorate"]
-    if electorate is None:
+    voter_list = data["electorate"]
+    if voter_list is None:
         return []
-    answering = sum(voter["enrolled"] and voter["answers"] for voter in electorate["voters"])
-    tolerance = f"{electorate['may_fail']} may fail" if electorate["has_quorum"] else "there is no quorum"
-    lines = [f"{answering} of {counted(electorate['population'], 'voter')} answer; {tolerance}"]
+    answering = sum(voter["enrolled"] and voter["answers"] for voter in voter_list["voters"])
+    tolerance = f"{voter_list['may_fail']} may fail" if voter_list["has_quorum"] else "there is no quorum"
+    lines = [f"{answering} of {counted(voter_list['population'], 'voter')} answer; {tolerance}"]
     for (is_other, state), names in sorted(_nodes_by_state(data).items()):
         lines.append(f"  {'other nodes' if is_other else 'voters'}, {state}: {_names(names, limit is None)}")
     versions = [(node["node"], node["version"]) for node in data["nodes"] if node["has_report"]]

@@ -68,7 +68,7 @@ def decide(
         outcome = invocation.with_retries(attempt)
     except (NoQuorum, OutcomeUnknown) as error:
         return undecided(invocation, role, error)
-    refusal = error_of((purpose, role), outcome, session.electorate(), session.last_members)
+    refusal = error_of((purpose, role), outcome, session.voter_list(), session.last_members)
     return RoleOutcome(role, outcome, refusal, invocation.seconds())
 
 

@@ -11,9 +11,9 @@ from polity_cli.cli.roles.decision import RoleOutcome, undecided
 from polity_cli.client.session import Session
 from polity_cli.config.duration import TAKE_OVER_TIMEOUT_S
 from polity_cli.config.table_warnings import table_warning
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.shell import shell_line, shell_word
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.election.eligibility import NotEligible
 from polity_cli.election.request import ElectionRequest
 from polity_cli.election.seat_choice import SeatChoice
@@ -155,9 +155,9 @@ def _answer_for_role(session: Session, decision: RoleOutcome) -> Answer:
     return decision.answer(data, text, note)
 
 
-def _bootstrap_note(electorate: Electorate) -> str:
+def _bootstrap_note(voter_list: VoterList) -> str:
     # Imported here, because this is needed once per cluster.
-    from polity_cli.cli.common.electorate_text import founded  # noqa: PLC0415
+    from polity_cli.cli.common.voter_list_text import founded  # noqa: PLC0415
     from polity_cli.membership.fault_tolerance import advice  # noqa: PLC0415
 
-    return f"{founded(electorate)}. {advice(electorate)}".strip()
+    return f"{founded(voter_list)}. {advice(voter_list)}".strip()

@@ -97,7 +97,7 @@ def _resign_seats(invocation: Invocation, choice: SeatChoice, recall: Callable[.
     decision = decide(invocation, Purpose.RECALL, choice.seating.role, resign_all, is_exact_name=True)
     if decision.error is not None and decision.outcome.population:  # the error should name the seat
         operation = Purpose.RECALL, choice.name
-        error = error_of(operation, decision.outcome, session.electorate(), session.last_members)
+        error = error_of(operation, decision.outcome, session.voter_list(), session.last_members)
         decision = decision._replace(error=error)
     return decision._replace(role=choice.name)
 

@@ -116,7 +116,7 @@ def transfer(
 def _transfer_after_jobs(invocation: Invocation, operation: Transfer, role: str) -> RoleOutcome:
     outcome = operation.attempt_after_jobs(_retry_loop(invocation), role)
     session = invocation.connect()
-    error = error_of((Purpose.TRANSFER, role), outcome, session.electorate(), session.members())
+    error = error_of((Purpose.TRANSFER, role), outcome, session.voter_list(), session.members())
     return RoleOutcome(role, outcome, error, invocation.seconds())
 
 

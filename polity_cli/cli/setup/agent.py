@@ -19,7 +19,7 @@ from polity_cli.errors import BadInput
 from polity_cli.system import reload_socket
 from polity_cli.system.signals import kill_children_on_fatal_signals
 from polity_cli.transport.presence import ask_presence
-from polity_cli.wire.electorate_codec import MAX_VOTERS
+from polity_cli.wire.voter_list_codec import MAX_VOTERS
 
 _COMMAND_HINTS = {
     "stop": "to stop a detached agent, run `polity agent --stop`",

@@ -111,7 +111,7 @@ def _check_sole_voter(machine: LocalMachine, node: NodeSetup, *, is_first_run: b
     if not node.votes:
         raise BadInput("--expect 1 makes this node the only voter", hint="omit --no-vote")
     is_isolated = bool(machine.config.entries("retry_join")) and not machine.peers
-    if (is_isolated or not is_first_run) and machine.electorate(node.name) is None:
+    if (is_isolated or not is_first_run) and machine.voter_list(node.name) is None:
         raise FoundingRefused(
             "refusing to bootstrap a new cluster: this node was set up before, and may belong to a cluster "
             "that it cannot reach",

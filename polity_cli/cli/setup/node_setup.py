@@ -9,8 +9,8 @@ import click
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
-from polity_cli.cli.common.electorate_text import describe_voter_set
 from polity_cli.cli.common.options import Function, add_options, json_option, seconds_option
+from polity_cli.cli.common.voter_list_text import describe_voter_set
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
 from polity_cli.consensus.shell import shell_word
@@ -18,7 +18,7 @@ from polity_cli.doctor import stop_order
 from polity_cli.errors import Unfit
 from polity_cli.membership.advice import advice_on_voters
 from polity_cli.membership.fault_tolerance import advice
-from polity_cli.membership.voters import VoterList
+from polity_cli.membership.voters import VoterListStatus
 from polity_cli.setup import clone, first_run, services
 from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.existing_serf import SerfAccess, check_no_other_serf
@@ -192,10 +192,10 @@ def _describe_node(node: NodeSetup) -> str:
 
 
 def _state(progress: BootstrapProgress) -> str:
-    if (voter_list := progress.found) is not None:
-        names = ", ".join(voter.node for voter in voter_list.electorate.voters)
+    if (voter_status := progress.found) is not None:
+        names = ", ".join(voter.node for voter in voter_status.voter_list.voters)
         size = describe_voter_set(
-            voter_list.electorate.current, answering=voter_list.quorum + voter_list.quorum_margin
+            voter_status.voter_list.current, answering=voter_status.quorum + voter_status.quorum_margin
         )
         return f"The cluster is ready: {names}; {size}."
     if not progress.expected:
@@ -226,32 +226,32 @@ def _describe_ports(node: NodeSetup, changes: SetupChanges) -> str:
 
 
 def _advice(machine: LocalMachine, node: NodeSetup, progress: BootstrapProgress) -> Iterator[str]:
-    if (voter_list := progress.found) is None:
+    if (voter_status := progress.found) is None:
         return
-    electorate = voter_list.electorate
-    is_listed = any(voter.node == node.name for voter in electorate.voters)
+    voter_list = voter_status.voter_list
+    is_listed = any(voter.node == node.name for voter in voter_list.voters)
     if is_listed and not node.votes:
         yield (
             "This node is still on the voter list. To remove it, run `polity voters remove "
             f"{shell_word(node.name)}`"
         )
-    if node.votes and len(electorate.voters) > _USUAL_VOTERS:
+    if node.votes and len(voter_list.voters) > _USUAL_VOTERS:
         yield (
             f"Having more than {_USUAL_VOTERS} voters slows down decisions: join additional nodes with "
             "--no-vote"
         )
     former = machine.config.text("node_name")
-    if former != node.name and any(voter.node == former for voter in electorate.voters):
+    if former != node.name and any(voter.node == former for voter in voter_list.voters):
         yield (
             "This node's previous name is still on the voter list: run `polity voters remove "
             f"{shell_word(former)}`"
         )
-    elif text := _fault_tolerance_advice(voter_list):
+    elif text := _fault_tolerance_advice(voter_status):
         yield text
 
 
-def _fault_tolerance_advice(voter_list: VoterList) -> str:
+def _fault_tolerance_advice(voter_status: VoterListStatus) -> str:
     """Return advice on improving fault tolerance, by repairing voters or else changing the voter list."""
-    if voter_list.quorum_margin < voter_list.may_fail:
-        return advice_on_voters(voter_list)
-    return advice(voter_list.electorate)
+    if voter_status.quorum_margin < voter_status.may_fail:
+        return advice_on_voters(voter_status)
+    return advice(voter_status.voter_list)

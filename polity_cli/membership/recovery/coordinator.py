@@ -8,12 +8,12 @@ from polity_cli.client.sightings import STILL_HEARD
 from polity_cli.config.duration import DEFAULT_LEASE_S
 from polity_cli.consensus import rescue as ledger_rules
 from polity_cli.consensus import succession as rules
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import Register, RunningLease
 from polity_cli.consensus.places import is_place
 from polity_cli.consensus.succession import Census, Succession
 from polity_cli.consensus.tenure import check_role
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import ElectionAborted, PolityError, Unfit
 from polity_cli.membership.recovery.notes import RESERVATION_S
@@ -102,7 +102,7 @@ class RescueCoordinator:
     def _rescue_alone(self) -> Rescued:
         return carry_out(self._path, self._node, also=self._also, jump=self._jump, rng=self._rng)
 
-    def _check_is_lost(self, census: Census, old: Electorate) -> None:
+    def _check_is_lost(self, census: Census, old: VoterList) -> None:
         _check_no_quorum(census, self._node)
         if not self._surveyor.members() and old.node_of(census.survivors[self._node].voter) != self._node:
             raise Unfit(
@@ -129,7 +129,7 @@ class RescueCoordinator:
             raise _no_answer(missing)
 
     def _rescue_together(
-        self, census: Census, old: Electorate, attempt: bytes, participants: Collection[str]
+        self, census: Census, old: VoterList, attempt: bytes, participants: Collection[str]
     ) -> Rescued:
         self._check_unchanged(census, participants)
         extracts = self._read_ledgers(census)
@@ -182,9 +182,9 @@ class RescueCoordinator:
         replaced = rules.replaced_clusters(census)
         extracts = {}
         for node, survivor in census.survivors.items():
-            if survivor.electorate is None or survivor.polity not in replaced:
+            if survivor.voter_list is None or survivor.polity not in replaced:
                 continue
-            if extract := self._surveyor.extract(node, survivor.electorate):
+            if extract := self._surveyor.extract(node, survivor.voter_list):
                 extracts[node] = extract
             elif survivor.notes is not None:
                 raise _no_answer([node])
@@ -246,7 +246,7 @@ def _quorum_error(census: Census, polity: bytes, node: str) -> Unfit:
         problem = f"the cluster still has a quorum of its voters ({voters})"
     else:
         problem = f"the cluster was already rescued on {succession.rescuer}, and has a quorum"
-    if own.electorate is None or own.polity == polity:
+    if own.voter_list is None or own.polity == polity:
         hint = "no rescue is needed. If commands fail on this node, run `polity doctor`"
     elif succession is not None and own.polity in succession.predecessors:
         hint = f"{node} joins it as soon as it is idle; check that with `polity voters`"

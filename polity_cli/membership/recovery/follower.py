@@ -11,10 +11,10 @@ from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.consensus import succession as rules
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.succession import ReasonToStay, Succession
 from polity_cli.consensus.term_floor import floor_of
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import PolityError, SerfError
 from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.recovery.notes import NoteStore
@@ -61,7 +61,7 @@ class RescueFollower:
         self._rng = SystemRandomness()
         self._is_due = threading.Event()
         self._logged_reason: ReasonToStay | None = None
-        self._asked_about: Electorate | None = None
+        self._asked_about: VoterList | None = None
         self._questions = 0
 
     @property
@@ -92,22 +92,22 @@ class RescueFollower:
 
     def check(self, session: Session) -> bool:
         """Take the step that is due, if any. Returns False if the check must be repeated."""
-        electorate = known_record(session)
-        if electorate is None:
+        voter_list = known_record(session)
+        if voter_list is None:
             return True
         surveyor = Surveyor(self._store, session)
         samples = _sample_each_cluster(session, self._rng)
-        peers = samples.pop(cluster_label(electorate), set())
+        peers = samples.pop(cluster_label(voter_list), set())
         strangers = set().union(*samples.values())
-        is_informed = self._learn_from(peers, surveyor, electorate)
+        is_informed = self._learn_from(peers, surveyor, voter_list)
 
         # A non-voter that has run a rescue has no tag.
         announced = self._store.read().successions
-        rescuers = {each.rescuer for each in announced if electorate.polity in each.predecessors}
+        rescuers = {each.rescuer for each in announced if voter_list.polity in each.predecessors}
         strangers |= (rescuers & surveyor.alive()) - {self._node}
-        if strangers and self._follow(surveyor, electorate, strangers, peers):
+        if strangers and self._follow(surveyor, voter_list, strangers, peers):
             return False
-        return self._complete(session, surveyor, electorate) and is_informed and not strangers
+        return self._complete(session, surveyor, voter_list) and is_informed and not strangers
 
     def _answer(self, request: Body) -> Body:
         if "step" in request:
@@ -118,20 +118,20 @@ class RescueFollower:
             logger.warning("cannot take part in a rescue: %s", error)
             return {}
 
-    def _learn_from(self, peers: Collection[str], surveyor: Surveyor, electorate: Electorate) -> bool:
+    def _learn_from(self, peers: Collection[str], surveyor: Surveyor, voter_list: VoterList) -> bool:
         """Learn what the next rescue needs, while there are nodes that know it. Returns True when done.
 
         That is which voters are replaceable, and which clusters this one has replaced.
         """
         settings = self._store.settings
         members = surveyor.members()
-        listed = {entry.node for entry in electorate.voters}
+        listed = {entry.node for entry in voter_list.voters}
         memory = VoterMemory(settings.state_dir, settings.namespace, self._node)
         unknown = listed - {member.name for member in members} - memory.replaceable(members, listed)
-        polity = electorate.polity
+        polity = voter_list.polity
         lacks_succession = floor_of(polity) and not self._store.read().succession_of(polity)
-        if electorate != self._asked_about:
-            self._asked_about = electorate
+        if voter_list != self._asked_about:
+            self._asked_about = voter_list
             self._questions = 0
         is_in_group = any(member.auto for member in members)
         if not is_in_group or not (unknown or lacks_succession) or self._questions >= _FRUITLESS_QUESTIONS:
@@ -144,7 +144,7 @@ class RescueFollower:
                 self._save(succession)
         return False
 
-    def _follow(self, surveyor: Surveyor, old: Electorate, strangers: set[str], peers: set[str]) -> bool:
+    def _follow(self, surveyor: Surveyor, old: VoterList, strangers: set[str], peers: set[str]) -> bool:
         """Join the successor of this node's cluster if the rules allow it, and return True if so."""
         listed = {entry.node for entry in old.voters}
         if surveyor.has_permanent_voter():
@@ -184,17 +184,17 @@ class RescueFollower:
             )
         return True
 
-    def _complete(self, session: Session, surveyor: Surveyor, electorate: Electorate) -> bool:
+    def _complete(self, session: Session, surveyor: Surveyor, voter_list: VoterList) -> bool:
         """Restore the old quorum rule and remove a stand-in. Returns False if a change is still due."""
-        succession = self._store.read().succession_of(electorate.polity)
-        if succession is None or succession.is_complete or electorate.is_joint:
+        succession = self._store.read().succession_of(voter_list.polity)
+        if succession is None or succession.is_complete or voter_list.is_joint:
             return True
-        voters = electorate.current
+        voters = voter_list.current
         succession = self._save(rules.remaining_steps(succession, voters))
         alive = {entry.node: entry.voter for entry in voters.voters if entry.node in surveyor.alive()}
         has_spare = any(
             member.may_be_spare
-            and member.auto == cluster_label(electorate)
+            and member.auto == cluster_label(voter_list)
             and member.name not in alive
             and not seems_drained(session, member.name)
             for member in session.members()
@@ -204,16 +204,16 @@ class RescueFollower:
             return True
 
         census, _ = surveyor.census(alive)
-        succession = self._save(census.successions.get(electorate.polity, succession))
+        succession = self._save(census.successions.get(voter_list.polity, succession))
         informed = [
             node
             for node, each in census.survivors.items()
-            if each.polity == electorate.polity and each.notes and each.notes.succession_of(each.polity)
+            if each.polity == voter_list.polity and each.notes and each.notes.succession_of(each.polity)
         ]
-        target = rules.restored(succession, voters, census.responding(electorate), has_spare=has_spare)
+        target = rules.restored(succession, voters, census.responding(voter_list), has_spare=has_spare)
         if target != voters and self._node == min(informed, default=None):
             logger.info("completing the rescue: %d voters, with the quorum rule %s", target.n, target.rule)
-            reconfigure(session, electorate, target, deadline=Deadline(_CHANGE_TIMEOUT_S), retry=False)
+            reconfigure(session, voter_list, target, deadline=Deadline(_CHANGE_TIMEOUT_S), retry=False)
         return False
 
     def _save(self, succession: Succession) -> Succession:

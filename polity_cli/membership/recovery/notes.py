@@ -14,7 +14,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus import succession as rules
 from polity_cli.consensus.ballot import ID_BYTES
 from polity_cli.consensus.succession import RescueNotes
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.errors import LedgerError
 from polity_cli.system import files
 from polity_cli.system.clock import boottime_s
@@ -60,7 +60,7 @@ class NoteStore:
 
     def change(self, rule: Callable[[RescueNotes], RescueNotes]) -> RescueNotes:
         """Apply a rule to the notes, and return them once they are durable."""
-        with self.open_ledger() as ledger, ledger.transaction(ELECTORATE):
+        with self.open_ledger() as ledger, ledger.transaction(VOTER_LIST):
             old = self.read()
             new = rule(old)
             if new != old:

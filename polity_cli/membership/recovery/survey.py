@@ -10,8 +10,8 @@ from polity_cli.client.local import entered_record
 from polity_cli.client.lost_majority import replaceable_in
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import is_quorum_heard
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.succession import Census, RescueNotes, Survivor, replaced_clusters
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.membership.recovery.notes import NoteStore
 from polity_cli.membership.rescue import SurvivorLogs, all_registers
 from polity_cli.operations.remote_ledgers import (
@@ -59,9 +59,9 @@ class Surveyor:
     def has_permanent_voter(self) -> bool:
         """Return whether Serf shows a permanent voter that is on this node's voter list."""
         with self.store.open_ledger() as ledger:
-            electorate = entered_record(ledger)
+            voter_list = entered_record(ledger)
         permanent = self.permanent_nodes()
-        return electorate is not None and any(entry.node in permanent for entry in electorate.voters)
+        return voter_list is not None and any(entry.node in permanent for entry in voter_list.voters)
 
     def permanent_nodes(self) -> set[str]:
         return {member.name for member in self.members() if member.votes and not member.auto}
@@ -116,17 +116,17 @@ class Surveyor:
         with self.store.open_ledger() as ledger, ledger.snapshot():
             return {self.node: Survivor(ledger.me().voter, entered_record(ledger))} | others
 
-    def hears_quorum(self, census: Census, electorate: Electorate) -> bool:
+    def hears_quorum(self, census: Census, voter_list: VoterList) -> bool:
         """Return whether a quorum is alive. Asks the agents, as Serf ignores a voter with a new address."""
         answers = {node: survivor.voter for node, survivor in census.survivors.items()}
-        return self._session is not None and is_quorum_heard(self._session, electorate, answers)
+        return self._session is not None and is_quorum_heard(self._session, voter_list, answers)
 
-    def extract(self, node: str, electorate: Electorate) -> LedgerExtract | None:
+    def extract(self, node: str, voter_list: VoterList) -> LedgerExtract | None:
         """Read a survivor's ledger. Returns None if it is silent, or no longer uses this voter list."""
         if self._session is None or node == self.node:
             with self.store.open_ledger() as ledger:
                 return LedgerExtract(all_registers(ledger), ledger.running_leases())
-        return read_ledger(self._session, node, electorate)
+        return read_ledger(self._session, node, voter_list)
 
     def logs(self, census: Census, roles: Collection[str], deadline: Deadline) -> SurvivorLogs:
         """Read the other survivors' logs of these roles, as far as the deadline allows."""

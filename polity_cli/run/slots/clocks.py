@@ -22,7 +22,7 @@ def future_slot(session: Session, role: str, slot: Slot, used: str, deadline: De
     In a tie, the job may still use the slot directly after `used`. At worst that loses one run, whereas a
     larger jump could block the job for a year.
     """
-    voters = {voter.node for voter in session.electorate().voters}
+    voters = {voter.node for voter in session.voter_list().voters}
     earliest_at = time_of(slot.plain_name).timestamp() - MAY_TAKE_S
     agreeing, behind = _ask_clocks(session, voters, earliest_at, deadline)
     if not behind or len(behind) < agreeing:

@@ -244,7 +244,7 @@ def _check_preferred_node(session: Session, service: ManagedService, definition:
     if preferred_node is None:
         return []
     nodes = {member.name for member in session.members()}
-    nodes |= {voter.node for voter in session.electorate().voters}
+    nodes |= {voter.node for voter in session.voter_list().voters}
     if known_as(preferred_node, nodes) in nodes:
         return []
     problem = (

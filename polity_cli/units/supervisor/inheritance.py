@@ -10,8 +10,8 @@ from math import ceil
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, QUERY_TIMEOUT_S, Bounds, Job
 from polity_cli.run.renewals import Renewals
@@ -45,7 +45,8 @@ class InheritedRole(NamedTuple):
 
     node: str
     seat: int
-    electorate: Electorate
+    electorate: VoterList
+    """The voter list. The next program reads the fields by name, so this one keeps its name."""
     run_lock: RunLock
     role: InheritedLease
     lock: InheritedLease | None = None

@@ -26,7 +26,7 @@ from polity_cli.system.threads import run_in_thread
 from polity_cli.units.members.starts import Stage, StartMark
 from polity_cli.units.supervisor.inheritance import HandoverState, InheritedLease, InheritedRole
 from polity_cli.units.supervisor.rules.decision import Readiness
-from polity_cli.wire.electorate_codec import decode_record, encode_record
+from polity_cli.wire.voter_list_codec import decode_record, encode_record
 
 FORMAT = "1"
 TRIAL_VARIABLE = "POLITY_TRIAL"

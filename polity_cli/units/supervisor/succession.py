@@ -102,9 +102,9 @@ class SupervisorReplacement:
         if self._role.renewals is None:
             return None
         held = self._role.held
-        electorate = self._node.client.newest(held.electorate)
+        voter_list = self._node.client.newest(held.voter_list)
         inherited_role = InheritedRole(
-            held.node, held.job.seat, electorate, held.lock, InheritedLease.of(self._role.renewals)
+            held.node, held.job.seat, voter_list, held.lock, InheritedLease.of(self._role.renewals)
         )
         if self._lock_manager.renewals is None:
             return inherited_role

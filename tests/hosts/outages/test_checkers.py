@@ -30,8 +30,8 @@ def seen(on="db1", pid=7, state="running", problems=(), **marks):
     for mark in ("pinned", "paused", "drained"):
         work[mark] = [{"name": marks[mark]}] if mark in marks else []
     nodes = [{"node": node, "status": "alive", "has_report": True, "enrolled": True} for node in NODES]
-    electorate = {"voters": nodes, "polity": "a1", "epoch": 1, "rule": "more than 50 %, at least 2"}
-    status = {"work": work, "nodes": nodes, "electorate": electorate}
+    voter_list = {"voters": nodes, "polity": "a1", "epoch": 1, "rule": "more than 50 %, at least 2"}
+    status = {"work": work, "nodes": nodes, "electorate": voter_list}
     return View(machines | {"db3": Machine({}, {}, {})}, status, 3 if problems else 0)
 
 
@@ -94,12 +94,12 @@ def at_home(home):
     return doctored(doctored(seen(), "db1", services=services), "db2", services=services)
 
 
-def with_electorate(**fields):
+def with_voter_list(**fields):
     status = seen().status
     return seen()._replace(status=status | {"electorate": status["electorate"] | fields})
 
 
-TWO_VOTERS = with_electorate(voters=seen().status["nodes"][:2], epoch=3)
+TWO_VOTERS = with_voter_list(voters=seen().status["nodes"][:2], epoch=3)
 OLD = Internals(frozenset([("web", "old")]), agent="old", serf="old")
 RELOADED = OLD._replace(supervisors=frozenset([("web", "new")]))
 
@@ -111,7 +111,7 @@ RELOADED = OLD._replace(supervisors=frozenset([("web", "new")]))
         (command("clear"), seen(), seen(problems=[DOWN | {"hint": "`polity clear web`"}])),
         (command("voters remove", target="db3"), TWO_VOTERS, seen()),
         (command("voters sync"), seen(), TWO_VOTERS),
-        (command("voters rule", "--min-votes=1"), with_electorate(rule="at least 1"), seen()),
+        (command("voters rule", "--min-votes=1"), with_voter_list(rule="at least 1"), seen()),
         (command("transfer", "--force", target="db3"), seen(on="db2", pid=8), seen()),
     ],
 )

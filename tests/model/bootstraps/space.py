@@ -25,10 +25,10 @@ import pytest
 
 from polity_cli.consensus import bootstrap, epochs
 from polity_cli.consensus import messages as m
-from polity_cli.consensus.electorate import Electorate, Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.consensus.tenure import ELECTORATE
-from polity_cli.wire import electorate_codec
+from polity_cli.consensus.tenure import VOTER_LIST
+from polity_cli.consensus.voter_list import Enrolled, VoterList, first_record
+from polity_cli.wire import voter_list_codec
 from tests.checkers.operation import Violation
 from tests.model.bootstraps.cases import Case
 from tests.model.ids import Randomness
@@ -36,10 +36,10 @@ from tests.model.interning import Interner
 from tests.model.rescues.voters import Disk, Network
 from tests.model.search import Result, explore
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import voter_id
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.voter_lists import voter_id
 from tests.support.needs import demand
-from tests.support.releases import ROOT
+from tests.support.releases import ROOT, respelled
 
 _RULE = QuorumPercentage(0.5, 1)
 _OLD_RELEASE = "02d51dd0"
@@ -131,7 +131,7 @@ class BootstrapSpace:
     def _react(self, index: int, rank: int, machine: int, node: int, reply: int):
         rules, state = self._rules(index), self._machines.items[machine]
         rng = Randomness([_attempt(rank, state.roll_calls)])
-        step = rules.on_reply(state, f"n{node}", self._replies.items[reply], 0.0, rng, electorate_codec)
+        step = rules.on_reply(state, f"n{node}", self._replies.items[reply], 0.0, rng, voter_list_codec)
         if step.state.phase.name == "YIELD" and state.roll_calls < self._case.attempts:
             step = rules.wake(step.state, 0.0, rng)
         return self._interned(index, step)
@@ -216,7 +216,7 @@ class BootstrapSpace:
             disks, replies = self._network.send(disks, unsent[0], alive)
             unsent = unsent[1:]
             for node, reply in replies:
-                state, messages, _ = bootstrap.on_reply(state, node, reply, 0.0, rng, electorate_codec)
+                state, messages, _ = bootstrap.on_reply(state, node, reply, 0.0, rng, voter_list_codec)
                 unsent += messages
             if state.phase is bootstrap.BootstrapPhase.YIELD:
                 state, unsent, _ = bootstrap.wake(state, 0.0, rng)
@@ -254,14 +254,14 @@ def _is_chosen(message: m.Query) -> bool:
 
 
 def _accepted(disk: Disk) -> bytes:
-    return dict(disk.registers).get(ELECTORATE, m.Register()).tenure.claim
+    return dict(disk.registers).get(VOTER_LIST, m.Register()).tenure.claim
 
 
 @cache
 def _later_list(polity: bytes) -> m.Offer:
     """Return the offer of a list that has none of the model's nodes."""
-    record = Electorate(polity, 3, (voter_set(9, rule=_RULE),))
-    return epochs.offers(b"trimming", record, electorate_codec, chosen=True)[0]
+    record = VoterList(polity, 3, (voter_set(9, rule=_RULE),))
+    return epochs.offers(b"trimming", record, voter_list_codec, chosen=True)[0]
 
 
 @cache
@@ -271,5 +271,5 @@ def _old_rules() -> ModuleType:
     shown = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
     demand(f"there is no commit {_OLD_RELEASE} in this checkout" if shown.returncode else None)
     module = ModuleType("old_bootstrap")
-    exec(shown.stdout, vars(module))
+    exec(respelled(shown.stdout), vars(module))
     return module

@@ -46,7 +46,7 @@ class Bug(Enum):
 
 
 class Case(NamedTuple):
-    """`voter_sets` are the electorates in their order, with a digit for each voter."""
+    """`voter_sets` are the voter lists in their order, with a digit for each voter."""
 
     name: str
     voter_sets: tuple[str, ...] = ("0",)
@@ -70,7 +70,7 @@ class Voter(NamedTuple):
     knows_successor: bool = False
     row: int = 0
     whole: int = 0
-    """The row of ELECTORATE, as earlier versions read it."""
+    """The row of VOTER_LIST, as earlier versions read it."""
     real: int = 0
     """Its real part. The row is a bound if that is less."""
     has_note: bool = False

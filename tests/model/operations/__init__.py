@@ -1,4 +1,4 @@
-"""Model checker of operations in one electorate: S1 to S3, S6 and L1 in every state that they can reach.
+"""Model checker of operations in one voter list: S1 to S3, S6 and L1 in every state that they can reach.
 
 cases        what is explored: operations, voters, and what happened before
 transitions  one step of a voter or an operation, computed by the shipped functions

@@ -16,7 +16,7 @@ from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import OperationPhase, Order, Proposer, Purpose
 from tests.model.ids import Randomness
 from tests.model.operations.transitions import Transitions
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 MAX_ATTEMPTS = 3
 _MAX_IDS = 240
@@ -26,7 +26,7 @@ def lone_runs(
     rules: Transitions, ledgers: tuple[Register, ...], checked: set[tuple[object, ...]]
 ) -> Iterator[str]:
     """Run each operation with each quorum not yet `checked`. Gives what is wrong with the run, or ""."""
-    for live in combinations(ledgers, rules.electorate.current.q):
+    for live in combinations(ledgers, rules.voter_list.current.q):
         if ("live", live) in checked:
             continue
         checked.add(("live", live))
@@ -46,7 +46,7 @@ def _run(rules: Transitions, live: tuple[Register, ...], purpose: Purpose, hint:
         return Randomness(repeat(bytes((0, 0x7F, next(drawn))) + bytes(5)))
 
     step = proposer.start(
-        order, rules.electorate, local=hint, alive=None, now_s=0.0, rng=rng(), pace=rules.paces[0]
+        order, rules.voter_list, local=hint, alive=None, now_s=0.0, rng=rng(), pace=rules.paces[0]
     )
     while step.state.outcome is None and step.state.attempts <= MAX_ATTEMPTS:
         if next(drawn) > _MAX_IDS:

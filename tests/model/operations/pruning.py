@@ -13,7 +13,7 @@ from tests.model.ids import Order
 from tests.model.operations.cases import Case
 from tests.model.operations.outcomes import Outcomes
 from tests.model.operations.transitions import Assumptions
-from tests.simulator.electorates import QUORUMS
+from tests.simulator.voter_lists import QUORUMS
 
 
 class Pruning(Outcomes):

@@ -27,12 +27,12 @@ from polity_cli.consensus import tally
 from polity_cli.consensus.messages import Register, State
 from polity_cli.consensus.tally import Chosen
 from tests.model.operations.transitions import Transitions
-from tests.simulator.electorates import POLITY
+from tests.simulator.voter_lists import POLITY
 
 
 def check_reads(rules: Transitions, shown: Iterable[Register]) -> tuple[int, str]:
     """How many combinations of these registers were tried, and what is wrong with one of them, or ""."""
-    voter_set = rules.electorate.current
+    voter_set = rules.voter_list.current
     registers = sorted(shown, key=repr)
     tried = 0
     for many in range(voter_set.q, voter_set.n + 1):
@@ -57,9 +57,9 @@ def _describe(found: Chosen, mixture: tuple[Register, ...]) -> str:
 
 
 def _settled(rules: Transitions, mixture: tuple[Register, ...]) -> Chosen | None:
-    head = (POLITY, rules.electorate.epoch)
+    head = (POLITY, rules.voter_list.epoch)
     answers = {
         voter: State(b"read", voter, *head, *register)
         for voter, register in zip(rules.voters, mixture, strict=False)
     }
-    return tally.settled(answers, rules.electorate)
+    return tally.settled(answers, rules.voter_list)

@@ -41,8 +41,8 @@ from tests.model.operations.safety import History
 from tests.model.operations.transitions import ALL, Act, Assumptions, Receive, Step
 from tests.model.operations.voters import Progress, Voter
 from tests.model.search import Path, Search, State
-from tests.simulator.electorates import POLITY, ROLE
 from tests.simulator.faults import Route
+from tests.simulator.voter_lists import POLITY, ROLE
 
 
 class Reductions(NamedTuple):
@@ -235,7 +235,7 @@ class OperationSpace(Pruning):
         """With `assume.reads`, what is chosen is announced at once; it is up to the voters to take it."""
         if not self.assume.reads:
             return 0
-        return 1 << self.messages(m.Announce(POLITY, self.rules.electorate.epoch, ROLE, *chosen))
+        return 1 << self.messages(m.Announce(POLITY, self.rules.voter_list.epoch, ROLE, *chosen))
 
     def _choose(self, history: int, vote: int) -> int:
         known = self._after_choice.get((history, vote))

@@ -27,14 +27,14 @@ from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import OperationPhase, Outcome, Proposer, RetryTiming
 from polity_cli.consensus.operation import Order as VoterChange
 from polity_cli.consensus.tally import Chosen
-from polity_cli.consensus.tenure import ELECTORATE, VACANT
+from polity_cli.consensus.tenure import VACANT, VOTER_LIST
 from polity_cli.voter import handler
 from tests.model import ways
 from tests.model.ids import Order, Randomness, claim_of
 from tests.model.operations.cases import Case
-from tests.simulator.electorates import POLITY, ROLE, founding_record, majority_of, voter_id
 from tests.simulator.faults import Route
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.voter_lists import POLITY, ROLE, founding_record, majority_of, voter_id
 
 PACE = RetryTiming(asks=1, reads=1)
 SOMEBODY = b"somebody"
@@ -106,11 +106,11 @@ class Transitions:
         self.ops, self.assume = case.all_ops, assume
         self.paces = [ways.paced(PACE, route) for route in case.ways]
         self.voters = [voter_id(i) for i in range(case.n)]
-        self.electorate = founding_record(majority_of(*range(case.n)))
+        self.voter_list = founding_record(majority_of(*range(case.n)))
         self._ranks = {attempt: rank for rank, attempt in enumerate(order, start=1)}
         self._ledger = _Ledger(SOMEBODY)
-        with self._ledger.transaction(ELECTORATE) as turn:
-            turn.enter(turn.me._replace(polity=POLITY, epoch=self.electorate.epoch, digest=b"d" * 16))
+        with self._ledger.transaction(VOTER_LIST) as turn:
+            turn.enter(turn.me._replace(polity=POLITY, epoch=self.voter_list.epoch, digest=b"d" * 16))
 
     # A voter.
 
@@ -174,7 +174,7 @@ class Transitions:
             spec.purpose, ROLE, spec.node, claim, spec.holder, spec.term, slot=spec.slot, to=spec.to
         )
         return lambda rng: proposer.start(
-            order, self.electorate, local=local, alive=alive, now_s=0.0, rng=rng, pace=PACE
+            order, self.voter_list, local=local, alive=alive, now_s=0.0, rng=rng, pace=PACE
         )
 
     # An operation goes on.
@@ -203,7 +203,7 @@ class Transitions:
         step = ProposerStep(c)
         for i, voter in enumerate(self.voters):
             ballot, tenure = settled or (Ballot(0, bytes((i + 1,))), VACANT)
-            head = (c.attempt, voter, POLITY, self.electorate.epoch)
+            head = (c.attempt, voter, POLITY, self.voter_list.epoch)
             step = self.on_reply(op, step.state, m.State(*head, ZERO, ballot, tenure, ZERO, VACANT))
             if step.state.phase is not OperationPhase.READ:
                 return step
@@ -247,7 +247,7 @@ class Transitions:
         if c.outcome is not None:
             news = None
             if c.outcome.chosen is not None:
-                news = m.Announce(POLITY, self.electorate.epoch, ROLE, *c.outcome.chosen)
+                news = m.Announce(POLITY, self.voter_list.epoch, ROLE, *c.outcome.chosen)
             return [Action(None, news, without_counts(c.outcome), heard, cause)]
         return (
             [Action(self.reduced(op, c), step.send[0] if step.send else None, None, heard, cause)]

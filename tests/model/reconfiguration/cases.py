@@ -154,7 +154,7 @@ SHAPES: dict[str, tuple[Numbers, Numbers]] = {
     "5-3": (FIVE, THREE),
     "3-others": (THREE, OTHERS),
 }
-"""Old and new voters, by the names of `tests/simulator/electorates.py`."""
+"""Old and new voters, by the names of `tests/simulator/voter_lists.py`."""
 
 
 def across(shape: str, what: str, *ops: Op, **more: Any) -> Case:

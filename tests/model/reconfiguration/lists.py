@@ -8,12 +8,12 @@ from itertools import product
 from polity_cli.consensus import listing
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
-from polity_cli.consensus.electorate import Electorate
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
+from polity_cli.consensus.voter_list import VoterList
 from tests.model.reconfiguration.voters import Voter, Voters
 from tests.model.ways import Ways
-from tests.simulator.electorates import POLITY, ROLE
 from tests.simulator.faults import Route
+from tests.simulator.voter_lists import POLITY, ROLE
 
 _ATTEMPT = b"a list.."
 
@@ -24,16 +24,16 @@ class Lists:
         self._replies: dict[object, m.Reply | None] = {}
         self._shown: dict[object, set[Tenure | None]] = {}
 
-    def shown(self, record: Electorate, quorum: Mapping[bytes, Voter]) -> set[Tenure | None]:
+    def shown(self, record: VoterList, quorum: Mapping[bytes, Voter]) -> set[Tenure | None]:
         """All that a list may show, by whichever way each voter answers; None if it lacks the role.
 
         A list that leaves the role open shows nothing.
         """
-        key = (record.epoch, *((voter, it.stored, it.electorate) for voter, it in quorum.items()))
+        key = (record.epoch, *((voter, it.stored, it.voter_list) for voter, it in quorum.items()))
         known = self._shown.get(key)
         if known is None:
             known = self._shown[key] = set()
-            read = m.Read(_ATTEMPT, POLITY, record.epoch, ELECTORATE)
+            read = m.Read(_ATTEMPT, POLITY, record.epoch, VOTER_LIST)
             plain = [
                 v for v, it in quorum.items() if self._ask(it, read, self._ways[0]).confirmed_ballot == ZERO
             ]
@@ -44,7 +44,7 @@ class Lists:
         return known
 
     def _page_of_the_role(
-        self, record: Electorate, quorum: Mapping[bytes, Voter], routes: Ways, without_horizon: list[bytes]
+        self, record: VoterList, quorum: Mapping[bytes, Voter], routes: Ways, without_horizon: list[bytes]
     ) -> listing.Listing:
         after = ""
         while True:
@@ -60,7 +60,7 @@ class Lists:
             after = page.cut
 
     def _ask(self, voter: Voter, query: m.Query, route: Route) -> m.Reply:
-        key = (voter.epoch, voter.stored, voter.electorate, type(query), query, route)
+        key = (voter.epoch, voter.stored, voter.voter_list, type(query), query, route)
         if key not in self._replies:
             self._replies[key] = self._voters.answer(voter, query, route)
         reply = self._replies[key]

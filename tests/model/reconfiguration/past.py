@@ -10,7 +10,7 @@ Cases with `ledgers` say instead what each voter has, by a letter for each:
     H  a horizon that no other voter has accepted, below which it has deleted the role
     -  nothing
 
-The old voters have promised more than that horizon for the electorate, and the new ones nothing. The first
+The old voters have promised more than that horizon for the voter list, and the new ones nothing. The first
 ballot of such a case is below the horizon, and the others are above all promises.
 
 In the other cases, where an old coordinator raises the horizon, another role was forgotten later. Then the
@@ -23,10 +23,10 @@ from __future__ import annotations
 
 from polity_cli.consensus import horizon
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.tenure import FORGOTTEN, VACANT, Tenure
-from polity_cli.wire import electorate_codec
+from polity_cli.consensus.voter_list import VoterList
+from polity_cli.wire import voter_list_codec
 
 OTHER = "another"
 BETWEEN = 10
@@ -44,7 +44,7 @@ GONE = RECALLED.forgotten(FORGOTTEN + b"past")
 CHOSEN = [(Ballot(at, b"the past"), tenure) for at, tenure in enumerate((HELD, RECALLED, GONE), start=1)]
 OTHER_GONE = Register(Ballot(14, b"the past"), Ballot(14, b"the past"), GONE)
 PROMISED = Register(Ballot(15, b"promised"))
-"""The register of the electorate that a new voter has."""
+"""The register of the voter list that a new voter has."""
 
 
 def register_of(number: int, *, is_gone: bool, is_new: bool) -> Register:
@@ -55,19 +55,19 @@ def register_of(number: int, *, is_gone: bool, is_new: bool) -> Register:
     return Register(ballot, ballot, tenure)
 
 
-def by_letter(letter: str, joint: Electorate, *, is_new: bool) -> tuple[Register, Register]:
-    """The registers of the electorate and of the role that a voter of a case with `ledgers` stores."""
+def by_letter(letter: str, joint: VoterList, *, is_new: bool) -> tuple[Register, Register]:
+    """The registers of the voter list and of the role that a voter of a case with `ledgers` stores."""
     # `Voters` gives another forgotten role to each voter whose promise is JOINT.
-    electorate = Register() if is_new else accepted(joint, JOINT._replace(proposer=b"a change"))
+    voter_list = Register() if is_new else accepted(joint, JOINT._replace(proposer=b"a change"))
     if letter == "H":
-        electorate = electorate._replace(confirmed_ballot=HORIZON, confirmed=horizon.vacancy(HORIZON))
+        voter_list = voter_list._replace(confirmed_ballot=HORIZON, confirmed=horizon.vacancy(HORIZON))
     if letter not in "TU":
-        return electorate, Register()
+        return voter_list, Register()
     ballot, tenure = CHOSEN[-1 if letter == "T" else 0]
-    return electorate, Register(ballot, ballot, tenure)
+    return voter_list, Register(ballot, ballot, tenure)
 
 
-def accepted(joint: Electorate, ballot: Ballot = JOINT) -> Register:
-    """The register of the electorate in which the joint record was accepted."""
-    digest = electorate_codec.digest(electorate_codec.encode_record(joint))
+def accepted(joint: VoterList, ballot: Ballot = JOINT) -> Register:
+    """The register of the voter list in which the joint record was accepted."""
+    digest = voter_list_codec.digest(voter_list_codec.encode_record(joint))
     return Register(ballot, ballot, Tenure(joint.epoch, digest.hex(), b"a change"))

@@ -19,14 +19,14 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus import proposer as proposer_rules
 from polity_cli.consensus import reconfiguration
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import OperationPhase, Order, Outcome, Proposer, RetryTiming, Verdict
 from polity_cli.consensus.reconfiguration_state import PhaseRequest, Proposal, Reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as ChangePhase
 from polity_cli.consensus.tally import Chosen
 from polity_cli.consensus.tenure import VACANT
-from polity_cli.wire import electorate_codec
+from polity_cli.consensus.voter_list import VoterList
+from polity_cli.wire import voter_list_codec
 from tests.model import ways
 from tests.model.ids import Order as BallotOrder
 from tests.model.ids import Randomness, claim_of
@@ -34,9 +34,9 @@ from tests.model.operations.transitions import without_counts
 from tests.model.reconfiguration import past
 from tests.model.reconfiguration.cases import Case, Coordinator
 from tests.model.reconfiguration.voters import FIRST_ID, Asked, Entry, Message
-from tests.simulator.electorates import POLITY, ROLE, founding_record, majority_of, voter_id
 from tests.simulator.faults import Route
 from tests.simulator.raising import reconfiguration as raising
+from tests.simulator.voter_lists import POLITY, ROLE, founding_record, majority_of, voter_id
 
 Change = Reconfiguration | raising.Reconfiguration
 Machine = Proposer | Change
@@ -93,7 +93,7 @@ class Proposers:
 
     # What begins without an answer.
 
-    def begin(self, proposer: int, record: Electorate, hint: Register | None) -> Action | None:
+    def begin(self, proposer: int, record: VoterList, hint: Register | None) -> Action | None:
         """The first action of a proposer. With `hint` as its local ledger, an operation must stand."""
         spec = self.case.proposers[proposer]
         rng = self._randomness(proposer, record.epoch, 0)
@@ -107,7 +107,7 @@ class Proposers:
                 alive=None,
                 now_s=0.0,
                 rng=rng,
-                codec=electorate_codec,
+                codec=voter_list_codec,
                 message_bytes=ways.MESSAGE_BYTES[self.case.ways[0]],
             )
             return self._after_change(proposer, step.state)
@@ -118,8 +118,8 @@ class Proposers:
         begun = proposer_rules.start(order, record, local=hint, alive=None, now_s=0.0, rng=rng)
         return self._after(proposer, begun.state) if begun.state.phase is OperationPhase.STAND else None
 
-    def enter_epoch(self, proposer: int, c: Proposer, record: Electorate) -> Action | None:
-        """What an operation does once it learns of a newer electorate."""
+    def enter_epoch(self, proposer: int, c: Proposer, record: VoterList) -> Action | None:
+        """What an operation does once it learns of a newer voter list."""
         rng = self._randomness(proposer, record.epoch, 0)
         entered = proposer_rules.enter_epoch(c, record, 0.0, rng).state
         if entered.phase is not OperationPhase.READ:
@@ -128,7 +128,7 @@ class Proposers:
 
     def _prepare(self, proposer: int, c: Proposer, rng: Randomness) -> Action | None:
         """What follows a read that settles nothing, or a vacancy."""
-        c = c._replace(alive=frozenset(e.voter for e in c.electorate.voters))
+        c = c._replace(alive=frozenset(e.voter for e in c.voter_list.voters))
         return self._after(proposer, proposer_rules._prepare(c, 0.0, rng).state)
 
     # What follows from answers.
@@ -159,7 +159,7 @@ class Proposers:
         before = self.listen(proposer, c, heard)
         if not isinstance(before, Proposer):
             return None
-        rng = self._randomness(proposer, c.electorate.epoch, 8)
+        rng = self._randomness(proposer, c.voter_list.epoch, 8)
         waited = proposer_rules.wake(before._replace(asks=99), 0.0, rng).state
         return None if waited.phase is OperationPhase.YIELD else self._after(proposer, waited)
 
@@ -169,8 +169,8 @@ class Proposers:
         if not isinstance(before, Change) or c.phase not in (ChangePhase.LIST, ChangePhase.CARRY):
             return None
         for asks in (1, 99) if self.case.long_waits else (1,):
-            rng = self._randomness(proposer, c.electorate.epoch, 12 + _stage(c), _turn(c))
-            woken = _rules(c).wake(_after_asks(before, asks), 0.0, rng, None, electorate_codec).state
+            rng = self._randomness(proposer, c.voter_list.epoch, 12 + _stage(c), _turn(c))
+            woken = _rules(c).wake(_after_asks(before, asks), 0.0, rng, None, voter_list_codec).state
             if _phases(woken) != _phases(c):
                 return self._after_change(proposer, woken)
         return None
@@ -194,12 +194,12 @@ class Proposers:
 
     def _take(self, proposer: int, machine: Machine, position: int, reply: m.Reply) -> Machine:
         reply = reply._replace(voter=self.voters[position])
-        rng = self._randomness(proposer, machine.electorate.epoch, 1 + _stage(machine), _turn(machine))
+        rng = self._randomness(proposer, machine.voter_list.epoch, 1 + _stage(machine), _turn(machine))
         if isinstance(machine, Proposer):
             assert isinstance(reply, m.State)
             return proposer_rules.on_state(machine, reply, 0.0, rng).state
-        node = machine.electorate.node_of(reply.voter)
-        return _rules(machine).on_reply(machine, node or "", reply, 0.0, rng, electorate_codec).state
+        node = machine.voter_list.node_of(reply.voter)
+        return _rules(machine).on_reply(machine, node or "", reply, 0.0, rng, voter_list_codec).state
 
     # What the shipped code's new state comes to.
 
@@ -220,11 +220,11 @@ class Proposers:
         if c.outcome is not None:
             news: tuple[Message, ...] = ()
             if c.outcome.chosen is not None and self.case.news:
-                news = (m.Announce(POLITY, c.electorate.epoch, ROLE, *c.outcome.chosen),)
+                news = (m.Announce(POLITY, c.voter_list.epoch, ROLE, *c.outcome.chosen),)
             may_take_effect = c.outcome.verdict in (Verdict.WON, Verdict.RECALLED, Verdict.UNKNOWN)
             return Action(Progress(over=True, denied=not may_take_effect), news, without_counts(c.outcome))
         return (
-            Action(self._asking(_reduced(c))) if self._fits(proposer, c.ballot, c.electorate.epoch) else None
+            Action(self._asking(_reduced(c))) if self._fits(proposer, c.ballot, c.voter_list.epoch) else None
         )
 
     def _asking(self, machine: Machine) -> Progress:
@@ -245,10 +245,10 @@ class Proposers:
                     return Action(Progress(over=True), tuple(news))
             before = c
             for reply in self._agreements(c):
-                rng = self._randomness(proposer, c.electorate.epoch, 4 + _stage(c))
+                rng = self._randomness(proposer, c.voter_list.epoch, 4 + _stage(c))
                 record = _proposal(c).record
-                node = c.electorate.node_of(reply.voter) or (record and record.node_of(reply.voter)) or ""
-                c = _rules(c).on_reply(c, node, reply, 0.0, rng, electorate_codec).state
+                node = c.voter_list.node_of(reply.voter) or (record and record.node_of(reply.voter)) or ""
+                c = _rules(c).on_reply(c, node, reply, 0.0, rng, voter_list_codec).state
                 if c.phase is not before.phase:
                     break
             else:
@@ -258,7 +258,7 @@ class Proposers:
         if c.phase is ChangePhase.DONE:
             return Action(Progress(over=True), tuple(news))
         if c.phase is ChangePhase.CARRY:
-            if not self._fits(proposer, c.carries[0].ballot, c.electorate.epoch):
+            if not self._fits(proposer, c.carries[0].ballot, c.voter_list.epoch):
                 return None
         elif (
             spec.target
@@ -270,7 +270,7 @@ class Proposers:
 
     def _agreements(self, c: Change) -> Iterator[m.Reply]:
         """The answers of all voters in a phase in which nothing is decided here."""
-        epoch, digest, proposal = c.electorate.epoch, b"", _proposal(c)
+        epoch, digest, proposal = c.voter_list.epoch, b"", _proposal(c)
         if c.phase is ChangePhase.ENTER:
             epoch, digest = c.successor.epoch, proposal.digest
         for voter in self.voters:
@@ -288,9 +288,9 @@ class Proposers:
 
     def _page(self, fetch: m.Fetch, head: tuple[bytes, bytes, bytes, int]) -> m.Page:
         for record in self.records:
-            data = electorate_codec.encode_record(record)
-            if electorate_codec.digest(data) == fetch.digest:
-                pages = electorate_codec.pages(data)
+            data = voter_list_codec.encode_record(record)
+            if voter_list_codec.digest(data) == fetch.digest:
+                pages = voter_list_codec.pages(data)
                 return m.Page(
                     fetch.attempt, *head[1:], fetch.digest, fetch.page, len(pages), pages[fetch.page]
                 )
@@ -323,7 +323,7 @@ def _phases(machine: Machine) -> object:
 def _messages(machine: Machine) -> tuple[m.Query, ...]:
     if isinstance(machine, Proposer):
         return (machine.message,)
-    return _rules(machine).messages(machine, electorate_codec)
+    return _rules(machine).messages(machine, voter_list_codec)
 
 
 def _adjusted(machine: Machine, route: Route) -> Machine:
@@ -369,7 +369,7 @@ def _is_waiting(c: Change, *, decides: bool) -> bool:
 
 def _reduced(c: Proposer) -> Proposer:
     """The state of an operation without what decides nothing."""
-    everyone = frozenset(e.voter for e in c.electorate.voters)
+    everyone = frozenset(e.voter for e in c.voter_list.voters)
     c = c._replace(
         states=(), asks=1, round_trips=0, wake_at_s=0.0, unsettled=0, highest_round=0, alive=everyone
     )
@@ -381,7 +381,7 @@ def _reduced_change(c: Change) -> Change:
         carry._replace(agreed=(), outbid=frozenset(), highest_round=0, asks=0, wake_at_s=0.0)
         for carry in c.carries
     )
-    c = c._replace(highest_round=c.highest_round if c.electorate.is_joint else 0)
+    c = c._replace(highest_round=c.highest_round if c.voter_list.is_joint else 0)
     if isinstance(c, Reconfiguration):
         lists = _LISTED if c.roles.lists or c.roles.waiting or carries else ()
         return (

@@ -22,11 +22,11 @@ from typing import TYPE_CHECKING
 
 from polity_cli.consensus import listing, tally
 from polity_cli.consensus.ballot import ZERO
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.horizon import NO_CLAIM
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tally import Chosen
-from polity_cli.consensus.tenure import ELECTORATE, VACANT
+from polity_cli.consensus.tenure import VACANT, VOTER_LIST
+from polity_cli.consensus.voter_list import VoterList
 from tests.checkers.invariants import conflict
 from tests.checkers.operation import Violation
 from tests.model.ids import operation_of
@@ -54,7 +54,7 @@ class SafetyChecker:
         self._conflicts: dict[tuple[int, int], str] = {}
         self._judged: set[tuple[object, ...]] = set()
         self._already_read: set[tuple[object, ...]] = set()
-        self._quorums: dict[tuple[Electorate, tuple[int, ...]], list[tuple[int, ...]]] = {}
+        self._quorums: dict[tuple[VoterList, tuple[int, ...]], list[tuple[int, ...]]] = {}
         self.reads = 0
 
     def check(self, state: State) -> None:
@@ -78,7 +78,7 @@ class SafetyChecker:
     def _chosen(self, state: State) -> set[Chosen]:
         """The tenures of the role that are chosen."""
         votes = self._votes.votes_of(self._votes.chosen.items[state[2]])
-        return {Chosen(ZERO, VACANT), *(Chosen(v.ballot, v.tenure) for v in votes if v.role != ELECTORATE)}
+        return {Chosen(ZERO, VACANT), *(Chosen(v.ballot, v.tenure) for v in votes if v.role != VOTER_LIST)}
 
     def check_outcome(self, act: Act, state: State) -> None:
         """Raise Violation if an action ends an operation with an untrue outcome."""
@@ -99,7 +99,7 @@ class SafetyChecker:
     def _check_reads(self, state: State) -> None:
         """Whichever quorum of one epoch a read hears now, it settles the newest chosen tenure, or nothing."""
         voters = [self._voters.voters.items[voter] for voter in state[3:]]
-        mark = (state[0], state[2], *((it.epoch, it.role, it.stored, it.electorate) for it in voters))
+        mark = (state[0], state[2], *((it.epoch, it.role, it.stored, it.voter_list) for it in voters))
         if mark in self._already_read:
             return
         self._already_read.add(mark)
@@ -124,7 +124,7 @@ class SafetyChecker:
                 if None in lists and not all(c.tenure.is_unused for c in chosen if c.tenure.term == term):
                     raise Violation(f"S3: a list in epoch {epoch} lacks the role, which is in term {term}")
 
-    def _quorums_of(self, record: Electorate, positions: tuple[int, ...]) -> list[tuple[int, ...]]:
+    def _quorums_of(self, record: VoterList, positions: tuple[int, ...]) -> list[tuple[int, ...]]:
         """All quorums among the voters at these positions."""
         known = self._quorums.get((record, positions))
         if known is None:
@@ -151,11 +151,11 @@ class SafetyChecker:
         possible = list(bits(certain | self._votes.possible(*now)))
         for i in possible:
             vote = self._voters.votes.items[i]
-            by = operation_of(vote.tenure.claim) if vote.role != ELECTORATE else None
+            by = operation_of(vote.tenure.claim) if vote.role != VOTER_LIST else None
             if by is not None and by in denied:
                 name = self._space.case.proposers[by].name
                 raise Violation(f"S3: {name} has ended without effect, and {vote.tenure} may be chosen")
-            is_refilled = vote.role != ELECTORATE and vote.tenure.term > past.GONE.term
+            is_refilled = vote.role != VOTER_LIST and vote.tenure.term > past.GONE.term
             if is_refilled and vote.ballot < past.HORIZON and "H" in self._space.case.ledgers:
                 raise Violation(f"S2: {vote.tenure} may be chosen at {vote.ballot}, below a voter's horizon")
         for one, other in combinations(possible, 2):
@@ -177,7 +177,7 @@ class SafetyChecker:
         """Raise Violation if a voter may enter a joint record that no quorum has accepted."""
         asked = self._space.asked(state[1])
         votes = self._votes.votes_of(self._votes.chosen.items[state[2]])
-        chosen = {vote.tenure.holder for vote in votes if vote.role == ELECTORATE}
+        chosen = {vote.tenure.holder for vote in votes if vote.role == VOTER_LIST}
         for voter in state[3:]:
             for after in self._voters.reachable(voter, state[0], asked):
                 it = self._voters.voters.items[after]
@@ -188,7 +188,7 @@ class SafetyChecker:
 def _conflict(one: Vote, other: Vote) -> str:
     if one.role != other.role:
         return ""
-    if one.role == ELECTORATE:
+    if one.role == VOTER_LIST:
         two = one.epoch == other.epoch and one.tenure.holder != other.tenure.holder
         return f"S5: two records may be chosen for epoch {one.epoch + 1}" if two else ""
     broken = conflict(Chosen(one.ballot, one.tenure), Chosen(other.ballot, other.tenure), operation_of)

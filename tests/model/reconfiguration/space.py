@@ -17,9 +17,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import Register
 from polity_cli.consensus.operation import OperationPhase, Proposer
+from polity_cli.consensus.voter_list import VoterList
 from tests.checkers.operation import Violation
 from tests.model.ids import Order
 from tests.model.interning import Interner
@@ -31,7 +31,7 @@ from tests.model.reconfiguration.safety import SafetyChecker
 from tests.model.reconfiguration.voters import Entry, Message, Vote, Voters
 from tests.model.reconfiguration.votes import Votes
 from tests.model.search import Path, Search, State
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 
 class Act(NamedTuple):
@@ -74,7 +74,7 @@ class ReconfigurationSpace:
         self._checker = SafetyChecker(self)
         self._effects: dict[tuple[int, int], tuple[Action, int, int]] = {}
         self._entering: dict[tuple[int, int, Key, int], tuple[Action | None]] = {}
-        self._entries: dict[int, Electorate] = {}
+        self._entries: dict[int, VoterList] = {}
         self._useful: dict[tuple[int, int, int], int] = {}
         self._asked: dict[int, int] = {}
         self._questions: dict[int, tuple[int, ...]] = {}
@@ -87,16 +87,16 @@ class ReconfigurationSpace:
         voters, chosen = [], 0
         numbers = [number for kind in self.proposers.numbers for number in kind]
         for kind, number in zip(self.kinds, numbers, strict=True):
-            role = electorate = Register()
+            role = voter_list = Register()
             if self.case.ledgers:
                 joint = self.proposers.records[1]
-                electorate, role = past.by_letter(self.case.ledgers[number], joint, is_new=kind == 2)
+                voter_list, role = past.by_letter(self.case.ledgers[number], joint, is_new=kind == 2)
             elif self.case.has_past:
                 if not self.case.unknown:
                     role = past.register_of(number, is_gone=self.case.forgotten, is_new=kind == 2)
-                electorate = past.accepted(self.proposers.records[1]) if kind < 2 else past.PROMISED
+                voter_list = past.accepted(self.proposers.records[1]) if kind < 2 else past.PROMISED
             first = None if kind == 2 else self.proposers.first
-            voters.append(self.voters.begin(first, many, electorate, role))
+            voters.append(self.voters.begin(first, many, voter_list, role))
         is_gone = self.case.forgotten or self.case.ledgers
         for vote in past.CHOSEN[: 3 if is_gone else self.case.other_forgotten and not self.case.unknown]:
             chosen |= 1 << self.voters.votes(Vote(1, ROLE, *vote))
@@ -132,7 +132,7 @@ class ReconfigurationSpace:
     def progress_of(self, state: State) -> list[Progress]:
         return [self.progress.items[number] for number in self.all_progress.items[state[1]]]
 
-    def known(self, sent: int) -> dict[int, Electorate]:
+    def known(self, sent: int) -> dict[int, VoterList]:
         """The records that are known to be chosen, by epoch."""
         return {record.epoch: record for i, record in self._entries.items() if sent >> i & 1}
 
@@ -174,7 +174,7 @@ class ReconfigurationSpace:
                     found.append(self._stand(state, proposer, known[spec.epochs[0]]))
                 continue
             epochs = spec.epochs if isinstance(spec, Op) else ()
-            later = [epoch for epoch in epochs if epoch > progress.machine.electorate.epoch]
+            later = [epoch for epoch in epochs if epoch > progress.machine.voter_list.epoch]
             hears = self._hear(state, proposer)
             first = next(hears, None)
             if first is None and not later and self.prunes:
@@ -189,7 +189,7 @@ class ReconfigurationSpace:
         for acts in found:
             yield from acts
 
-    def _stand(self, state: State, proposer: int, record: Electorate) -> Iterator[tuple[Act, State]]:
+    def _stand(self, state: State, proposer: int, record: VoterList) -> Iterator[tuple[Act, State]]:
         """Begin with a stand, on the vacancy that some voter's ledger shows."""
         tried = set()
         asked = self.asked(state[1])
@@ -222,7 +222,7 @@ class ReconfigurationSpace:
                 yield act, self._after(state, act)
 
     def _enter_epoch(
-        self, state: State, proposer: int, c: Proposer, record: Electorate
+        self, state: State, proposer: int, c: Proposer, record: VoterList
     ) -> Iterator[tuple[Act, State]]:
         """Go on in a newer epoch. A candidate may have heard before that its stand is void."""
         action = self.proposers.enter_epoch(proposer, c, record)
@@ -241,7 +241,7 @@ class ReconfigurationSpace:
                 act = Act(proposer, void, heard)
                 yield act, self._after(state, act)
 
-    def _enter_void(self, proposer: int, number: int, key: Key, record: Electorate) -> Action | None:
+    def _enter_void(self, proposer: int, number: int, key: Key, record: VoterList) -> Action | None:
         """How a candidate goes on that knows by these answers that its stand is void."""
         known = self._entering.get((proposer, number, key, record.epoch))
         if known is None:

@@ -14,17 +14,17 @@ from polity_cli.consensus import epochs, horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import NO_POLITY, Register
-from polity_cli.consensus.tenure import ELECTORATE, VACANT, Tenure
-from polity_cli.wire import electorate_codec
+from polity_cli.consensus.tenure import VACANT, VOTER_LIST, Tenure
+from polity_cli.consensus.voter_list import VoterList
+from polity_cli.wire import voter_list_codec
 from tests.checkers.invariants import check_register, without_fast_vote
 from tests.model import ways
 from tests.model.interning import Interner
 from tests.model.reconfiguration import crowd, past
-from tests.simulator.electorates import POLITY, ROLE
 from tests.simulator.faults import Route
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.voter_lists import POLITY, ROLE
 
 SOMEBODY = b"somebody"
 """The voter's id in answers, where it does not matter which voter gave them."""
@@ -37,7 +37,7 @@ FIRST_ID = 0xD0
 class Entry(NamedTuple):
     """The message that this record is chosen. Voters have all its pages but the last."""
 
-    record: Electorate
+    record: VoterList
 
 
 Question = m.RoleQuery | m.ManyQuery | m.ListBallots | m.ListRoles
@@ -75,7 +75,7 @@ class Voter(NamedTuple):
     polity: bytes
     epoch: int
     digest: bytes
-    electorate: Register
+    voter_list: Register
     role: Register
     stored: Register | None
     answers: tuple[frozenset[m.Reply], ...]
@@ -85,10 +85,10 @@ class Voter(NamedTuple):
 class _Ledger(MemoryLedger):
     def hold(self, voter: Voter, others: dict[str, Register]) -> None:
         self._me = VoterIdentity(SOMEBODY, voter.polity, voter.epoch, voter.digest)
-        named = ((ELECTORATE, voter.electorate), (ROLE, voter.stored), *others.items())
+        named = ((VOTER_LIST, voter.voter_list), (ROLE, voter.stored), *others.items())
         self._registers = {role: register for role, register in named if register not in (None, Register())}
         self.last_list = None, b""
-        if voter.electorate.promised.proposer == past.OTHER_GONE.promised.proposer:
+        if voter.voter_list.promised.proposer == past.OTHER_GONE.promised.proposer:
             self._registers[past.OTHER] = past.OTHER_GONE
 
     @property
@@ -99,7 +99,7 @@ class _Ledger(MemoryLedger):
 class Voters:
     """Computes each state of a voter once; these are the records of the case, which all voters store."""
 
-    def __init__(self, records: list[Electorate], *, crowded: bool) -> None:
+    def __init__(self, records: list[VoterList], *, crowded: bool) -> None:
         self._others = crowd.REGISTERS if crowded else {}
         self.voters: Interner[Voter] = Interner()
         self.messages: Interner[Message] = Interner()
@@ -107,7 +107,7 @@ class Voters:
         self.replies: Interner[m.Reply | Twice] = Interner()
         self._ledger = _Ledger(SOMEBODY)
         for record in records:
-            with self._ledger.transaction(ELECTORATE) as turn:
+            with self._ledger.transaction(VOTER_LIST) as turn:
                 for offer in _offers(record):
                     turn.save_page(offer.digest, offer.page, offer.pages, offer.data)
         self._taken: dict[tuple[int, int, bool], int] = {}
@@ -115,15 +115,15 @@ class Voters:
         self._heard: dict[tuple[int, int, int, tuple[int, ...]], list[tuple[int, int]]] = {}
         self._cleared: dict[tuple[int, int], int] = {}
 
-    def begin(self, record: Electorate | None, proposers: int, electorate: Register, role: Register) -> int:
+    def begin(self, record: VoterList | None, proposers: int, voter_list: Register, role: Register) -> int:
         """A voter with these registers that has entered this record, or none."""
         answers: tuple[frozenset[m.Reply], ...] = (frozenset(),) * proposers
         stored = None if role == Register() else role
-        role = horizon.applied(stored, electorate.confirmed_ballot, horizon.accepted(electorate))
+        role = horizon.applied(stored, voter_list.confirmed_ballot, horizon.accepted(voter_list))
         if record is None:
-            return self.voters(Voter(NO_POLITY, 0, b"", electorate, role, stored, answers))
-        digest = electorate_codec.digest(electorate_codec.encode_record(record))
-        return self.voters(Voter(POLITY, record.epoch, digest, electorate, role, stored, answers))
+            return self.voters(Voter(NO_POLITY, 0, b"", voter_list, role, stored, answers))
+        digest = voter_list_codec.digest(voter_list_codec.encode_record(record))
+        return self.voters(Voter(POLITY, record.epoch, digest, voter_list, role, stored, answers))
 
     def answer(self, voter: Voter, message: m.Message, route: Route) -> m.Reply | None:
         """The answer of a voter; the ledger is left as the message has changed it."""
@@ -147,17 +147,17 @@ class Voters:
             message = _offers(message.record)[-1]
         reply = self.answer(before, message, route)
         me = ledger.me()
-        electorate, role = ledger.register(ELECTORATE), ledger.register(ROLE)
+        voter_list, role = ledger.register(VOTER_LIST), ledger.register(ROLE)
         known = before.role
         if me.epoch != before.epoch and known.accepted.is_fast and not role.accepted.is_fast:
             known = without_fast_vote(known)  # as it may be on entering another epoch
         check_register("a voter", known, role)
-        check_register("a voter", before.electorate, electorate)
+        check_register("a voter", before.voter_list, voter_list)
         after = before._replace(
             polity=me.polity,
             epoch=me.epoch,
             digest=me.digest,
-            electorate=electorate,
+            voter_list=voter_list,
             role=role,
             stored=ledger.stored,
         )
@@ -178,9 +178,9 @@ class Voters:
                 votes |= 1 << self.votes(Vote(epoch, ROLE, at, tenure))
                 if isinstance(message, m.Stand) and at.is_fast and message.base != ZERO:
                     votes |= 1 << self.votes(Vote(epoch, ROLE, message.base, message.vacancy))
-            at, tenure = after.electorate.accepted, after.electorate.tenure
+            at, tenure = after.voter_list.accepted, after.voter_list.tenure
             if at != ZERO and tenure.term == epoch + 1:
-                votes |= 1 << self.votes(Vote(epoch, ELECTORATE, at, tenure))
+                votes |= 1 << self.votes(Vote(epoch, VOTER_LIST, at, tenure))
         return votes
 
     def cleared(self, voter: int, proposer: int) -> int:
@@ -289,7 +289,7 @@ def relevant(message: m.Message, reply: m.Reply) -> m.Reply:
     if isinstance(reply, m.BallotList):
         return reply._replace(roles=tuple(map(_settled, reply.roles)))
     if isinstance(reply, m.State) and isinstance(message, m.Prepare | m.Accept):
-        if message.role != ELECTORATE:
+        if message.role != VOTER_LIST:
             reply = reply._replace(confirmed_ballot=ZERO, confirmed=VACANT)
         return (
             reply._replace(promised=message.ballot, tenure=message.tenure)
@@ -328,5 +328,5 @@ def is_useful(message: m.Message, reply: m.Reply) -> bool:
     return False
 
 
-def _offers(record: Electorate) -> tuple[m.Offer, ...]:
-    return epochs.offers(b"a record", record, electorate_codec, chosen=True)
+def _offers(record: VoterList) -> tuple[m.Offer, ...]:
+    return epochs.offers(b"a record", record, voter_list_codec, chosen=True)

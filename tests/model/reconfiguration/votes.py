@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from tests.model.interning import Interner
 from tests.model.reconfiguration import past
 from tests.model.reconfiguration.voters import Vote, Voters
-from tests.simulator.electorates import QUORUMS
+from tests.simulator.voter_lists import QUORUMS
 
 Masks = tuple[tuple[int, ...], ...]
 """For each voter, the sets of votes that it may come to have cast."""

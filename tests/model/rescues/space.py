@@ -17,18 +17,18 @@ import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import proposer, reconfiguration, rescue, succession, term_floor
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, Tenure
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.membership.rescue import all_registers
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from tests.checkers.operation import Violation
 from tests.model.ids import Randomness, claim_of
 from tests.model.rescues.cases import Case, Change, RescueKind
 from tests.model.rescues.voters import Disk, Disks, Network
 from tests.model.search import Result, explore
 from tests.simulator.cluster import voter_set
-from tests.simulator.electorates import POLITY, ROLE, voter_id
+from tests.simulator.voter_lists import POLITY, ROLE, voter_id
 
 _NODES = (1, 2, 3, 4, 5)
 _JUMP = 10
@@ -50,7 +50,7 @@ class World(NamedTuple):
     """Whether a killed command or a rescue may rightly have replaced `latest`."""
 
     @property
-    def record(self) -> Electorate:
+    def record(self) -> VoterList:
         return max(self.disks[:-1], key=lambda disk: disk.me.epoch).record
 
 
@@ -68,7 +68,7 @@ class RescueSpace:
         self._rescued = cache(self._rescue)
 
     def start(self) -> World:
-        record = Electorate(POLITY, 1, (voter_set(1, 2, 3, rule=rescue.RESCUE_RULE),))
+        record = VoterList(POLITY, 1, (voter_set(1, 2, 3, rule=rescue.RESCUE_RULE),))
         return World(tuple(Disk.empty(number, record) for number in _NODES), self._case.kills)
 
     def steps(self, world: World):
@@ -114,7 +114,7 @@ class RescueSpace:
         record, target = world.record, voter_set(*change.voters, rule=rescue.RESCUE_RULE)
         # A killed change may be completed instead, and needs its own new voters.
         proposed = [disk.open().all_records() for disk in world.disks[:-1]]
-        known = [electorate_codec.decode_record(data) for data in set().union(*proposed)]
+        known = [voter_list_codec.decode_record(data) for data in set().union(*proposed)]
         pending = [other for other in known if other.epoch > record.epoch]
         for numbers in _reachable(record if record.is_joint else record.joint_with(target), *pending):
             name, rng = f"change to {change.voters} with {numbers}", self._rng(world.next_command)
@@ -125,7 +125,7 @@ class RescueSpace:
                 alive=None,
                 now_s=0.0,
                 rng=rng,
-                codec=electorate_codec,
+                codec=voter_list_codec,
                 message_bytes=self._case.message_bytes,
             )
             _, disks, sent = self._network.run(reconfiguration, first, rng, world.disks, numbers)
@@ -182,9 +182,9 @@ class RescueSpace:
             floor=floor,
             is_group=kind is RescueKind.GROUP,
             rng=Randomness([voter_id(1), rng.id(), rng.id(), rng.id()], rng.rank),
-            codec=electorate_codec,
+            codec=voter_list_codec,
         )
-        rescuer, *others = (Disk.empty(number, new.electorate) for number in _NODES)
+        rescuer, *others = (Disk.empty(number, new.voter_list) for number in _NODES)
         return rescuer._replace(registers=new.registers), *others
 
     def check(self, world: World) -> None:
@@ -200,7 +200,7 @@ class RescueSpace:
         return text
 
 
-def _reachable(*records: Electorate) -> list[tuple[int, ...]]:
+def _reachable(*records: VoterList) -> list[tuple[int, ...]]:
     """Return all voters of these records, and each quorum that lacks one of them."""
     voters = tuple(n for n in _NODES if any(record.node_of(voter_id(n)) for record in records))
     return [

@@ -8,12 +8,12 @@ from typing import NamedTuple
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.acceptor import VoterIdentity
-from polity_cli.consensus.electorate import Electorate
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.voter import handler
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 from tests.checkers.operation import Violation
-from tests.simulator.electorates import enter, entered_record, voter_id
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.voter_lists import enter, entered_record, voter_id
 
 _MOST_EVENTS = 200
 """Several times as many messages and timeouts as any command needs."""
@@ -33,7 +33,7 @@ class Disk(NamedTuple):
 
     @classmethod
     @cache
-    def empty(cls, number: int, record: Electorate) -> Disk:
+    def empty(cls, number: int, record: VoterList) -> Disk:
         ledger = MemoryLedger(voter_id(number))
         enter(ledger, record)
         return cls.of(ledger)
@@ -46,7 +46,7 @@ class Disk(NamedTuple):
         return ledger
 
     @property
-    def record(self) -> Electorate:
+    def record(self) -> VoterList:
         return entered_record(self.open())
 
 
@@ -75,14 +75,14 @@ class Network:
                 return state, disks, sent
             if not unsent:
                 now_s = state.wake_at_s
-                state, messages, _ = machine.wake(state, now_s, rng, None, electorate_codec)
+                state, messages, _ = machine.wake(state, now_s, rng, None, voter_list_codec)
                 unsent += messages
                 continue
             message = unsent.popleft()
             sent.append((message, disks))
             disks, replies = self.send(disks, message, numbers)
             for node, reply in replies:
-                state, messages, _ = machine.on_reply(state, node, reply, now_s, rng, electorate_codec)
+                state, messages, _ = machine.on_reply(state, node, reply, now_s, rng, voter_list_codec)
                 unsent += messages
         raise Violation(f"L1: a command that reaches the voters {numbers} never ends")
 

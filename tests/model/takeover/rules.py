@@ -47,7 +47,7 @@ class Bug(Enum):
 class Case(NamedTuple):
     """`leases` has the ticks of each run's lease. No tenure begins after term `terms`.
 
-    If `keeps`, run 0 has `--keep`. If `by_hand`, users recall and transfer the role. The electorate
+    If `keeps`, run 0 has `--keep`. If `by_hand`, users recall and transfer the role. The voter list
     changes up to `changes` times. With `names`, a change may hand on the lease itself, and not only a bound
     for all roles. With `slots`, each run has a slot, and a taker's poll takes less than a tick.
     If `is_calm`, no voter reboots and no renewal arrives again. If `ages`, voters may record at any time what
@@ -107,7 +107,7 @@ class Run(NamedTuple):
 
 
 class Voter(NamedTuple):
-    """The latest lease, and the ticks that are left of the leases of earlier electorates.
+    """The latest lease, and the ticks that are left of the leases of earlier voter lists.
 
     After a reboot, `left` and `older` resume with `saved` and `older_saved`, which the ledger shows.
 
@@ -392,6 +392,6 @@ def _recorded(world: World, record: Callable[[Voter], Voter]) -> set[Voters]:
 
 
 def _changed(world: World, found: set[Voters]) -> Iterator[World]:
-    """Answers of the old electorate count no longer."""
+    """Answers of the old voter list count no longer."""
     runs = tuple(run._replace(heard=()) for run in world.runs)
     return (World(world.role, runs, voters, world.may_change - 1) for voters in sorted(found))

@@ -157,7 +157,7 @@ def test_a_command_counts_as_running_while_its_lease_is_valid(cluster, has_lease
 
 
 def test_a_run_counts_as_interrupted_even_if_no_voter_still_has_its_lease(cluster) -> None:
-    """So it is after a change of the electorate."""
+    """So it is after a change of the voter list."""
     cluster.session("n1").elect("repo", slot="1", leased=True)
     assert fates(cluster) == ["was interrupted: the lease of n1 is over"]
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.consensus import lease_list, reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.run.job import Bounds
 from polity_cli.voter import leases
 from tests.simulation.runs.bugs import plan_of
@@ -106,15 +106,15 @@ def leases_that_do_not_fit_are_dropped(patch: Patch) -> None:
     shipped = lease_list.fitting
 
     def fitting(found, message_bytes):
-        named = [it for it in shipped(found, message_bytes) if it.role != ELECTORATE]
-        return (*named, *(it for it in found if it.role == ELECTORATE))
+        named = [it for it in shipped(found, message_bytes) if it.role != VOTER_LIST]
+        return (*named, *(it for it in found if it.role == VOTER_LIST))
 
     patch.setattr(lease_list, "fitting", fitting)
 
 
 def the_bound_of_an_earlier_change_is_dropped(patch: Patch) -> None:
     shipped = leases.running
-    patch.setattr(leases, "running", lambda *of: [it for it in shipped(*of) if it.role != ELECTORATE])
+    patch.setattr(leases, "running", lambda *of: [it for it in shipped(*of) if it.role != VOTER_LIST])
 
 
 def silent_voters_have_no_leases(patch: Patch) -> None:

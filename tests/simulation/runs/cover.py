@@ -37,14 +37,14 @@ class CoverChecker(Observer):
                 self._evaluate(entered_record(newest), *command)
         self._net.call_at(self._net.now_s + every_s, self.probe, every_s)
 
-    def _evaluate(self, electorate, role, term, until_s):
+    def _evaluate(self, voter_list, role, term, until_s):
         short, covering = {}, set()
-        for voter in electorate.voters:
+        for voter in voter_list.voters:
             if who := self._who_answers_less(voter.node, role, term, until_s - self._net.now_s):
                 short[voter.voter] = f"{who} on {voter.node}"
                 continue
             covering.add(voter.voter)
-            if not electorate.is_quorum({it.voter for it in electorate.voters} - covering):
+            if not voter_list.is_quorum({it.voter for it in voter_list.voters} - covering):
                 return
         raise Violation(
             f"B1: at {self._net.now_s:.3f} the command of {role}, term {term}, may run until {until_s:.3f}, "

@@ -11,8 +11,8 @@ from tests.simulation.runs.machines import NodeLedger
 from tests.simulation.runs.plan import Schedule
 from tests.simulation.runs.schedule import Simulation
 from tests.simulation.runs.takeover_bugs import service
-from tests.simulator.electorates import THREE, enter, founding_record, voter_id
 from tests.simulator.faults import Route, Way
+from tests.simulator.voter_lists import THREE, enter, founding_record, voter_id
 
 VOTERS = ("n0", "n1", "n2")
 QUEUED_S = 10.0

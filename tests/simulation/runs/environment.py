@@ -35,17 +35,17 @@ from tests.simulation.runs.news import SimNews
 from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.versions import seen_by
 from tests.simulator.dialer import GivenLedger, SimDialer, SimSerf
-from tests.simulator.electorates import enter, founding_record, voter_id
 from tests.simulator.network import DETECTION_S, Seeded, SimPort
 from tests.simulator.ports import SimLink
 from tests.simulator.source import in_own_threads, replace_source
+from tests.simulator.voter_lists import enter, founding_record, voter_id
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
 
     import pytest
 
-    from tests.simulator.electorates import Voters
+    from tests.simulator.voter_lists import Voters
 
 _PORT = 7373
 

@@ -41,7 +41,7 @@ from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.reporting import Reporting
 from tests.simulation.runs.retries import SLOT_AT
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation
-from tests.simulator.electorates import ROLE as SERVICE
+from tests.simulator.voter_lists import ROLE as SERVICE
 
 JOB, _LINE = "backup", "* * * * *"
 _BOUNDS = Bounds.of_lease(20)

@@ -120,7 +120,7 @@ class Maintenance(Simulation):
         net = self.environment.net
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(lifecycle, "check_eligible", self._check_fit)
-            patch.setattr(node_checks, ROLL_CALL, self._watching_roll_call(node_checks.voter_list))
+            patch.setattr(node_checks, ROLL_CALL, self._watching_roll_call(node_checks.read_voter_status))
             for method in ("recall", "transfer"):
                 patch.setattr(Session, method, self._watching_removals(getattr(Session, method)))
             patch.setattr(nesting, "os", _Os(self._variables))
@@ -168,7 +168,7 @@ class Maintenance(Simulation):
             operator = self._by_name[current().name]
             operator.stall(ROLL_CALL, deadline, is_after=False)
             found = shipped(session, deadline=deadline)
-            operator.electorate = found.electorate
+            operator.voter_list = found.voter_list
             operator.stall(ROLL_CALL, None, is_after=True)
             return found
 
@@ -264,20 +264,20 @@ class Maintenance(Simulation):
 
     def _evaluate_quorum(self, last: Operator) -> None:
         """A change of the voters during the last try may rely on a drained node; that is not the drain's."""
-        electorate, node = last.electorate, last.order.target
-        assert electorate is not None
+        voter_list, node = last.voter_list, last.order.target
+        assert voter_list is not None
         drains = [it for it in self.successes(Verb.DRAIN) if self._undone_s(it) > last.ended_s]
         gone = {node, *(it for it, since_s in self._down_since_s.items() if since_s < last.tried_s)}
         gone |= {
             it.order.target
             for it in (*drains, *self._rebooting.values())
-            if it.ended_s < last.tried_s or it.electorate.epoch == electorate.epoch
+            if it.ended_s < last.tried_s or it.voter_list.epoch == voter_list.epoch
         }
-        rest = {it.voter for it in electorate.voters if it.node not in gone}
+        rest = {it.voter for it in voter_list.voters if it.node not in gone}
         if (
             last in drains
-            and any(it.node == node for it in electorate.voters)
-            and not electorate.is_quorum(rest)
+            and any(it.node == node for it in voter_list.voters)
+            and not voter_list.is_quorum(rest)
         ):
             raise Violation(f"D2: {last.name} has succeeded, but a quorum needs one of {sorted(gone)}")
 

@@ -127,13 +127,13 @@ def _drained_voter_counts(patch: Patch) -> None:
 
 @bug("D2", script_of(Incident(1.0, "n2", Kind.CRASH), drain_of("n0", 2.0)), Bug.SILENT_VOTER_COUNTS)
 def _silent_voter_counts(patch: Patch) -> None:
-    shipped = node_checks.voter_list
+    shipped = node_checks.read_voter_status
 
     def all_answer(session: Session, *, deadline: Deadline):
         found = shipped(session, deadline=deadline)
         return found._replace(voters=tuple(it._replace(answers=True) for it in found.voters))
 
-    patch.setattr(node_checks, "voter_list", all_answer)
+    patch.setattr(node_checks, "read_voter_status", all_answer)
 
 
 @bug(
@@ -150,17 +150,17 @@ def _roll_call_comes_first(patch: Patch) -> None:
 
     def lack(self: NodeChecks, session: Session, _, state: str):
         found, roll_call = (
-            node_checks.voter_list(session, deadline=operation_deadline()),
-            node_checks.voter_list,
+            node_checks.read_voter_status(session, deadline=operation_deadline()),
+            node_checks.read_voter_status,
         )
         tenures = session.holders(deadline=operation_deadline())
-        node_checks.voter_list = lambda *_, **__: (
+        node_checks.read_voter_status = lambda *_, **__: (
             found
         )  # `shipped` never sleeps now, so no other drain sees it
         try:
             return shipped(self, session, tenures, state)
         finally:
-            node_checks.voter_list = roll_call
+            node_checks.read_voter_status = roll_call
 
     patch.setattr(NodeChecks, "_needed_for_quorum", lack)
 

@@ -11,12 +11,12 @@ from polity_cli.config.failover import FailoverPolicy
 from polity_cli.run.job import Bounds
 from tests.simulation.runs import plan as plans
 from tests.simulation.runs.plan import BOUNDS, SPAN_S, Incident, Kind, RunPlan, Schedule, Stall
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 SERVICE, JOB, LOCK, STEP = ROLE, "job", "lock", "step"
 ENDLESS_S = 1e4
 """A time limit that no schedule reaches. A run that waits without any limit would be a service."""
-ROLL_CALL = "voter_list"
+ROLL_CALL = "read_voter_status"
 STALLED = (*plans.STALLED, "elect", "recall", "holders", "tenure_of", "list_leases")
 """The methods of `Session` between which the races lie. An operator may also stall at the `ROLL_CALL`."""
 _REPAIRS = Kind.CLEAR, Kind.RESTART, Kind.RESUME

@@ -47,7 +47,7 @@ from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.process import Process
 from tests.simulation.runs.reporting import Reporting
 from tests.simulation.runs.schedule import Simulation, simulate
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 HOLDER = "the holder"
 """In an incident: the node on which the work has last started."""

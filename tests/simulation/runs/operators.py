@@ -19,12 +19,12 @@ from tests.simulation.runs.process import Process
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from polity_cli.consensus.electorate import Electorate
+    from polity_cli.consensus.voter_list import VoterList
     from tests.simulation.runs.environment import Environment
 
 
 class Operator:
-    """`tried_s` is when its latest try began, and `electorate` what its latest roll call has shown."""
+    """`tried_s` is when its latest try began, and `voter_list` what its latest roll call has shown."""
 
     plan = None
     """It is no run."""
@@ -38,7 +38,7 @@ class Operator:
         self.ended_s = inf
         self.has_succeeded = False
         self.error: PolityError | None = None
-        self.electorate: Electorate | None = None
+        self.voter_list: VoterList | None = None
         self.stall = Stalls(environment, name, order.stalls)
         self._environment = environment
         self._when_over = when_over

@@ -17,8 +17,8 @@ from typing import NamedTuple
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.run.job import Bounds, HealthCheck
 from polity_cli.wire import codec
-from tests.simulator.electorates import ROLE
 from tests.simulator.faults import Parcel
+from tests.simulator.voter_lists import ROLE
 
 SPAN_S = 90.0
 DISTURBED_S = 2.0

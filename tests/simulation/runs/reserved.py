@@ -20,8 +20,8 @@ from tests.simulation.runs.managed_services import HOLDER, Act, Care, Mistake, S
 from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.process import current
 from tests.simulation.runs.schedule import simulate
-from tests.simulator.electorates import ROLE
 from tests.simulator.scsi import LioTarget, Target
+from tests.simulator.voter_lists import ROLE
 
 TWO_PATHS = ("sda", "sdb")
 _WAY_S = 0.002

@@ -38,7 +38,7 @@ from tests.simulation.runs.command import FakeRunner
 from tests.simulation.runs.plan import BOUNDS, STALLED, Incident, Kind, RunPlan, Schedule, Stall
 from tests.simulation.runs.process import current
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 if TYPE_CHECKING:
     from polity_cli.run.work import Ended

@@ -19,7 +19,7 @@ from tests.model.retries.space import Bug
 from tests.simulation.runs.bugs import plan_of
 from tests.simulation.runs.plan import Incident, Kind, Stall
 from tests.simulation.runs.retries import Script, line_on, simulate
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 if TYPE_CHECKING:
     Patch = pytest.MonkeyPatch

@@ -26,7 +26,7 @@ from tests.simulation.runs.managed_services import Script, ServiceSimulation
 from tests.simulation.runs.plan import Incident, Schedule
 from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.schedule import simulate
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 _RUNNING = ("data.mount", "db.service")
 _FAILURE_S = 15.0

@@ -44,9 +44,9 @@ from tests.simulation.runs.plan import DISTURBED_S, SPAN_S, STALLED, Incident, K
 from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.takeovers import TakeoverChecker
 from tests.simulation.runs.versions import TODAY
-from tests.simulator.electorates import FIXED, ROLE
 from tests.simulator.faults import Drop, Only, Parcel, Way
 from tests.simulator.sessions import session_method
+from tests.simulator.voter_lists import FIXED, ROLE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -383,7 +383,7 @@ class Simulation:
         for call in self.calls:
             if call is not survivor:
                 call.kill_with_watchdog()
-        # A lease may resume after a reboot, and start again in a change of the electorate that is under way.
+        # A lease may resume after a reboot, and start again in a change of the voter list that is under way.
         lease_s = max(QUEUE_ENTRY_TTL_S, *(plan.bounds.lease_s for plan in self.schedule.runs))
         limit_s = (2 * lease_s + FIRST_LEASE_S) / 0.9
         if survivor is None:
@@ -422,8 +422,8 @@ def _stands_by(call: Call) -> bool:
 
 
 def _replace_voters(session: Session, by: tuple[str, ...]) -> None:
-    found = voters.voter_list(session, deadline=Deadline(_CHANGE_S))
-    before = {entry.node for entry in found.electorate.voters}
+    found = voters.read_voter_status(session, deadline=Deadline(_CHANGE_S))
+    before = {entry.node for entry in found.voter_list.voters}
     new, gone = sorted(set(by) - before), sorted(before - set(by))
     policy = voters.change_to_add(session, new, found) if new else voters.change_to_remove(gone, found)
     voters.carry_out(session, policy._replace(remove=frozenset(gone)), found, deadline=Deadline(_CHANGE_S))

@@ -35,7 +35,7 @@ from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.process import Process, current
 from tests.simulation.runs.retries import SLOT_AT
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 SERVICE, JOB = ROLE, "backup"
 NODES = tuple(f"n{i}" for i in range(5))

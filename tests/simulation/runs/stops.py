@@ -29,7 +29,7 @@ from tests.simulation.runs.managed.units import TEXTS, WITH_SESSION, Habits
 from tests.simulation.runs.managed_services import Care, Repair, Script, ServiceSimulation
 from tests.simulation.runs.plan import Incident, Kind, Schedule
 from tests.simulation.runs.schedule import simulate
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 SERVER = "db.service"
 _TEXTS = {

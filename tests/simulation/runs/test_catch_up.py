@@ -8,7 +8,7 @@ from tests.simulation.runs.maintenance_plan import Order, Verb
 from tests.simulation.runs.operators import Operator
 from tests.simulation.runs.plan import Incident, Kind, RunPlan
 from tests.simulation.runs.retries import SLOT_AT, Retries, Script, line_on
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 DUE_S = 100.0
 """The scheduled time, in the seconds of the simulation."""

@@ -175,7 +175,7 @@ def test_a_drain_survives_the_replacement_of_all_voters() -> None:
     runs = service("n0", 3.0, obeys_s=10.0), service("n1", 4.0)
     simulation = simulate(script_of(*changes, *runs, drain_of("n0", 5.9, limit_s=30.0), shape="5"))
     (drain,) = simulation.successes(Verb.DRAIN)
-    assert {it.node for it in drain.electorate.voters} == {"n2", "n3", "n4"}
+    assert {it.node for it in drain.voter_list.voters} == {"n2", "n3", "n4"}
 
 
 def test_a_drain_waits_for_a_command_whose_role_a_user_recalls_meanwhile() -> None:

@@ -12,7 +12,7 @@ from polity_cli.run.job import Bounds
 from tests.checkers.runs import check_runs
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation
-from tests.simulator.electorates import FIVE, FIXED, ROLE
+from tests.simulator.voter_lists import FIVE, FIXED, ROLE
 
 pytestmark = pytest.mark.slow
 

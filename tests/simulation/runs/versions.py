@@ -5,7 +5,7 @@ None of them knows a note, and each adds the bound to all its answers. The rest 
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus import places
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.voter import leases
 from polity_cli.voter.ledger import Ledger
 
@@ -32,7 +32,7 @@ class _Aging(_Today):
     def lease(self, role):
         rows = self._rows("role IN (?, '')", role)
         node, term, left_ms = rows.get(role, (None, 0, 0))
-        older_ms = rows.get(ELECTORATE, (None, 0, 0))[2]
+        older_ms = rows.get(VOTER_LIST, (None, 0, 0))[2]
         return m.Leased(node, term, leases._seconds(left_ms), leases._seconds(older_ms))
 
     def _queue(self, role, tenure):

@@ -204,7 +204,7 @@ class Week(Simulation):
         self._asked[self.calls[-1].name] = self.environment.net.now_s, self._reaches_quorum(node)
 
     def _reaches_quorum(self, node: str) -> bool:
-        """Whether this node reaches a quorum of all electorates of this week."""
+        """Whether this node reaches a quorum of all voter lists of this week."""
         out = {*self._paused, *self._slow}
         reached = [
             each

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from polity_cli.consensus import horizon, tally
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import BallotList, RoleBallots, RoleList
+from polity_cli.consensus.voter_list import VoterList
 
 
 class ListedRole(NamedTuple):
@@ -31,7 +31,7 @@ class Page(NamedTuple):
     """One or more merged pages of the voters' lists.
 
     The next page starts after the name `cut`; None marks the last page. `promised` is the lowest promise for
-    the electorate among these voters.
+    the voter list among these voters.
     """
 
     roles: tuple[ListedRole, ...]
@@ -59,7 +59,7 @@ def wanted(pages: Page, known: Ballot) -> Ballot:
 
 
 def raised(pages: Page, known: Ballot) -> Ballot:
-    """The wanted horizon, if all listing voters have promised more than that for the electorate.
+    """The wanted horizon, if all listing voters have promised more than that for the voter list.
 
     Otherwise the `known` horizon: the forgotten roles are carried over, and wait for another change. See
     `horizon.py`.
@@ -83,7 +83,7 @@ def to_carry(pages: Page, above: Ballot, least: int) -> tuple[tuple[int, str], .
     return tuple(sorted(waiting))
 
 
-def read(answers: Mapping[bytes, RoleList | BallotList], electorate: Electorate) -> Page | None:
+def read(answers: Mapping[bytes, RoleList | BallotList], voter_list: VoterList) -> Page | None:
     """Merge these replies into a page; None while too few voters have replied.
 
     Voters of earlier versions can only send lists without ballots. Of such lists, only the old voters'
@@ -91,8 +91,8 @@ def read(answers: Mapping[bytes, RoleList | BallotList], electorate: Electorate)
     """
     ballots = {voter: answer for voter, answer in answers.items() if isinstance(answer, BallotList)}
     if ballots:
-        return _with_ballots(ballots, electorate) if electorate.is_quorum(ballots) else None
-    old = electorate.current
+        return _with_ballots(ballots, voter_list) if voter_list.is_quorum(ballots) else None
+    old = voter_list.current
     if old.count(answers) < old.q:
         return None
     lists = [reply for voter, reply in answers.items() if isinstance(reply, RoleList) and old.node_of(voter)]
@@ -100,16 +100,16 @@ def read(answers: Mapping[bytes, RoleList | BallotList], electorate: Electorate)
     return Page(tuple(ListedRole(role) for role in sorted(names, key=str.encode) if role), cut)
 
 
-def _with_ballots(answers: Mapping[bytes, BallotList], electorate: Electorate) -> Page:
+def _with_ballots(answers: Mapping[bytes, BallotList], voter_list: VoterList) -> Page:
     """Merge the lists up to the end of the shortest list. The remaining roles are requested again."""
     ends = [answer.roles[-1].role for answer in answers.values() if answer.more and answer.roles]
     cut = min(ends, key=str.encode, default=None)
-    old = {voter for voter in answers if electorate.current.node_of(voter) is not None}
+    old = {voter for voter in answers if voter_list.current.node_of(voter) is not None}
     entries: dict[str, dict[bytes, RoleBallots]] = defaultdict(dict)
     for voter, answer in answers.items():
         for entry in answer.roles:
             entries[entry.role][voter] = entry
-    is_quorum = cache(electorate.is_quorum)  # most roles have the same voters
+    is_quorum = cache(voter_list.is_quorum)  # most roles have the same voters
     found = []
     for role in sorted(entries, key=str.encode):
         if cut is not None and role.encode() > cut.encode():

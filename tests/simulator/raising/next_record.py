@@ -3,10 +3,10 @@
 from polity_cli.consensus import epochs, horizon, tally
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
+from polity_cli.consensus.voter_list import VoterList
 from tests.simulator.raising.reconfiguration_state import Reconfiguration
 from tests.simulator.raising.reconfiguration_steps import back_off, enter, finish, offer_pages
 
@@ -24,7 +24,7 @@ def prepare(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec
 
 
 def on_state(change: Reconfiguration, state: m.State, now_s: float, rng: Randomness, codec: Codec) -> Next:
-    """Handle a reply that shows a voter's register of the electorate."""
+    """Handle a reply that shows a voter's register of the voter list."""
     if change.phase not in (Phase.READ, Phase.PREPARE, Phase.ACCEPT):
         return Step(change)
     states = dict(change.states)
@@ -35,7 +35,7 @@ def on_state(change: Reconfiguration, state: m.State, now_s: float, rng: Randomn
     )
     if change.phase is Phase.READ:
         change = change._replace(done_by=frozenset(states))
-        if not change.electorate.is_quorum(change.done_by):
+        if not change.voter_list.is_quorum(change.done_by):
             return Step(change)
         is_started = any(change.has_successor(state) for state in states.values())
         return prepare(change, now_s, rng, codec) if is_started else finish(change, Verdict.NOTHING)
@@ -48,16 +48,16 @@ def on_state(change: Reconfiguration, state: m.State, now_s: float, rng: Randomn
         change = change._replace(unheard=change.unheard - {state.voter})
     else:
         # Only the last record of a change carries the horizon. A voter may have missed an earlier horizon.
-        above = change.horizon if change.electorate.is_joint else ZERO
+        above = change.horizon if change.voter_list.is_joint else ZERO
         knowing = tally.select(states, lambda s: s.confirmed_ballot >= above)
         change = change._replace(done_by=tally.acceptances(states, change.ballot) & knowing)
-    if change.electorate.is_quorum(change.done_by) and not change.unheard:
+    if change.voter_list.is_quorum(change.done_by) and not change.unheard:
         if change.phase is Phase.ACCEPT:
             return enter(change, Phase.ENTER, now_s, codec)
         return _recover(change, now_s, rng, codec)
     outbid = tally.select(states, lambda s: s.promised > change.ballot) - change.done_by
-    others = frozenset(e.voter for e in change.electorate.voters) - outbid
-    return Step(change) if change.electorate.is_quorum(others) else back_off(change, now_s, rng)
+    others = frozenset(e.voter for e in change.voter_list.voters) - outbid
+    return Step(change) if change.voter_list.is_quorum(others) else back_off(change, now_s, rng)
 
 
 def _recover(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
@@ -68,11 +68,11 @@ def _recover(change: Reconfiguration, now_s: float, rng: Randomness, codec: Code
         if voter in change.done_by and change.has_successor(state)
     ]
     if not accepted:
-        if change.electorate.is_joint:
-            return _propose(change, change.electorate.completed(), now_s, codec)
+        if change.voter_list.is_joint:
+            return _propose(change, change.voter_list.completed(), now_s, codec)
         if change.target is None or change.is_as_wanted:
             return finish(change, Verdict.NOTHING)
-        return _propose(change, change.electorate.joint_with(change.target), now_s, codec)
+        return _propose(change, change.voter_list.joint_with(change.target), now_s, codec)
     digest = bytes.fromhex(max(accepted)[1] or "")
     known = dict(change.found).get(digest)
     if known is not None:
@@ -93,13 +93,13 @@ def on_page(change: Reconfiguration, page: m.Page, now_s: float, rng: Randomness
         return Step(change)
     if isinstance(learned, epochs.RecordFetch):
         return enter(change._replace(record_fetch=learned), Phase.LEARN, now_s, codec)
-    if not change.electorate.is_followed_by(learned):
+    if not change.voter_list.is_followed_by(learned):
         return back_off(change, now_s, rng)
     change = change._replace(found=(*change.found, (change.record_fetch.digest, learned)), record_fetch=None)
     return _propose(change, learned, now_s, codec)
 
 
-def _propose(change: Reconfiguration, record: Electorate, now_s: float, codec: Codec) -> Next:
+def _propose(change: Reconfiguration, record: VoterList, now_s: float, codec: Codec) -> Next:
     digest = codec.digest(codec.encode_record(record))
     found = change.found if digest in dict(change.found) else (*change.found, (digest, record))
     return enter(change._replace(record=record, digest=digest, found=found), Phase.OFFER, now_s, codec)
@@ -112,10 +112,10 @@ def on_holding(
     if not holding.complete:
         return offer_pages(change, codec)
     change = change._replace(done_by=change.done_by | {holding.voter})
-    if not change.electorate.is_quorum(change.done_by):
+    if not change.voter_list.is_quorum(change.done_by):
         return Step(change)
-    change = change._replace(proposed=change.proposed or not change.electorate.is_joint)
-    if change.electorate.is_joint and change.horizon != ZERO:
+    change = change._replace(proposed=change.proposed or not change.voter_list.is_joint)
+    if change.voter_list.is_joint and change.horizon != ZERO:
         # Late replies to the prepare must not count: a voter may have stored the horizon before its upgrade,
         # and checks the horizon only when it handles an accept.
         change = change._replace(attempt=rng.id())

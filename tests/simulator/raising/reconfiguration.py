@@ -4,10 +4,10 @@ from collections.abc import Collection
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate, VoterSet
 from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
+from polity_cli.consensus.voter_list import VoterList, VoterSet
 from tests.simulator.raising import carry_over, inventory, next_record
 from tests.simulator.raising.reconfiguration_state import OwnPhase, Reconfiguration
 from tests.simulator.raising.reconfiguration_steps import (
@@ -29,7 +29,7 @@ LIST_ASKS = 3
 
 
 def start(
-    electorate: Electorate,
+    voter_list: VoterList,
     target: VoterSet | None,
     *,
     node: str,
@@ -46,10 +46,10 @@ def start(
     keeps trying while too few voters are alive. `message_bytes` limits the size of a message about several
     roles; 0 means one message for each role.
     """
-    everyone = frozenset(e.voter for e in electorate.voters)
+    everyone = frozenset(e.voter for e in voter_list.voters)
     alive = everyone if alive is None else frozenset(alive)
-    change = Reconfiguration(electorate, target, rng.id(), node, alive, retry, message_bytes=message_bytes)
-    if electorate.is_joint:
+    change = Reconfiguration(voter_list, target, rng.id(), node, alive, retry, message_bytes=message_bytes)
+    if voter_list.is_joint:
         return _list(change, now_s, rng, codec)
     if change.is_as_wanted:
         # This node may have missed a change, so ask the voters.
@@ -83,13 +83,13 @@ def _dispatch(
         return next_record.on_page(change, reply, now_s, rng, codec)
     if change.phase is Phase.DONE or not change.is_answered_by(reply):
         return Step(change)
-    is_listed = change.electorate.node_of(reply.voter) == node
+    is_listed = change.voter_list.node_of(reply.voter) == node
     match reply:
         case m.Refusal(reason=m.OLD_EPOCH):
             if change.phase is Phase.ENTER:
                 return _count_if_entered(change, node, reply, now_s, rng, codec)
             return (
-                finish(change, Verdict.OVERTAKEN) if reply.epoch > change.electorate.epoch else Step(change)
+                finish(change, Verdict.OVERTAKEN) if reply.epoch > change.voter_list.epoch else Step(change)
             )
         case m.Refusal(reason=m.BEHIND | m.UNFOUNDED) if is_listed:
             return offer_missing(change, reply, codec)
@@ -99,7 +99,7 @@ def _dispatch(
             return _after_carry(carry_over.on_reply(change, reply, now_s, rng), now_s, rng, codec)
         case m.State() if is_listed and change.phase is OwnPhase.PROMISE:
             change = change._replace(done_by=change.done_by | {reply.voter})
-            is_promised = change.electorate.is_quorum(change.done_by)
+            is_promised = change.voter_list.is_quorum(change.done_by)
             return _list(change, now_s, rng, codec) if is_promised else Step(change)
         case m.State() if is_listed:
             return next_record.on_state(change, reply, now_s, rng, codec)
@@ -113,7 +113,7 @@ def _dispatch(
             return _on_list(change, reply, now_s, rng, codec)
         case m.Lease() if is_listed and change.phase is Phase.LEASE:
             change = change._replace(done_by=change.done_by | {reply.voter})
-            is_known = change.electorate.is_quorum(change.done_by)
+            is_known = change.voter_list.is_quorum(change.done_by)
             return next_record.prepare(change, now_s, rng, codec) if is_known else Step(change)
     return Step(change)
 
@@ -130,7 +130,7 @@ def wake(
         # since the list. And a voter's list is useless as long as that voter has not shown its horizon.
         lists_again = change.raises_horizon or change.unheard
         return (_list if lists_again else next_record.prepare)(change, now_s, rng, codec)
-    if not change.retry and change.asks >= ENTER_ASKS and not change.electorate.is_quorum(change.alive):
+    if not change.retry and change.asks >= ENTER_ASKS and not change.voter_list.is_quorum(change.alive):
         return give_up(change)
     if (
         change.is_ahead
@@ -147,7 +147,7 @@ def wake(
         change.phase is Phase.LIST
         and change.message_bytes
         and change.asks >= LIST_ASKS
-        and change.electorate.is_quorum(change.alive)
+        and change.voter_list.is_quorum(change.alive)
     ):
         # Too few voters know `ListBallots`: the other voters run an earlier version.
         return _list(change._replace(message_bytes=0), now_s, rng, codec)
@@ -172,10 +172,10 @@ def give_up(change: Reconfiguration) -> Next:
     if change.phase is Phase.DONE:
         return Step(change)
     if change.phase is Phase.ENTER:
-        change = change._replace(electorate=change.successor)
-        is_in_force = not change.electorate.is_joint and change.electorate.is_quorum(change.done_by)
+        change = change._replace(voter_list=change.successor)
+        is_in_force = not change.voter_list.is_joint and change.voter_list.is_quorum(change.done_by)
         return finish(change, Verdict.CHANGED if is_in_force else Verdict.UNFINISHED)
-    if change.electorate.is_joint:
+    if change.voter_list.is_joint:
         return finish(change, Verdict.UNFINISHED)
     return finish(change, Verdict.UNKNOWN if change.proposed else Verdict.NO_QUORUM)
 
@@ -198,8 +198,8 @@ def _count_if_entered(
 
 def _entered(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
     alive = frozenset(e.voter for e in change.successor.voters)  # until `wake` gets Serf's view
-    change = change._replace(electorate=change.successor, record=None, attempts=0, alive=alive)
-    return _list(change, now_s, rng, codec) if change.electorate.is_joint else finish(change, Verdict.CHANGED)
+    change = change._replace(voter_list=change.successor, record=None, attempts=0, alive=alive)
+    return _list(change, now_s, rng, codec) if change.voter_list.is_joint else finish(change, Verdict.CHANGED)
 
 
 # Listing the roles and carrying them over.
@@ -232,15 +232,15 @@ def _after_page(
     """Ask for the next page of the lists, or start to carry over the listed roles."""
     lists = dict(change.lists)
     leased_s = max(change.leased_s, *(answer.leased_s for answer in lists.values()))
-    # New voters apply their promise for the electorate to all roles that they do not know.
+    # New voters apply their promise for the voter list to all roles that they do not know.
     rounds = [answer.promised.round for answer in lists.values() if isinstance(answer, m.BallotList)]
     change = change._replace(
         listed=inventory.joined(change.listed, page),
         leased_s=leased_s,
         highest_round=max([change.highest_round, *rounds]),
     )
-    if change.electorate.is_joint and change.electorate.epoch > 2:  # else no earlier change left a horizon
-        old = {voter for voter in lists if change.electorate.current.node_of(voter)}
+    if change.voter_list.is_joint and change.voter_list.epoch > 2:  # else no earlier change left a horizon
+        old = {voter for voter in lists if change.voter_list.current.node_of(voter)}
         change = change._replace(unheard=change.unheard | old)
     if page.cut is not None:
         return _list(change, now_s, rng, codec, page.cut)

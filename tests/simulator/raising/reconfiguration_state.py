@@ -6,7 +6,6 @@ from typing import NamedTuple
 from polity_cli.consensus import epochs
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.machine import Progress
 from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.reconfiguration_state import (
@@ -14,6 +13,7 @@ from polity_cli.consensus.reconfiguration_state import (
     ReconfigurationPhase,
     RoleCopyBatch,
 )
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
 from tests.simulator.raising import inventory
 
 Registers = dict[str, m.Register]
@@ -37,11 +37,11 @@ class OwnPhase(Enum):
 
 
 class Reconfiguration(NamedTuple):
-    """The state of a change of the electorate; see `reconfiguration.py`.
+    """The state of a change of the voter list; see `reconfiguration.py`.
 
     The records:
 
-    - `electorate` is the record of the current epoch.
+    - `voter_list` is the record of the current epoch.
     - `target` is the wanted roll. Without a target the operation only completes a change in progress.
     - `record` is the next record, proposed or chosen, and `digest` is its digest.
     - `found` has the records that were proposed or fetched, by digest.
@@ -65,7 +65,7 @@ class Reconfiguration(NamedTuple):
     - `unheard` are the old voters whose lists were used, and that have not shown their horizons since.
     """
 
-    electorate: Electorate
+    voter_list: VoterList
     target: VoterSet | None
     claim: bytes
     node: str
@@ -78,8 +78,8 @@ class Reconfiguration(NamedTuple):
     done_by: frozenset[bytes] = frozenset()
     has_offered: bool = False
     record_fetch: epochs.RecordFetch | None = None
-    found: tuple[tuple[bytes, Electorate], ...] = ()
-    record: Electorate | None = None
+    found: tuple[tuple[bytes, VoterList], ...] = ()
+    record: VoterList | None = None
     digest: bytes = b""
     proposed: bool = False
     lists: tuple[tuple[bytes, m.RoleList | m.BallotList], ...] = ()
@@ -106,18 +106,18 @@ class Reconfiguration(NamedTuple):
     outcome: ReconfigurationOutcome | None = None
 
     @property
-    def successor(self) -> Electorate:
+    def successor(self) -> VoterList:
         """The record that is proposed, or known to be chosen."""
         assert self.record is not None
         return self.record
 
     @property
-    def deciding(self) -> Electorate:
+    def deciding(self) -> VoterList:
         """The record whose quorums carry roles over: the joint record, even before it is proposed."""
         if not self.is_ahead:
-            return self.electorate
+            return self.voter_list
         assert self.target is not None
-        return self.electorate.joint_with(self.target)
+        return self.voter_list.joint_with(self.target)
 
     @property
     def has_room(self) -> bool:
@@ -126,12 +126,12 @@ class Reconfiguration(NamedTuple):
 
     @property
     def is_as_wanted(self) -> bool:
-        """True if the current electorate already has the wanted roll."""
-        return self.target in (None, self.electorate.current)
+        """True if the current voter list already has the wanted roll."""
+        return self.target in (None, self.voter_list.current)
 
     def has_successor(self, state: m.State) -> bool:
         """True if this voter has accepted a record that follows the current record."""
-        return state.accepted != ZERO and state.tenure.term == self.electorate.epoch + 1
+        return state.accepted != ZERO and state.tenure.term == self.voter_list.epoch + 1
 
     @property
     def answered(self) -> frozenset[bytes]:
@@ -152,14 +152,14 @@ class Reconfiguration(NamedTuple):
 
     @property
     def voters(self) -> tuple[Enrolled, ...]:
-        return self.electorate.voters
+        return self.voter_list.voters
 
     @property
     def progress(self) -> Progress:
         silent = tuple(e.node for e in self.voters if e.voter not in self.answered)
         if self.phase is ReconfigurationPhase.YIELD:
             silent = ()
-        needed = max(voter_set.q for voter_set in self.electorate.voter_sets)
+        needed = max(voter_set.q for voter_set in self.voter_list.voter_sets)
         return Progress(self.phase.value, len(self.answered), needed, silent)
 
     def is_answered_by(self, reply: m.Reply) -> bool:
@@ -169,4 +169,4 @@ class Reconfiguration(NamedTuple):
         return reply.attempt == self.attempt
 
     def counts(self, node: str, reply: m.Reply) -> bool:
-        return self.is_answered_by(reply) and self.electorate.node_of(reply.voter) == node
+        return self.is_answered_by(reply) and self.voter_list.node_of(reply.voter) == node

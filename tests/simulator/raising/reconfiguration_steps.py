@@ -6,7 +6,7 @@ from polity_cli.consensus.machine import Codec, Randomness, Step
 from polity_cli.consensus.reconfiguration_state import ReconfigurationOutcome
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
 from tests.simulator.raising import carry_over
 from tests.simulator.raising.reconfiguration_state import OwnPhase, Reconfiguration
 
@@ -17,12 +17,12 @@ _LONGEST_YIELD = 4
 
 def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
     """The messages of the current phase."""
-    head = (change.attempt, change.electorate.polity, change.electorate.epoch)
+    head = (change.attempt, change.voter_list.polity, change.voter_list.epoch)
     match change.phase:
         case Phase.READ:
-            return (m.Read(*head, ELECTORATE),)
+            return (m.Read(*head, VOTER_LIST),)
         case Phase.PREPARE:
-            return (m.Prepare(*head, ELECTORATE, change.ballot),)
+            return (m.Prepare(*head, VOTER_LIST, change.ballot),)
         case Phase.LEARN:
             assert change.record_fetch is not None
             return (change.record_fetch.message,)
@@ -30,9 +30,9 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
             delta = _delta(change, codec) if change.asks == 1 else None
             return _pages(change, codec) if delta is None else (delta,)
         case Phase.ACCEPT:
-            known = horizon.packed(change.horizon) if change.electorate.is_joint else b""
-            value = Tenure(change.electorate.epoch + 1, change.digest.hex(), change.claim, known)
-            return (m.Accept(*head, ELECTORATE, change.ballot, value),)
+            known = horizon.packed(change.horizon) if change.voter_list.is_joint else b""
+            value = Tenure(change.voter_list.epoch + 1, change.digest.hex(), change.claim, known)
+            return (m.Accept(*head, VOTER_LIST, change.ballot, value),)
         case Phase.LIST:
             return (
                 m.ListBallots(*head, change.after)
@@ -40,13 +40,13 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
                 else m.ListRoles(*head, change.after),
             )
         case OwnPhase.PROMISE:
-            return (m.Prepare(*head, ELECTORATE, change.promise),)
+            return (m.Prepare(*head, VOTER_LIST, change.promise),)
         case Phase.CARRY:
             return tuple(
                 message for carry in change.carries for message in carry_over.messages(change, carry)
             )
         case Phase.LEASE:
-            return (m.Renew(*head, ELECTORATE, change.node, 0, change.leased_s),)
+            return (m.Renew(*head, VOTER_LIST, change.node, 0, change.leased_s),)
     raise AssertionError(f"nothing is asked while {change.phase.value}")
 
 
@@ -58,7 +58,7 @@ def _pages(change: Reconfiguration, codec: Codec) -> tuple[m.Offer, ...]:
 def _delta(change: Reconfiguration, codec: Codec) -> m.Delta | None:
     """The next record in one message, for voters that have stored the current record, as most have."""
     is_chosen = change.phase is Phase.ENTER
-    return epochs.delta(change.attempt, change.electorate, change.successor, codec, chosen=is_chosen)
+    return epochs.delta(change.attempt, change.voter_list, change.successor, codec, chosen=is_chosen)
 
 
 def enter(change: Reconfiguration, phase: Phase, now_s: float, codec: Codec) -> Step[Reconfiguration]:
@@ -82,7 +82,7 @@ def offer_missing(change: Reconfiguration, refusal: m.Refusal, codec: Codec) -> 
     if refusal.reason == m.NO_RECORD:
         offered = _pages(change, codec)
     else:
-        offered = epochs.offers(refusal.attempt, change.electorate, codec, chosen=True)
+        offered = epochs.offers(refusal.attempt, change.voter_list, codec, chosen=True)
     return _offer_once(change, (*offered, *messages(change, codec)))
 
 
@@ -101,7 +101,7 @@ def _offer_once(change: Reconfiguration, send: tuple[m.Query, ...]) -> Step[Reco
 
 
 def back_off(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Reconfiguration]:
-    """Wait for another node that is changing the electorate."""
+    """Wait for another node that is changing the voter list."""
     low, high = _YIELD_S
     # Each PREPARE outbids the other nodes. A growing back-off lets one coordinator finish.
     wait_s = (low + (high - low) * rng.jitter()) * min(2 ** (change.attempts - 1), _LONGEST_YIELD)
@@ -110,14 +110,14 @@ def back_off(change: Reconfiguration, now_s: float, rng: Randomness) -> Step[Rec
 
 def finish(change: Reconfiguration, verdict: Verdict) -> Step[Reconfiguration]:
     """Finish the operation with this verdict."""
-    silent = tuple(e.node for e in change.electorate.voters if e.voter not in change.answered)
+    silent = tuple(e.node for e in change.voter_list.voters if e.voter not in change.answered)
     if change.asks <= 1 or change.phase is Phase.YIELD:
         silent = ()  # the voters had no time to reply
     is_in_doubt = verdict in (Verdict.UNFINISHED, Verdict.UNKNOWN)
     is_undecided = is_in_doubt or verdict is Verdict.NO_QUORUM
     outcome = ReconfigurationOutcome(
         verdict,
-        change.electorate,
+        change.voter_list,
         may_take_effect=is_in_doubt or (verdict is Verdict.OVERTAKEN and change.proposed),
         carried=tuple(dict.fromkeys(change.carried)),
         silent=silent if is_undecided else (),

@@ -21,8 +21,8 @@ from tests.simulation.runs.managed.program import Program
 from tests.simulation.runs.managed.units import REQUIRED, STACK, TEXTS, WITH_SESSION, is_present
 from tests.simulation.runs.managed.watchdog import Watchdog
 from tests.simulation.runs.process import current
-from tests.simulator.electorates import ROLE
 from tests.simulator.systemd import External, Systemd
+from tests.simulator.voter_lists import ROLE
 
 _UMOUNT_WAITS_S = 7.0
 """`umount` waits this long for a busy disk. That bridges the pauses of a stop, which then ends on time."""

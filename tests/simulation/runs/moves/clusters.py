@@ -18,7 +18,7 @@ from tests.simulation.runs.moves.steps import StepCounter
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.reporting import Reporting
 from tests.simulation.runs.schedule import Simulation, simulate
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 _LEASE_S = 10
 _SETTLE_S = 4.0

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from tests.simulation.runs.managed.deeds import Deed, Removal
 from tests.simulation.runs.managed_services import Care
 from tests.simulation.runs.plan import Incident, Kind
-from tests.simulator.electorates import ROLE
+from tests.simulator.voter_lists import ROLE
 
 NODES = ("n0", "n1", "n2")
 

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.quorum import SimpleMajority
-from polity_cli.wire import codec, electorate_codec
-from polity_cli.wire.electorate_delta import apply, delta_of
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
+from polity_cli.wire import codec, voter_list_codec
+from polity_cli.wire.voter_list_delta import apply, delta_of
 from tests.support import strategies as some
 
 some_bytes = st.binary(max_size=300) | st.lists(st.sampled_from([b"abcdefgh", b"ijklmnop", b"x"])).map(
@@ -27,12 +27,12 @@ def test_a_delta_restores_any_data(base: bytes, data: bytes) -> None:
 
 @pytest.mark.slow
 @given(some.records(), some.records())
-def test_a_delta_restores_any_voter_list_from_any_other(base: Electorate, record: Electorate) -> None:
-    old, new = electorate_codec.encode_record(base), electorate_codec.encode_record(record)
-    made = electorate_codec.delta(old, new)
+def test_a_delta_restores_any_voter_list_from_any_other(base: VoterList, record: VoterList) -> None:
+    old, new = voter_list_codec.encode_record(base), voter_list_codec.encode_record(record)
+    made = voter_list_codec.delta(old, new)
     if made is not None:
         assert len(made) <= codec.PAGE_BYTES
-        assert electorate_codec.decode_record(apply(old, made)) == record
+        assert voter_list_codec.decode_record(apply(old, made)) == record
 
 
 def voters(*numbers: int) -> VoterSet:
@@ -51,20 +51,20 @@ def voters(*numbers: int) -> VoterSet:
 def test_a_change_of_a_hundred_voters_is_one_message_in_both_its_steps(
     before: list[int], after: list[int]
 ) -> None:
-    old = Electorate(b"polity-1", 1, (voters(*before),))
+    old = VoterList(b"polity-1", 1, (voters(*before),))
     joint = old.joint_with(voters(*after))
-    records = [electorate_codec.encode_record(record) for record in (old, joint, joint.completed())]
-    assert all(len(electorate_codec.pages(record)) > 25 for record in records)
+    records = [voter_list_codec.encode_record(record) for record in (old, joint, joint.completed())]
+    assert all(len(voter_list_codec.pages(record)) > 25 for record in records)
     for base, record in pairwise(records):
-        made = electorate_codec.delta(base, record)
+        made = voter_list_codec.delta(base, record)
         assert made is not None
         assert apply(base, made) == record
 
 
 def test_there_is_no_delta_between_unrelated_voter_lists() -> None:
-    old, new = (Electorate(b"polity-1", 1, (voters(*numbers),)) for numbers in (range(30), range(30, 60)))
-    longer = electorate_codec.encode_record(new).replace(b"x" * 40, b"y" * 40)
-    assert electorate_codec.delta(electorate_codec.encode_record(old), longer) is None
+    old, new = (VoterList(b"polity-1", 1, (voters(*numbers),)) for numbers in (range(30), range(30, 60)))
+    longer = voter_list_codec.encode_record(new).replace(b"x" * 40, b"y" * 40)
+    assert voter_list_codec.delta(voter_list_codec.encode_record(old), longer) is None
 
 
 BASE = b"0123456789"

@@ -1,10 +1,10 @@
-"""The judge of electorates: what commands reported about voters must fit one history of records (S5).
+"""The judge of voter lists: what commands reported about voters must fit one history of records (S5).
 
 - All commands that report an epoch report the same voters for it.
 - Stable records have odd epochs. The joint record between two of them has the voters of both.
 - A change that began after another one had ended is not in an older epoch.
 
-A command that only shows the electorate may be behind, for example on a node that is cut off. So the order of
+A command that only shows the voter list may be behind, for example on a node that is cut off. So the order of
 those commands is not judged.
 """
 
@@ -18,7 +18,7 @@ from tests.support.shapes import mismatches
 
 
 class Seen(NamedTuple):
-    """What a command reported about the electorate; `voters` is None if it reported only the epoch."""
+    """What a command reported about the voter list; `voters` is None if it reported only the epoch."""
 
     name: str
     node: str
@@ -55,7 +55,7 @@ def seen(
     return report._replace(changed=data["outcome"] == "changed")
 
 
-def check_electorates(history: Iterable[Seen]) -> None:
+def check_voter_lists(history: Iterable[Seen]) -> None:
     """Raise Violation unless all reports fit one history."""
     reports = sorted(history, key=lambda one: one.started)
     voters: dict[int, Seen] = {}

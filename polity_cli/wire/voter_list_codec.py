@@ -3,27 +3,27 @@
 import hashlib
 
 from polity_cli.consensus.ballot import ID_BYTES
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.quorum import QuorumRule, classic_quorum
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, is_joint_epoch
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
 from polity_cli.errors import BadInput
 from polity_cli.wire import codec
-from polity_cli.wire.electorate_delta import delta_of
 from polity_cli.wire.fields import Garbled, array, check_version, pack, sized, text, unpack, whole
+from polity_cli.wire.voter_list_delta import delta_of
 
 RECORD_VERSION = 1
 """Independent of the version of messages: a record is named by its digest, so its bytes must not change."""
 MAX_VOTERS = 255
 
 
-def encode_record(record: Electorate) -> bytes:
+def encode_record(record: VoterList) -> bytes:
     """Encode a record. Equal records have equal bytes. Raises Garbled, for example for too many voters."""
     data = _pack_record(record)
     decode_record(data)
     return data
 
 
-def _pack_record(record: Electorate) -> bytes:
+def _pack_record(record: VoterList) -> bytes:
     voter_sets = [
         [voter_set.voters, voter_set.rule.millionths, voter_set.rule.min_votes]
         for voter_set in record.voter_sets
@@ -31,12 +31,12 @@ def _pack_record(record: Electorate) -> bytes:
     return pack([RECORD_VERSION, record.polity, record.epoch, voter_sets])
 
 
-def decode_record(data: bytes) -> Electorate:
+def decode_record(data: bytes) -> VoterList:
     """Decode a record. Raises Garbled, also for duplicate or unsorted voters and for unsafe rules."""
     fields = array(unpack(data, codec.MAX_PAGES * codec.PAGE_BYTES))
     check_version(fields[0] if fields else None, RECORD_VERSION, "a voter list")
     _, polity, epoch, voter_sets = array(fields, 4)
-    record = Electorate(
+    record = VoterList(
         sized(polity, ID_BYTES),
         whole(epoch, 2**32),
         tuple(_voter_set(voter_set) for voter_set in array(voter_sets, 1, 2)),

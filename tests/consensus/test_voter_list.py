@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet, first_record
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule, SimpleMajority
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet, first_record
 from polity_cli.errors import BadInput
 
 MAJORITY = QuorumPercentage(0.5, 1)
@@ -23,12 +23,12 @@ def voter_set(*numbers: int, rule: QuorumRule = MAJORITY) -> VoterSet:
     return VoterSet(tuple(Enrolled(b"voter%03d" % i, f"n{i}") for i in numbers), rule)
 
 
-def stable(*numbers: int, rule: QuorumRule = MAJORITY) -> Electorate:
-    return Electorate(b"a polity", 1, (voter_set(*numbers, rule=rule),))
+def stable(*numbers: int, rule: QuorumRule = MAJORITY) -> VoterList:
+    return VoterList(b"a polity", 1, (voter_set(*numbers, rule=rule),))
 
 
-def joint(old: VoterSet, new: VoterSet) -> Electorate:
-    return Electorate(b"a polity", 2, (old, new))
+def joint(old: VoterSet, new: VoterSet) -> VoterList:
+    return VoterList(b"a polity", 2, (old, new))
 
 
 def test_a_quorum_counts_only_members_of_the_voter_set() -> None:
@@ -95,12 +95,12 @@ def test_voters_of_both_sets_are_listed_once_by_node_name() -> None:
 def test_two_quorums_always_intersect_and_two_fast_ones_intersect_within_a_classic_one(
     n: int, millionths: int, data: st.DataObject
 ) -> None:
-    electorate = stable(*range(n), rule=QuorumRule(millionths, 1))
+    voter_list = stable(*range(n), rule=QuorumRule(millionths, 1))
     voters = st.sets(st.integers(0, n - 1)).map(lambda s: ids(*s))
     a, b, c = data.draw(voters), data.draw(voters), data.draw(voters)
-    if electorate.is_quorum(a) and electorate.is_quorum(b):
+    if voter_list.is_quorum(a) and voter_list.is_quorum(b):
         assert a & b
-    if electorate.is_quorum(a) and electorate.is_fast_quorum(b) and electorate.is_fast_quorum(c):
+    if voter_list.is_quorum(a) and voter_list.is_fast_quorum(b) and voter_list.is_fast_quorum(c):
         assert a & b & c
 
 
@@ -115,13 +115,13 @@ def test_a_joint_quorum_intersects_every_old_and_new_quorum(new: VoterSet) -> No
     quorums = [s for s in subsets if both.is_quorum(s)]
     assert quorums
     for alone in (old, new):
-        electorate = Electorate(b"a polity", 3, (alone,))
-        assert all(q & s for q in quorums for s in subsets if electorate.is_quorum(s))
+        voter_list = VoterList(b"a polity", 3, (alone,))
+        assert all(q & s for q in quorums for s in subsets if voter_list.is_quorum(s))
 
 
 def test_a_bootstrap_voter_list_is_sorted_and_has_epoch_one() -> None:
     record = first_record(b"a polity", list(reversed(voter_set(0, 1, 2).voters)), MAJORITY)
-    assert record == Electorate(b"a polity", 1, (voter_set(0, 1, 2),))
+    assert record == VoterList(b"a polity", 1, (voter_set(0, 1, 2),))
     assert not record.is_joint
 
 
@@ -133,11 +133,11 @@ def test_a_first_voter_list_with_an_unsafe_rule_is_refused() -> None:
 
 
 def test_the_required_votes_are_limited_to_the_size_of_each_voter_set() -> None:
-    """In a joint electorate that applies to each roll."""
+    """In a joint voter list that applies to each roll."""
     both = joint(voter_set(0, 1, 2), voter_set(0, 1, 2, 3, 4))
     assert not both.is_quorum(ids(0, 1, 2, 3), at_least=5)
     assert both.is_quorum(ids(0, 1, 2, 3, 4), at_least=5)
-    alone = Electorate(b"a polity", 1, (voter_set(0, 1, 2),))
+    alone = VoterList(b"a polity", 1, (voter_set(0, 1, 2),))
     assert alone.is_quorum(ids(0, 1, 2), at_least=5)
     assert alone.is_fast_quorum(ids(0, 1, 2), at_least=5)
     assert not alone.is_quorum(ids(0, 1), at_least=5)

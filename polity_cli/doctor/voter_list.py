@@ -6,19 +6,19 @@ from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.client.sightings import is_quorum_heard
 from polity_cli.client.stale_nodes import describe_stale, in_other_clusters
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.messages import NO_POLITY, Page
 from polity_cli.consensus.shell import shell_word
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.doctor.zones import check_zones
 from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.membership.auto_bootstrap import second_cluster_error
 from polity_cli.membership.fault_tolerance import fault_tolerance_hint
 from polity_cli.membership.founding import blocked_bootstrap, error_of_founding
-from polity_cli.operations.electorate import ask_for_electorate, cluster_conflict, roll_call
 from polity_cli.operations.existing_cluster import find_existing_cluster
 from polity_cli.operations.reports import read_reports
+from polity_cli.operations.voter_list import ask_for_voter_list, cluster_conflict, roll_call
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
@@ -42,7 +42,7 @@ _SERF_JOIN_ADVICE = (
 )
 
 
-def check_electorate(
+def check_voter_list(
     session: Session, votes: bool, others: Collection[str], max_voters: int
 ) -> Iterator[Finding]:
     """Check the voter list and, if this node `votes`, its own entry on that list.
@@ -50,20 +50,20 @@ def check_electorate(
     `others` names the other nodes that have a ledger on this machine.
     """
     try:
-        electorate = ask_for_electorate(session, Deadline(_TIMEOUT_S))
+        voter_list = ask_for_voter_list(session, Deadline(_TIMEOUT_S))
     except PolityError as error:
         yield _explain_unreadable_list(session, error)
         return
     members = session.members()
-    if electorate is None:
+    if voter_list is None:
         yield _explain_missing_list(session, members)
         return
-    yield from _check_change_in_progress(electorate)
+    yield from _check_change_in_progress(voter_list)
 
     node, status = session.node, _status_by_node(members)
     all_answers = roll_call(session, Deadline(_TIMEOUT_S))
-    conflict = cluster_conflict(session, electorate, all_answers)
-    stale = _stale_nodes(electorate, all_answers) if conflict is None else []
+    conflict = cluster_conflict(session, voter_list, all_answers)
+    stale = _stale_nodes(voter_list, all_answers) if conflict is None else []
     answers = {name: page for name, page in all_answers.items() if name not in stale}
     rolled_back = session.rolled_back
     faults = _disk_faults(session, answers)
@@ -71,21 +71,21 @@ def check_electorate(
 
     yield from (Finding("polities", WARN, *describe_stale(name)) for name in stale)
     yield from _check_disks(node, faults)
-    yield _check_quorum(electorate, writers, status | dict.fromkeys(faults, "cannot write"))
-    yield from check_zones(electorate.goal, members, writers)
-    yield from _check_serf_knows_voters(electorate, node, answers, status)
-    if _quorum_margin(electorate, answers) >= 0:
-        yield from _check_changed_nodes(electorate, node, answers, status)
+    yield _check_quorum(voter_list, writers, status | dict.fromkeys(faults, "cannot write"))
+    yield from check_zones(voter_list.goal, members, writers)
+    yield from _check_serf_knows_voters(voter_list, node, answers, status)
+    if _quorum_margin(voter_list, answers) >= 0:
+        yield from _check_changed_nodes(voter_list, node, answers, status)
     if rolled_back:
         yield rollback("set back", rolled_back)
-    yield from _check_copies(electorate, node, answers)
+    yield from _check_copies(voter_list, node, answers)
     if conflict is not None:
         yield Finding("polities", FAIL, str(conflict), conflict.hint)
-    elif node in answers and (votes or any(e.node == node for e in electorate.voters)):
-        yield _check_voter_list_version(electorate, node, answers)
-    yield from _check_voter_count(electorate, members, max_voters)
-    yield from _check_own_vote(session, electorate, members, answers, votes, others)
-    yield from _check_silent_voters(electorate, members, {*all_answers, *rolled_back})
+    elif node in answers and (votes or any(e.node == node for e in voter_list.voters)):
+        yield _check_voter_list_version(voter_list, node, answers)
+    yield from _check_voter_count(voter_list, members, max_voters)
+    yield from _check_own_vote(session, voter_list, members, answers, votes, others)
+    yield from _check_silent_voters(voter_list, members, {*all_answers, *rolled_back})
 
 
 def _status_by_node(members: Sequence[Node]) -> dict[str, str]:
@@ -97,9 +97,9 @@ def _is_alone(node: str, status: Mapping[str, str]) -> bool:
     return not any(name != node and status[name] == MemberStatus.ALIVE for name in status)
 
 
-def _stale_nodes(electorate: Electorate, answers: Present) -> list[str]:
+def _stale_nodes(voter_list: VoterList, answers: Present) -> list[str]:
     """Return the nodes that answer for another cluster. They are stale unless the clusters conflict."""
-    return sorted(in_other_clusters(electorate.polity, {name: page.polity for name, page in answers.items()}))
+    return sorted(in_other_clusters(voter_list.polity, {name: page.polity for name, page in answers.items()}))
 
 
 def _disk_faults(session: Session, answers: Present) -> dict[str, str]:
@@ -140,11 +140,11 @@ def _explain_missing_list(session: Session, members: Sequence[Node]) -> Finding:
     return Finding("electorate", WARN, "the cluster is not bootstrapped yet", advice)
 
 
-def _check_change_in_progress(electorate: Electorate) -> Iterator[Finding]:
+def _check_change_in_progress(voter_list: VoterList) -> Iterator[Finding]:
     """Warn about a change of the voter list that has not finished."""
-    if electorate.is_joint:
+    if voter_list.is_joint:
         text = (
-            f"the voter list (version {electorate.epoch}) is changing, so decisions need a quorum of both "
+            f"the voter list (version {voter_list.epoch}) is changing, so decisions need a quorum of both "
             "the old and the new voters"
         )
         yield Finding(
@@ -163,11 +163,11 @@ def _check_disks(node: str, faults: Mapping[str, str]) -> Iterator[Finding]:
 
 
 def _check_serf_knows_voters(
-    electorate: Electorate, node: str, answers: Present, status: Mapping[str, str]
+    voter_list: VoterList, node: str, answers: Present, status: Mapping[str, str]
 ) -> Iterator[Finding]:
     """Check that this node's Serf agent sees another node, and has forgotten no voter."""
-    forgotten = sorted({e.node for e in electorate.voters} - status.keys() - answers.keys())
-    if _is_alone(node, status) and len(electorate.voters) > 1:
+    forgotten = sorted({e.node for e in voter_list.voters} - status.keys() - answers.keys())
+    if _is_alone(node, status) and len(voter_list.voters) > 1:
         yield Finding("alone", FAIL, f"the Serf agent of {node} sees no other node alive", _SERF_JOIN_ADVICE)
     elif forgotten:
         text = f"still on the voter list, but no longer known to Serf: {', '.join(forgotten)}"
@@ -177,7 +177,7 @@ def _check_serf_knows_voters(
 
 def _check_own_vote(
     session: Session,
-    electorate: Electorate,
+    voter_list: VoterList,
     members: Sequence[Node],
     answers: Present,
     votes: bool,
@@ -188,29 +188,29 @@ def _check_own_vote(
     if any(member.name == node and member.is_leaving for member in members):
         text = f"`polity leave` was run on {node}, so it wins no elections"
         yield Finding("enrolment", WARN, text, "to undo that, run `polity leave --cancel`")
-    elif node in spares_in(members, electorate):
+    elif node in spares_in(members, voter_list):
         yield Finding("enrolment", OK, f"{node} is a spare, and gets a vote when one is needed")
-    elif votes and node in answers and answers[node].polity in (NO_POLITY, electorate.polity):
+    elif votes and node in answers and answers[node].polity in (NO_POLITY, voter_list.polity):
         ids = {name: page.voter for name, page in answers.items()}
-        has_quorum = _quorum_margin(electorate, answers) >= 0 or is_quorum_heard(session, electorate, ids)
-        absent = [e.node for e in electorate.voters if e.node in others and e.node not in answers]
+        has_quorum = _quorum_margin(voter_list, answers) >= 0 or is_quorum_heard(session, voter_list, ids)
+        absent = [e.node for e in voter_list.voters if e.node in others and e.node not in answers]
         former = sorted(name for name in absent if status.get(name) != MemberStatus.ALIVE)
-        yield from _check_is_listed(electorate, node, ids[node], has_quorum, former)
+        yield from _check_is_listed(voter_list, node, ids[node], has_quorum, former)
 
 
 def _check_silent_voters(
-    electorate: Electorate, members: Sequence[Node], responding: set[str]
+    voter_list: VoterList, members: Sequence[Node], responding: set[str]
 ) -> Iterator[Finding]:
     """Warn about live nodes that have the voter tag and do not respond, unless they are spares."""
-    tagged = {m.name for m in members if m.is_live_voter} - spares_in(members, electorate)
+    tagged = {m.name for m in members if m.is_live_voter} - spares_in(members, voter_list)
     if silent := sorted(tagged - responding):
         text = f"{', '.join(silent)}: set up as a voter and alive in Serf, but polity does not answer there"
         yield Finding("silent voters", WARN, text, "run `polity doctor` there")
 
 
-def _check_voter_count(electorate: Electorate, members: Sequence[Node], max_voters: int) -> Iterator[Finding]:
+def _check_voter_count(voter_list: VoterList, members: Sequence[Node], max_voters: int) -> Iterator[Finding]:
     """Show how to trim a very long list, which polity does not do by itself."""
-    listed = {entry.node for entry in electorate.voters}
+    listed = {entry.node for entry in voter_list.voters}
     if len(listed) <= max(max_voters, _MANY_VOTERS):
         return
     text = f"there are {len(listed)} voters, which makes elections slow; {max_voters} are enough"
@@ -223,21 +223,21 @@ def _check_voter_count(electorate: Electorate, members: Sequence[Node], max_vote
     yield Finding("voter count", WARN, text, advice)
 
 
-def _count_answering(electorate: Electorate, answers: Present) -> int:
+def _count_answering(voter_list: VoterList, answers: Present) -> int:
     """Return how many current voters answered. An answer counts only from the voter's listed node."""
-    voters = electorate.current.voters
+    voters = voter_list.current.voters
     return sum(e.node in answers and answers[e.node].voter == e.voter for e in voters)
 
 
-def _quorum_margin(electorate: Electorate, answers: Present) -> int:
-    return _count_answering(electorate, answers) - electorate.current.q
+def _quorum_margin(voter_list: VoterList, answers: Present) -> int:
+    return _count_answering(voter_list, answers) - voter_list.current.q
 
 
-def _check_quorum(electorate: Electorate, answers: Present, status: Mapping[str, str]) -> Finding:
+def _check_quorum(voter_list: VoterList, answers: Present, status: Mapping[str, str]) -> Finding:
     voter_set, answering, quorum_margin = (
-        electorate.current,
-        _count_answering(electorate, answers),
-        _quorum_margin(electorate, answers),
+        voter_list.current,
+        _count_answering(voter_list, answers),
+        _quorum_margin(voter_list, answers),
     )
     text = f"{answering} of {voter_set.n} voters answer, the quorum is {voter_set.q}"
     silent = ", ".join(
@@ -275,10 +275,10 @@ def _check_quorum(electorate: Electorate, answers: Present, status: Mapping[str,
 
 
 def _check_changed_nodes(
-    electorate: Electorate, node: str, answers: Present, status: Mapping[str, str]
+    voter_list: VoterList, node: str, answers: Present, status: Mapping[str, str]
 ) -> Iterator[Finding]:
     """Warn about other listed nodes that were retired, renamed or given a new disk."""
-    others = sorted({e.node for e in electorate.voters} - {node})
+    others = sorted({e.node for e in voter_list.voters} - {node})
     left = [name for name in others if status.get(name) == MemberStatus.LEFT and name not in answers]
     if left:
         advice = "start Serf there again; if the node was retired or renamed, run `polity voters sync` here"
@@ -286,7 +286,7 @@ def _check_changed_nodes(
             "left voters", WARN, f"{', '.join(left)}: left Serf, but still on the voter list", advice
         )
     replaced = [
-        name for name in others if name in answers and electorate.node_of(answers[name].voter) is None
+        name for name in others if name in answers and voter_list.node_of(answers[name].voter) is None
     ]
     if replaced:
         text = (
@@ -298,16 +298,16 @@ def _check_changed_nodes(
 
 
 def _check_is_listed(
-    electorate: Electorate, node: str, voter: bytes, has_quorum: bool, former: Sequence[str]
+    voter_list: VoterList, node: str, voter: bytes, has_quorum: bool, former: Sequence[str]
 ) -> Iterator[Finding]:
     """Check that this node's voter is on the voter list.
 
     A voter that is listed under another node is reported by `_check_copies`. `former` holds the listed nodes
     that are gone and whose ledgers are here. They may be this node's old names.
     """
-    voter_node = electorate.node_of(voter)
+    voter_node = voter_list.node_of(voter)
     if voter_node == node:
-        yield Finding("enrolment", OK, f"{node} is one of the {electorate.current.n} voters")
+        yield Finding("enrolment", OK, f"{node} is one of the {voter_list.current.n} voters")
         if former:
             text = (
                 f"{former[0]} is still on the voter list, but its ledger is on this node, which may have "
@@ -319,7 +319,7 @@ def _check_is_listed(
     if voter_node is not None:
         return
     advice = f"run `polity voters add {shell_word(node)}`, or wait for `polity agent` to add it automatically"
-    if node in {e.node for e in electorate.voters}:
+    if node in {e.node for e in voter_list.voters}:
         remedy = f"run `polity voters add {shell_word(node)}`"
         if not has_quorum:
             remedy = "and too few voters are left for a quorum, see `polity voters rescue --help`"
@@ -335,15 +335,15 @@ def _check_is_listed(
     yield Finding("enrolment", FAIL, text, advice)
 
 
-def _check_copies(electorate: Electorate, node: str, answers: Present) -> Iterator[Finding]:
+def _check_copies(voter_list: VoterList, node: str, answers: Present) -> Iterator[Finding]:
     """Report nodes that answer with the voter id of another node, because a ledger was copied."""
-    nodes_of: dict[bytes, set[str]] = {e.voter: {e.node} for e in electorate.voters}
+    nodes_of: dict[bytes, set[str]] = {e.voter: {e.node} for e in voter_list.voters}
     for name, page in answers.items():
         nodes_of.setdefault(page.voter, set()).add(name)
     for voter, names in sorted(nodes_of.items()):
         if len(names) == 1:
             continue
-        voter_node = electorate.node_of(voter)
+        voter_node = voter_list.node_of(voter)
         copies = sorted(names - {voter_node or ""})
         text = f"{', '.join(copies)} answers with the voter id of {voter_node}: its ledger is a copy"
         if voter_node is None:
@@ -360,9 +360,9 @@ def _check_copies(electorate: Electorate, node: str, answers: Present) -> Iterat
         )
 
 
-def _check_voter_list_version(electorate: Electorate, node: str, answers: Present) -> Finding:
+def _check_voter_list_version(voter_list: VoterList, node: str, answers: Present) -> Finding:
     """Check that this node's voter has the same voter list as the other listed voters."""
-    listed = {e.node for e in electorate.voters}.intersection(answers)
+    listed = {e.node for e in voter_list.voters}.intersection(answers)
     mine = answers[node]
     newest = max(answers[name].epoch for name in listed | {node})
     digests = {answers[name].digest for name in listed if answers[name].epoch == newest}

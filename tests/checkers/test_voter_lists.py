@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.checkers.electorates import Seen, check_electorates, seen
 from tests.checkers.operation import Violation
+from tests.checkers.voter_lists import Seen, check_voter_lists, seen
 
 
 def shown(epoch: int, voters: str, started: float = 0.0) -> Seen:
@@ -17,7 +17,7 @@ def changed(epoch: int, started: float, ended: float) -> Seen:
 
 
 def test_voter_lists_may_be_reported_late_and_with_gaps():
-    check_electorates(
+    check_voter_lists(
         [
             shown(1, "abc", 50.0),
             shown(2, "abcd"),
@@ -45,7 +45,7 @@ def test_voter_lists_may_be_reported_late_and_with_gaps():
 )
 def test_the_checker_reports_the_violation_in_an_invalid_voter_list_history(history, reason):
     with pytest.raises(Violation, match=reason):
-        check_electorates(history)
+        check_voter_lists(history)
 
 
 def test_an_unexpected_exit_code_is_rejected_and_a_failure_reports_nothing():

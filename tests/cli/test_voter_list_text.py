@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from polity_cli.cli.common.electorate_text import founded
+from polity_cli.cli.common.voter_list_text import founded
 from polity_cli.cli.membership.voters import voter_table
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet
 from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.membership.voters import VoterList, VoterStatus
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
+from polity_cli.membership.voters import VoterListStatus, VoterStatus
 
 
 def voter_set_of(*names):
@@ -21,13 +21,13 @@ def status(name, state="alive", answers=True, **flags):
 
 def table(voter_sets, *rows):
     return voter_table(
-        VoterList(Electorate(b"\x01", 2, voter_sets), voter_sets[0].q, voter_sets[0].n, 0, rows)
+        VoterListStatus(VoterList(b"\x01", 2, voter_sets), voter_sets[0].q, voter_sets[0].n, 0, rows)
     ).splitlines()
 
 
 def test_bootstrap_lists_the_voters_and_how_many_may_fail():
     alone, three = (
-        Electorate(b"\x01", 1, (voter_set,)) for voter_set in (voter_set_of("a"), voter_set_of("a", "b", "c"))
+        VoterList(b"\x01", 1, (voter_set,)) for voter_set in (voter_set_of("a"), voter_set_of("a", "b", "c"))
     )
     rule = alone.current.rule
     assert founded(alone) == f"cluster 01 is bootstrapped: 1 voter (a), quorum 1 ({rule}); none may fail"

@@ -1,6 +1,6 @@
-"""Formats the voter list (`Electorate`) for the output of `polity found`, `elect` and `voters`."""
+"""Formats the voter list for the output of `polity found`, `elect` and `voters`."""
 
-from polity_cli.consensus.electorate import Electorate, VoterSet
+from polity_cli.consensus.voter_list import VoterList, VoterSet
 
 
 def counted(count: int, noun: str) -> str:
@@ -24,12 +24,12 @@ def describe_voter_set(voter_set: VoterSet, answering: int | None = None) -> str
     return f"{counted(voter_set.n, 'voter')}, quorum {voter_set.q} ({voter_set.rule}), {may_fail} may fail"
 
 
-def founded(electorate: Electorate, *, is_new: bool = True) -> str:
+def founded(voter_list: VoterList, *, is_new: bool = True) -> str:
     """Return the sentence that announces a bootstrapped cluster, with its voters and its quorum."""
-    voter_set = electorate.current
-    names = ", ".join(e.node for e in electorate.voters)
+    voter_set = voter_list.current
+    names = ", ".join(e.node for e in voter_list.voters)
     return (
-        f"cluster {electorate.polity.hex()} {'is' if is_new else 'was already'} bootstrapped: "
+        f"cluster {voter_list.polity.hex()} {'is' if is_new else 'was already'} bootstrapped: "
         f"{counted(voter_set.n, 'voter')} ({names}), quorum {voter_set.q} ({voter_set.rule}); "
         f"{voter_set.n - voter_set.q or 'none'} may fail"
     )

@@ -1,9 +1,9 @@
-"""Defines the membership record, `Electorate`, which says who votes and which sets of voters are quorums.
+"""Defines the voter list, which says who votes and which sets of voters are quorums.
 
-A record is stable or joint. A stable record has one voter set. During a membership change, a joint
-record has two: the old voter set and the new voter set. In a joint epoch every decision needs a quorum of
-each voter set, and there is no fast round. An epoch number names one record of a cluster. Stable records have
-odd epochs, and joint records have even epochs.
+One version of the list is a *record*, which is stable or joint. A stable record has one voter set. During a
+membership change, a joint record has two: the old voter set and the new voter set. In a joint epoch every
+decision needs a quorum of each voter set, and there is no fast round. An epoch number names one record of a
+cluster. Stable records have odd epochs, and joint records have even epochs.
 
 Voters are identified by their ids. The node names show an operator where a voter is, and distinguish a voter
 from a copy of its disk on another node.
@@ -60,8 +60,8 @@ class VoterSet(NamedTuple):
         return sum([e.voter in ids for e in self.voters])
 
 
-class Electorate(NamedTuple):
-    """A membership record: the version `epoch` of the voter list of the cluster with the ID `polity`.
+class VoterList(NamedTuple):
+    """The version `epoch` of the voter list of the cluster with the ID `polity`.
 
     `voter_sets` has one voter set, or in a joint record the old and the new voter set.
     """
@@ -74,15 +74,15 @@ class Electorate(NamedTuple):
     def is_joint(self) -> bool:
         return len(self.voter_sets) > 1
 
-    def joint_with(self, voter_set: VoterSet) -> "Electorate":
+    def joint_with(self, voter_set: VoterSet) -> "VoterList":
         """Return the joint record that follows this stable record in a change to `voter_set`."""
-        return Electorate(self.polity, self.epoch + 1, (self.current, voter_set))
+        return VoterList(self.polity, self.epoch + 1, (self.current, voter_set))
 
-    def completed(self) -> "Electorate":
+    def completed(self) -> "VoterList":
         """Return the only possible successor of this joint record, which has just the new voters."""
-        return Electorate(self.polity, self.epoch + 1, self.voter_sets[1:])
+        return VoterList(self.polity, self.epoch + 1, self.voter_sets[1:])
 
-    def is_followed_by(self, record: "Electorate") -> bool:
+    def is_followed_by(self, record: "VoterList") -> bool:
         """Return whether `record` can be the next record. Stable and joint records alternate."""
         if self.is_joint:
             return record == self.completed()
@@ -138,11 +138,11 @@ class Electorate(NamedTuple):
         )
 
 
-def first_record(polity: bytes, voters: Collection[Enrolled], rule: QuorumRule) -> Electorate:
+def first_record(polity: bytes, voters: Collection[Enrolled], rule: QuorumRule) -> VoterList:
     """Return the first record of a cluster.
 
     Raises BadInput if the rule is unsafe for this number of voters.
     """
     voter_set = VoterSet(tuple(sorted(voters)), rule)
     classic_quorum(voter_set.n, rule)
-    return Electorate(polity, 1, (voter_set,))
+    return VoterList(polity, 1, (voter_set,))

@@ -1,4 +1,4 @@
-"""The voters of all simulations, by number, and the electorates that they form.
+"""The voters of all simulations, by number, and the voter lists that they form.
 
 Voter 2 runs on node n2. If that node loses its ledger, voter 102 takes the place of voter 2.
 """
@@ -9,12 +9,12 @@ from functools import cache
 from typing import NamedTuple
 
 from polity_cli.consensus import epochs
-from polity_cli.consensus.electorate import Electorate, Enrolled, VoterSet, first_record
 from polity_cli.consensus.messages import Offer
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule, SimpleMajority
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet, first_record
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
-from polity_cli.wire import electorate_codec
+from polity_cli.wire import voter_list_codec
 
 ROLE = "leader"
 POLITY = b"a polity"
@@ -70,7 +70,7 @@ ALL_OF_THREE = Voters((0, 1, 2), 3, 3, SimpleMajority)
 FOUR_OF_FIVE = Voters((0, 1, 2, 3, 4), 4, 4, QuorumPercentage(0.7, 1))
 
 FIXED = {"3": THREE, "3all": ALL_OF_THREE, "4": FOUR, "5": FIVE}
-"""The electorates of schedules without reconfiguration."""
+"""The voter lists of schedules without reconfiguration."""
 
 CHANGING: dict[str, tuple[Voters, ...]] = {
     "1-3": (ONE, THREE),
@@ -85,7 +85,7 @@ CHANGING: dict[str, tuple[Voters, ...]] = {
     "3-replaced": (THREE, majority_of(0, 1, REPLACED + 2)),
     "5-replaced": (FIVE, majority_of(0, 1, 2, REPLACED + 3, REPLACED + 4)),
 }
-"""Of schedules with reconfiguration: the first electorate, and those that coordinators may want."""
+"""Of schedules with reconfiguration: the first voter list, and those that coordinators may want."""
 
 WANDERING: dict[str, tuple[Voters, ...]] = {
     "among-4": (THREE, majority_of(1, 2, 3), majority_of(0, 1, 3), FOUR),
@@ -100,38 +100,38 @@ SCRIPTED: dict[str, tuple[Voters, ...]] = {
 """Likewise, of written scripts only."""
 
 
-def electorates_of(shape: str) -> tuple[Voters, ...]:
-    """All electorates of a schedule of this shape, the first one first."""
+def voter_lists_of(shape: str) -> tuple[Voters, ...]:
+    """All voter lists of a schedule of this shape, the first one first."""
     return (FIXED[shape],) if shape in FIXED else (CHANGING | WANDERING | SCRIPTED)[shape]
 
 
 def node_count(shape: str) -> int:
     """The number of nodes that ever have a voter in a schedule of this shape."""
-    return 1 + max(node_of(voter) for voters in electorates_of(shape) for voter in voters.numbers)
+    return 1 + max(node_of(voter) for voters in voter_lists_of(shape) for voter in voters.numbers)
 
 
 @cache
-def founding_record(voters: Voters) -> Electorate:
+def founding_record(voters: Voters) -> VoterList:
     return first_record(POLITY, voters.voter_set.voters, voters.rule)
 
 
-def enter(ledger: Ledger, record: Electorate) -> None:
-    """Have a voter enter this electorate, as if it had just been founded."""
+def enter(ledger: Ledger, record: VoterList) -> None:
+    """Have a voter enter this voter list, as if it had just been founded."""
     for offer in _offers(record):
         handler.handle(ledger, offer)
 
 
 @cache
-def _offers(record: Electorate) -> tuple[Offer, ...]:
-    return epochs.offers(b"founding", record, electorate_codec, chosen=True)
+def _offers(record: VoterList) -> tuple[Offer, ...]:
+    return epochs.offers(b"founding", record, voter_list_codec, chosen=True)
 
 
-def entered_record(ledger: Ledger) -> Electorate | None:
-    """The electorate that a voter has entered."""
+def entered_record(ledger: Ledger) -> VoterList | None:
+    """The voter list that a voter has entered."""
     record = ledger.record(ledger.me().digest)
     return None if record is None else _decoded(record)
 
 
 @cache
-def _decoded(record: bytes) -> Electorate:
-    return electorate_codec.decode_record(record)
+def _decoded(record: bytes) -> VoterList:
+    return voter_list_codec.decode_record(record)

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from polity_cli.consensus.electorate import Enrolled, first_record
 from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.doctor.electorate import check_electorate
+from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.doctor.finding import FAIL, WARN
-from tests.simulator.electorates import voter_id
+from polity_cli.doctor.voter_list import check_voter_list
 from tests.simulator.memory_ledger import MemoryLedger
+from tests.simulator.voter_lists import voter_id
 
 
 def findings(cluster, node, others=None, forgotten=()):
     """The findings on a node, by check. Its Serf has forgotten some nodes."""
     cluster.status |= dict.fromkeys(forgotten)
-    return {found.check: found for found in check_electorate(cluster.session(node), True, others or {}, 5)}
+    return {found.check: found for found in check_voter_list(cluster.session(node), True, others or {}, 5)}
 
 
 def test_an_isolated_node_is_told_to_join_and_not_to_remove_the_others(simulated):

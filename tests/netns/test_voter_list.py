@@ -138,7 +138,7 @@ def join(it: RecordedCluster, *names: str) -> None:
 
 
 def change(it: RecordedCluster, node: str, *words: str) -> Answer:
-    """Repeats a change of the electorate until it succeeds. Other nodes may change it too."""
+    """Repeats a change of the voter list until it succeeds. Other nodes may change it too."""
     deadline = monotonic() + LIMIT_S
     while True:
         answer = it.ask(node, "voters", *words)
@@ -176,7 +176,7 @@ def voters(it: RecordedCluster, node: str, *, changing: bool = False) -> set[str
 
 
 def agreed(it: RecordedCluster) -> list[Answer]:
-    """The answers of all running nodes about the electorate, once all succeed."""
+    """The answers of all running nodes about the voter list, once all succeed."""
     answers: list[Answer] = []
 
     def all_agree() -> bool:

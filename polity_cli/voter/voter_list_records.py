@@ -3,9 +3,9 @@
 from polity_cli.consensus import acceptor, horizon
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
-from polity_cli.consensus.tenure import ELECTORATE
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.voter.ledger import Ledger, Transaction
-from polity_cli.wire import codec, electorate_codec, electorate_delta
+from polity_cli.wire import codec, voter_list_codec, voter_list_delta
 
 
 def handle(ledger: Ledger, message: m.Offer | m.Delta | m.Fetch) -> m.Reply:
@@ -21,9 +21,9 @@ def handle(ledger: Ledger, message: m.Offer | m.Delta | m.Fetch) -> m.Reply:
             # Without the base record, the voter replies that it lacks the new record. The sender then offers
             # the new record page by page.
             base = ledger.record(message.base)
-            record = b"" if base is None else electorate_delta.apply(base, message.data)
-            matches_digest = electorate_codec.digest(record) == message.digest
-            pages = electorate_codec.pages(record) if matches_digest else []
+            record = b"" if base is None else voter_list_delta.apply(base, message.data)
+            matches_digest = voter_list_codec.digest(record) == message.digest
+            pages = voter_list_codec.pages(record) if matches_digest else []
             return _save(ledger, message, dict(enumerate(pages)), len(pages))
         case m.Fetch():
             return _fetch_page(ledger, message)
@@ -41,20 +41,20 @@ def acceptable(ledger: Ledger, transaction: Transaction, message: m.Accept) -> f
     if raised != ZERO and ledger.has_promised(raised):
         return frozenset()  # the proposer has to list the roles again
     entered = ledger.record(transaction.me.digest)
-    current = electorate_codec.decode_record(entered) if entered is not None else None
+    current = voter_list_codec.decode_record(entered) if entered is not None else None
     return frozenset(
         digest
         for digest in transaction.held
         if current is not None
         and digest.hex() == message.tenure.holder
         and (record := ledger.record(digest)) is not None
-        and current.is_followed_by(electorate_codec.decode_record(record))
+        and current.is_followed_by(voter_list_codec.decode_record(record))
     )
 
 
 def _save(ledger: Ledger, message: m.Offer | m.Delta, pages: dict[int, bytes], count: int) -> m.Reply:
     """Save some of the `count` pages of a record, and enter the record if it is complete and chosen."""
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         is_new = message.digest not in transaction.held
         is_complete = not is_new
         for page, data in pages.items():
@@ -64,11 +64,11 @@ def _save(ledger: Ledger, message: m.Offer | m.Delta, pages: dict[int, bytes], c
         if record is not None:
             # A voter must not hold a record that it cannot decode: it would accept the record and never enter
             # it. So an error here rolls back the transaction, and with it the last page.
-            electorate = electorate_codec.decode_record(record)
+            voter_list = voter_list_codec.decode_record(record)
             me = transaction.me
-            if message.chosen and acceptor.may_enter(me, transaction.register, electorate):
+            if message.chosen and acceptor.may_enter(me, transaction.register, voter_list):
                 transaction.enter(
-                    me._replace(polity=electorate.polity, epoch=electorate.epoch, digest=message.digest)
+                    me._replace(polity=voter_list.polity, epoch=voter_list.epoch, digest=message.digest)
                 )
     me = transaction.me
     return m.Holding(message.attempt, me.voter, me.polity, me.epoch, me.digest, is_complete, me.serial)
@@ -77,7 +77,7 @@ def _save(ledger: Ledger, message: m.Offer | m.Delta, pages: dict[int, bytes], c
 def _fetch_page(ledger: Ledger, fetch: m.Fetch) -> m.Reply:
     me = ledger.me()
     digest = fetch.digest or me.digest
-    pages = electorate_codec.pages(ledger.record(digest) or b"")
+    pages = voter_list_codec.pages(ledger.record(digest) or b"")
     data = pages[fetch.page] if fetch.page < len(pages) else b""
     count = len(pages) if data else 0
     return m.Page(fetch.attempt, me.voter, me.polity, me.epoch, digest, fetch.page, count, data, me.serial)

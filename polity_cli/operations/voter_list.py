@@ -1,7 +1,6 @@
 """Fetches the voter list, and checks which voters are responding.
 
-In identifiers, the voter list is the `electorate`, and one version of it is a `record`. A *roll call* asks
-every voter which version it uses.
+One version of the list is a *record*. A *roll call* asks every voter which version it uses.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -12,10 +11,10 @@ from polity_cli.client.cluster_choice import choose_cluster, may_be_from_stale_n
 from polity_cli.client.first_list import awaits_trim
 from polity_cli.client.large_groups import is_large_group, sample_voter_list, skipped_newcomers
 from polity_cli.client.session import Session
-from polity_cli.consensus.electorate import Electorate
 from polity_cli.consensus.messages import AskEnd, Page, RunEnd
 from polity_cli.consensus.names import known_as
 from polity_cli.consensus.survey import QUICK_ASKS
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import NoQuorum, SerfError, TwoPolities
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
@@ -36,8 +35,8 @@ def roll_call(
     """
     alive = {node.name: node.votes for node in session.members() if node.status == MemberStatus.ALIVE}
     expected = {name for name, votes in alive.items() if votes or name in listed_voters}
-    if is_large_group(session.last_members) and (electorate := session.records.current) is not None:
-        expected -= skipped_newcomers(session.node, session.last_members, electorate)
+    if is_large_group(session.last_members) and (voter_list := session.records.current) is not None:
+        expected -= skipped_newcomers(session.node, session.last_members, voter_list)
     awaited = alive.keys() & {known_as(node, alive.keys()) for node in awaited}
     non_voters = {
         node: page for node in sorted(awaited - expected) if (page := identify(session, node, deadline))
@@ -67,52 +66,52 @@ def identify(session: Session, node: str, deadline: Deadline) -> Page | None:
     return None
 
 
-def newest_electorate(
+def newest_voter_list(
     session: Session, deadline: Deadline, awaited: Collection[str]
-) -> tuple[Electorate, dict[str, Page]]:
+) -> tuple[VoterList, dict[str, Page]]:
     """Return the newest record that any answering voter has, and the answers of a `roll_call`.
 
     Any answer from another cluster comes from a stale node. Raises TwoPolities otherwise.
     """
-    electorate = session.electorate(deadline=deadline)
-    pages = roll_call(session, deadline, listed_voters={e.node for e in electorate.voters}, awaited=awaited)
-    if conflict := cluster_conflict(session, electorate, pages):
+    voter_list = session.voter_list(deadline=deadline)
+    pages = roll_call(session, deadline, listed_voters={e.node for e in voter_list.voters}, awaited=awaited)
+    if conflict := cluster_conflict(session, voter_list, pages):
         raise conflict
-    session.records.adopt(electorate)
+    session.records.adopt(voter_list)
     newest_page = max(
-        (page for page in pages.values() if page.polity == electorate.polity),
+        (page for page in pages.values() if page.polity == voter_list.polity),
         key=lambda page: page.epoch,
         default=None,
     )
-    if newest_page is not None and newest_page.epoch > electorate.epoch:
+    if newest_page is not None and newest_page.epoch > voter_list.epoch:
         record = queries.learn_record(session.voters, newest_page.digest, deadline=deadline)
-        if record is not None and record.epoch > electorate.epoch and record.polity == electorate.polity:
+        if record is not None and record.epoch > voter_list.epoch and record.polity == voter_list.polity:
             session.records.adopt(record)
-            electorate = record
-    return electorate, pages
+            voter_list = record
+    return voter_list, pages
 
 
 def cluster_conflict(
-    session: Session, electorate: Electorate, pages: Mapping[str, Page]
+    session: Session, voter_list: VoterList, pages: Mapping[str, Page]
 ) -> TwoPolities | None:
     """Return the error for answers to a roll call from other clusters, unless those nodes are stale."""
     cluster_ids = {node: page.polity for node, page in pages.items()}
-    conflicts = session.voters.conflicts(electorate.polity, cluster_ids)
-    return session.voters.conflict_error(electorate.polity, cluster_ids | conflicts) if conflicts else None
+    conflicts = session.voters.conflicts(voter_list.polity, cluster_ids)
+    return session.voters.conflict_error(voter_list.polity, cluster_ids | conflicts) if conflicts else None
 
 
-def fetch_electorate(session: Session, deadline: Deadline) -> None:
+def fetch_voter_list(session: Session, deadline: Deadline) -> None:
     """Bring the record in this node's ledger up to date. Raises NoQuorum if no other node answers."""
     stored = session.records.stored()
     if stored is None:
-        session.records.adopt(session.electorate(deadline=deadline))
+        session.records.adopt(session.voter_list(deadline=deadline))
         return
     if awaits_trim(stored, session.connections.settings.reconcile):  # a roll call would go to every node
         sampled = sample_voter_list(session.voters, session.connections.send_to_agents, deadline)
-        if isinstance(sampled, Electorate) and sampled.polity == stored.polity:
+        if isinstance(sampled, VoterList) and sampled.polity == stored.polity:
             session.records.adopt(sampled)
             return
-    if not newest_electorate(session, deadline, ())[1].keys() - {session.node}:
+    if not newest_voter_list(session, deadline, ())[1].keys() - {session.node}:
         raise NoQuorum(queries.NOBODY_ANSWERED)
 
 
@@ -124,20 +123,20 @@ def is_voter(session: Session) -> bool:
     return any(node.votes for node in session.members() if node.name == session.node)
 
 
-def gossip_epoch(session: Session, electorate: Electorate) -> None:
+def gossip_epoch(session: Session, voter_list: VoterList) -> None:
     """Notify non-voters of a new voter list."""
     with suppress(SerfError):  # the next announcement tells them too
-        session.voters.network.announce(epoch_notice(electorate.polity, electorate.epoch))
+        session.voters.network.announce(epoch_notice(voter_list.polity, voter_list.epoch))
 
 
-def reread_electorate(session: Session) -> Electorate:
-    """Like `Session.electorate`, but with the changes that this node's voter has seen meanwhile."""
-    return session.records.reread(session.electorate())
+def reread_voter_list(session: Session) -> VoterList:
+    """Like `Session.voter_list`, but with the changes that this node's voter has seen meanwhile."""
+    return session.records.reread(session.voter_list())
 
 
-def ask_for_electorate(session: Session, deadline: Deadline) -> Electorate | None:
+def ask_for_voter_list(session: Session, deadline: Deadline) -> VoterList | None:
     """Fetch the voter list from the voters, ignoring the local copy. Raises NoQuorum."""
-    record = queries.learn_electorate(session.voters, deadline=deadline)
+    record = queries.learn_voter_list(session.voters, deadline=deadline)
     if record is not None and may_be_from_stale_node(session.voters, record):
         with suppress(TwoPolities):  # the caller's roll call shows that too
             record = choose_cluster(session.voters, record)

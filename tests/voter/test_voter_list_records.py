@@ -9,12 +9,12 @@ import pytest
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.electorate import Electorate, Enrolled
 from polity_cli.consensus.messages import NO_POLITY, Register
 from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.consensus.tenure import ELECTORATE, Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
+from polity_cli.consensus.voter_list import Enrolled, VoterList
 from polity_cli.voter import handler
-from polity_cli.wire import codec, electorate_codec
+from polity_cli.wire import codec, voter_list_codec
 from tests.simulator.cluster import Cluster, founded, voter_set
 from tests.support.ledgers import ballot
 from tests.voter.voters import (
@@ -66,32 +66,32 @@ def test_pages_may_arrive_in_any_order_and_more_than_once(
         voter = ledger.me().voter
         reply = ask(ledger, messages[at])
         assert reply == m.Holding(ATTEMPT, voter, NO_POLITY, 0, b"", not missing, ledger.me().serial)
-    assert ledger.record(electorate_codec.digest(data)) == data
+    assert ledger.record(voter_list_codec.digest(data)) == data
 
 
 def next_record(data):
     """Return the joint record that adds a voter to this one."""
-    before = electorate_codec.decode_record(data)
+    before = voter_list_codec.decode_record(data)
     voters = (*before.current.voters, Enrolled(b"\xff" * 8, "newcomer"))
-    return electorate_codec.encode_record(before.joint_with(before.current._replace(voters=voters)))
+    return voter_list_codec.encode_record(before.joint_with(before.current._replace(voters=voters)))
 
 
 def delta(base, data, *, chosen=False):
-    change = electorate_codec.delta(base, data)
+    change = voter_list_codec.delta(base, data)
     assert change is not None
-    return m.Delta(ATTEMPT, electorate_codec.digest(base), electorate_codec.digest(data), change, chosen)
+    return m.Delta(ATTEMPT, voter_list_codec.digest(base), voter_list_codec.digest(data), change, chosen)
 
 
 def test_a_delta_completes_a_voter_list_if_the_voter_holds_its_base(ledger):
     base = found(ledger)
     data = next_record(base)
-    assert len(electorate_codec.pages(data)) > 3
+    assert len(voter_list_codec.pages(data)) > 3
     held = ask(ledger, delta(base, data))
     assert isinstance(held, m.Holding)
-    assert (held.complete, held.epoch, ledger.record(electorate_codec.digest(data))) == (True, 1, data)
+    assert (held.complete, held.epoch, ledger.record(voter_list_codec.digest(data))) == (True, 1, data)
     entered = ask(ledger, delta(base, data, chosen=True))
     assert isinstance(entered, m.Holding)
-    assert (entered.complete, entered.epoch, entered.digest) == (True, 2, electorate_codec.digest(data))
+    assert (entered.complete, entered.epoch, entered.digest) == (True, 2, voter_list_codec.digest(data))
     assert ask(ledger, delta(base, data, chosen=True)) == entered
 
 
@@ -128,7 +128,7 @@ def check_refused(ledger, data):
             with pytest.raises(codec.Garbled):
                 handler.answer(ledger, codec.encode(messages[-1]._replace(chosen=chosen)))
     assert ledger.record(messages[0].digest) is None
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         assert transaction.held == frozenset()
     assert ledger.me().epoch == 0
 
@@ -136,17 +136,17 @@ def check_refused(ledger, data):
 def test_a_voter_list_that_cannot_be_decoded_is_not_accepted(ledger):
     """Otherwise the record could be chosen with this voter's vote, and the voter could never enter it."""
     whole = record()
-    assert whole[1] == electorate_codec.RECORD_VERSION
-    future = whole[:1] + bytes([electorate_codec.RECORD_VERSION + 1]) + whole[2:]
+    assert whole[1] == voter_list_codec.RECORD_VERSION
+    future = whole[:1] + bytes([voter_list_codec.RECORD_VERSION + 1]) + whole[2:]
     for data in (future, b"x" * 1200, record(size=3).replace(b"polity-1", b"polity-2")[:-1]):
         check_refused(ledger, data)
         accept = m.Accept(
             ATTEMPT,
             NO_POLITY,
             0,
-            ELECTORATE,
+            VOTER_LIST,
             ballot(1),
-            Tenure(1, electorate_codec.digest(data).hex(), POLITY),
+            Tenure(1, voter_list_codec.digest(data).hex(), POLITY),
         )
         refusal = ask(ledger, accept)
         assert isinstance(refusal, m.Refusal)
@@ -156,7 +156,7 @@ def test_a_voter_list_that_cannot_be_decoded_is_not_accepted(ledger):
 def test_a_bootstrap_is_accepted_once_its_voter_list_is_complete(ledger):
     data = record(me=ledger.me().voter)
     accept = m.Accept(
-        ATTEMPT, NO_POLITY, 0, ELECTORATE, ballot(1), Tenure(1, electorate_codec.digest(data).hex(), POLITY)
+        ATTEMPT, NO_POLITY, 0, VOTER_LIST, ballot(1), Tenure(1, voter_list_codec.digest(data).hex(), POLITY)
     )
     messages = offers(data)
     offer_all(ledger, messages[:-1])
@@ -177,22 +177,22 @@ def test_a_chosen_voter_list_is_adopted_when_it_is_complete(ledger):
     data = record(me=ledger.me().voter)
     for message in offers(data, chosen=True)[:-1]:
         assert ask(ledger, message)[3:-1] == (0, b"", False)
-    assert ask(ledger, offers(data, chosen=True)[-1])[3:-1] == (1, electorate_codec.digest(data), True)
-    assert ledger.me()[:4] == (ledger.me().voter, POLITY, 1, electorate_codec.digest(data))
+    assert ask(ledger, offers(data, chosen=True)[-1])[3:-1] == (1, voter_list_codec.digest(data), True)
+    assert ledger.me()[:4] == (ledger.me().voter, POLITY, 1, voter_list_codec.digest(data))
 
 
 def test_any_page_can_say_that_a_complete_voter_list_was_chosen(ledger):
     data = record()
     offer_all(ledger, offers(data))
     holding = ask(ledger, offers(data, chosen=True)[1])
-    assert holding[2:-1] == (POLITY, 1, electorate_codec.digest(data), True)
+    assert holding[2:-1] == (POLITY, 1, voter_list_codec.digest(data), True)
 
 
 def test_after_accepting_another_bootstrap_a_voter_adopts_only_a_voter_list_that_includes_it(
     ledger,
 ):
     """The other bootstrap may already be decided, if only this voter's reply is missing."""
-    with ledger.transaction(ELECTORATE) as transaction:
+    with ledger.transaction(VOTER_LIST) as transaction:
         transaction.save(Register(ballot(1), ballot(1), Tenure(1, "f" * 32, b"polity-0")))
     foreign = offer_all(ledger, offers(record(), chosen=True))
     assert (foreign.complete, foreign.epoch) == (True, 0)
@@ -211,9 +211,9 @@ def test_a_voter_adopts_only_newer_voter_lists_of_its_cluster(ledger, polity, ep
     holding = offer_all(ledger, offers(other, chosen=True))
     assert holding.complete
     now = (
-        (polity, epoch, electorate_codec.digest(other))
+        (polity, epoch, voter_list_codec.digest(other))
         if enters
-        else (POLITY, 5, electorate_codec.digest(first))
+        else (POLITY, 5, voter_list_codec.digest(first))
     )
     assert (holding.polity, holding.epoch, holding.digest) == now
     assert tuple(ledger.me()[1:4]) == now
@@ -224,10 +224,10 @@ def test_a_voter_list_can_be_fetched_by_digest_or_as_the_current_one(ledger):
     other = record(epoch=3, size=20)
     offer_all(ledger, offers(other))
     for name, digest, expected in (
-        (b"", electorate_codec.digest(data), data),
-        (electorate_codec.digest(other),) * 2 + (other,),
+        (b"", voter_list_codec.digest(data), data),
+        (voter_list_codec.digest(other),) * 2 + (other,),
     ):
-        pages = electorate_codec.pages(expected)
+        pages = voter_list_codec.pages(expected)
         got = b""
         for at in range(len(pages)):
             page = ask(ledger, m.Fetch(ATTEMPT, name, at))
@@ -250,15 +250,15 @@ def test_no_page_is_sent_of_an_incomplete_voter_list(ledger):
 
 
 def test_no_page_is_sent_after_the_last(ledger):
-    last = len(electorate_codec.pages(found(ledger)))
+    last = len(voter_list_codec.pages(found(ledger)))
     page = ask(ledger, m.Fetch(ATTEMPT, b"", last))
     assert isinstance(page, m.Page)
     assert (page.pages, page.data) == (0, b"")
 
 
-def accept_of(cluster: Cluster, record: Electorate, proposed: Electorate) -> m.Reply:
+def accept_of(cluster: Cluster, record: VoterList, proposed: VoterList) -> m.Reply:
     """The answer of n1, which holds `proposed`, to an accept of it as the next record."""
-    data = electorate_codec.encode_record(proposed)
+    data = voter_list_codec.encode_record(proposed)
     answers: list[m.Reply] = []
 
     def tamper(node: str, said: bytes) -> Iterable[tuple[str, bytes]]:
@@ -267,12 +267,12 @@ def accept_of(cluster: Cluster, record: Electorate, proposed: Electorate) -> m.R
         return []
 
     cluster.tamper = tamper
-    for at, page in enumerate(pages := electorate_codec.pages(data)):
+    for at, page in enumerate(pages := voter_list_codec.pages(data)):
         cluster.network.ask(
-            m.Offer(b"attempt!", electorate_codec.digest(data), at, len(pages), page, False), again=False
+            m.Offer(b"attempt!", voter_list_codec.digest(data), at, len(pages), page, False), again=False
         )
     ballot = Ballot(9, b"attempt!")
-    tenure = Tenure(record.epoch + 1, electorate_codec.digest(data).hex(), b"claim-01")
+    tenure = Tenure(record.epoch + 1, voter_list_codec.digest(data).hex(), b"claim-01")
     cluster.network.ask(m.Accept(b"attempt!", record.polity, record.epoch, "", ballot, tenure), again=False)
     return answers[-1]
 
@@ -288,7 +288,7 @@ def accept_of(cluster: Cluster, record: Electorate, proposed: Electorate) -> m.R
     ],
 )
 def test_a_voter_accepts_only_a_voter_list_that_follows_its_own(
-    bend: Callable[[Electorate], Electorate],
+    bend: Callable[[VoterList], VoterList],
 ) -> None:
     lax = QuorumPercentage(0.5, 1)
     cluster, record = founded(3, 6)
