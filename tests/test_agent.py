@@ -14,7 +14,7 @@ from polity_cli.agent.startup_checks import check_ledger
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import LedgerError
 from polity_cli.voter.ledger import Ledger, ledger_path
-from tests.cluster.commands import OK, ask, founded, register_of
+from tests.cluster.commands import OK, ask, bootstrapped, register_of
 from tests.support.agents import end
 from tests.support.clusters import ClusterFactory
 from tests.voter.old_leases import store_lease_that_is_over, stored_seconds
@@ -37,7 +37,7 @@ def test_agents_log_voters_of_a_foreign_cluster(cluster: ClusterFactory) -> None
 
 @pytest.mark.slow
 def test_an_agent_survives_restarts_of_serf(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     voter, read_log = nodes["n3"].voter_pid, nodes["n3"].voter_log.read_text
     for number in range(3):
         nodes["n3"].kill_serf()

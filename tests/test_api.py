@@ -32,7 +32,7 @@ from polity_cli.client.broadcast import Broadcaster
 from polity_cli.consensus.messages import Stand
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.errors import BadInput, NotFounded, SerfError
-from polity_cli.membership.founding import found
+from polity_cli.membership.bootstrap import bootstrap_cluster
 from polity_cli.run.run_locks import file_of_role
 from polity_cli.serf.types import UserEvent
 from polity_cli.system.clock import Deadline
@@ -117,7 +117,7 @@ def voters(cluster: DevCluster) -> Iterator[list[Polity]]:
         polities.append(stack.enter_context(Polity(client, events, state_dir=str(third.state_dir))))
         stack.callback(events.stop)
         with session_on(first) as session:
-            found(session, rule=TWO_OF_THREE, deadline=Deadline(TIMEOUT_S))
+            bootstrap_cluster(session, rule=TWO_OF_THREE, deadline=Deadline(TIMEOUT_S))
         yield polities
 
 

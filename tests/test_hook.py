@@ -40,7 +40,7 @@ ATTEMPT = b"attempt1"
 
 
 @pytest.fixture
-def founded(node: HookNode) -> HookNode:
+def bootstrapped(node: HookNode) -> HookNode:
     """A state directory whose ledger has entered a polity of one."""
     with closing(node.ledger()) as ledger:
         record = first_record(POLITY, [Enrolled(ledger.me().voter, NODE)], QuorumPercentage(0.5, 1))
@@ -57,20 +57,20 @@ def prepare(number: int) -> m.Prepare:
     return m.Prepare(ATTEMPT, POLITY, 1, "leader", Ballot(number, ATTEMPT))
 
 
-def test_the_answer_is_the_only_output_and_is_in_the_ledger(founded: HookNode) -> None:
-    reply = founded.ask(prepare(1))
+def test_the_answer_is_the_only_output_and_is_in_the_ledger(bootstrapped: HookNode) -> None:
+    reply = bootstrapped.ask(prepare(1))
     assert isinstance(reply, m.State)
     assert reply.promised == Ballot(1, ATTEMPT)
-    assert founded.register() == Register(promised=Ballot(1, ATTEMPT))
-    assert founded.log_text() == ""
+    assert bootstrapped.register() == Register(promised=Ballot(1, ATTEMPT))
+    assert bootstrapped.log_text() == ""
 
 
 @pytest.mark.parametrize("event", ["query", "member-join"])
-def test_any_event_makes_the_hook_record_that_a_lease_has_expired(founded: HookNode, event: str) -> None:
-    store_lease_that_is_over(founded.ledger_file)
+def test_any_event_makes_the_hook_record_that_a_lease_has_expired(bootstrapped: HookNode, event: str) -> None:
+    store_lease_that_is_over(bootstrapped.ledger_file)
     payload = codec.encode(prepare(1)) if event == "query" else b"n1\t127.0.0.1\t\tpolity=voter"
-    assert founded.run(payload, SERF_EVENT=event).code == 0
-    assert stored_seconds(founded.ledger_file) == 0
+    assert bootstrapped.run(payload, SERF_EVENT=event).code == 0
+    assert stored_seconds(bootstrapped.ledger_file) == 0
 
 
 def test_the_first_query_creates_the_ledger_and_the_voter(node: HookNode) -> None:
@@ -82,10 +82,10 @@ def test_the_first_query_creates_the_ledger_and_the_voter(node: HookNode) -> Non
         assert ledger.me().voter == first.voter
 
 
-def test_an_announcement_is_recorded_and_not_answered(founded: HookNode) -> None:
+def test_an_announcement_is_recorded_and_not_answered(bootstrapped: HookNode) -> None:
     tenure = VACANT.filled_by("n2", b"claim--1")
     message = m.Announce(POLITY, 1, "leader", Ballot(3, b"proposer"), tenure)
-    result = founded.run(
+    result = bootstrapped.run(
         codec.encode(message),
         SERF_EVENT="user",
         SERF_QUERY_NAME=None,
@@ -93,7 +93,7 @@ def test_an_announcement_is_recorded_and_not_answered(founded: HookNode) -> None
         SERF_USER_LTIME="9",
     )
     assert result == Result(0, b"", b"")
-    assert founded.register().confirmed == tenure
+    assert bootstrapped.register().confirmed == tenure
 
 
 GARBAGE = {
@@ -116,24 +116,24 @@ GARBAGE = {
 @pytest.mark.slow
 @pytest.mark.parametrize("payload", GARBAGE.values(), ids=GARBAGE)
 def test_an_invalid_message_is_logged_but_neither_answered_nor_recorded(
-    founded: HookNode, payload: bytes
+    bootstrapped: HookNode, payload: bytes
 ) -> None:
-    before = founded.register()
-    result = founded.run(payload[:60_000])
+    before = bootstrapped.register()
+    result = bootstrapped.run(payload[:60_000])
     assert result == Result(1, b"", b"")
-    assert len(founded.log_text().splitlines()) == 1
-    assert "Garbled" in founded.log_text() or "FutureVersion" in founded.log_text()
-    assert len(founded.log_text()) < 500
-    assert founded.register() == before
+    assert len(bootstrapped.log_text().splitlines()) == 1
+    assert "Garbled" in bootstrapped.log_text() or "FutureVersion" in bootstrapped.log_text()
+    assert len(bootstrapped.log_text()) < 500
+    assert bootstrapped.register() == before
 
 
-def test_with_a_damaged_ledger_the_hook_does_not_vote(founded: HookNode) -> None:
+def test_with_a_damaged_ledger_the_hook_does_not_vote(bootstrapped: HookNode) -> None:
     for beside in ("-wal", "-shm"):
-        Path(f"{founded.ledger_file}{beside}").unlink(missing_ok=True)
-    founded.ledger_file.write_bytes(b"no ledger at all" * 1000)
-    assert founded.run(codec.encode(prepare(1))) == Result(1, b"", b"")
-    assert "damaged" in founded.log_text()
-    assert founded.ledger_file.read_bytes() == b"no ledger at all" * 1000
+        Path(f"{bootstrapped.ledger_file}{beside}").unlink(missing_ok=True)
+    bootstrapped.ledger_file.write_bytes(b"no ledger at all" * 1000)
+    assert bootstrapped.run(codec.encode(prepare(1))) == Result(1, b"", b"")
+    assert "damaged" in bootstrapped.log_text()
+    assert bootstrapped.ledger_file.read_bytes() == b"no ledger at all" * 1000
 
 
 def test_an_untagged_hook_outside_the_voter_set_answers_no_roll_call(node: HookNode) -> None:
@@ -143,13 +143,13 @@ def test_an_untagged_hook_outside_the_voter_set_answers_no_roll_call(node: HookN
     assert node.run(roll_call, SERF_TAG_POLITY=None, SERF_TAG_MY_DB="voter", **names) != Result(0, b"", b"")
 
 
-def test_with_the_ledger_of_another_node_the_hook_does_not_vote(founded: HookNode) -> None:
-    copy = ledger_path(str(founded.state_dir), "polity", "n2")
-    with closing(founded.ledger()) as ledger:
+def test_with_the_ledger_of_another_node_the_hook_does_not_vote(bootstrapped: HookNode) -> None:
+    copy = ledger_path(str(bootstrapped.state_dir), "polity", "n2")
+    with closing(bootstrapped.ledger()) as ledger:
         ledger.check()
-    founded.ledger_file.rename(copy)
-    assert founded.run(codec.encode(prepare(1)), SERF_SELF_NAME="n2") == Result(1, b"", b"")
-    assert "belongs to the node 'n1'" in founded.log_text()
+    bootstrapped.ledger_file.rename(copy)
+    assert bootstrapped.run(codec.encode(prepare(1)), SERF_SELF_NAME="n2") == Result(1, b"", b"")
+    assert "belongs to the node 'n1'" in bootstrapped.log_text()
 
 
 @pytest.mark.parametrize("kind", ["below a file", "in proc"])
@@ -177,10 +177,10 @@ def test_without_a_writable_state_directory_the_hook_does_not_vote(
     ],
     ids=["another query", "a member event", "another user event", "no node name"],
 )
-def test_other_events_are_ignored(founded: HookNode, changes: dict[str, str | None]) -> None:
-    assert founded.run(codec.encode(prepare(1)), **changes) == Result(0, b"", b"")
-    assert founded.log_text() == ""
-    assert founded.register() == Register()
+def test_other_events_are_ignored(bootstrapped: HookNode, changes: dict[str, str | None]) -> None:
+    assert bootstrapped.run(codec.encode(prepare(1)), **changes) == Result(0, b"", b"")
+    assert bootstrapped.log_text() == ""
+    assert bootstrapped.register() == Register()
 
 
 @pytest.mark.parametrize("place", ["a file", "syslog", "nowhere"])
@@ -233,21 +233,21 @@ def test_settings_that_the_environment_lacks_come_from_the_configuration_file(
 
 
 @pytest.mark.slow
-def test_a_hook_killed_at_any_time_leaves_a_valid_ledger_that_never_goes_back(founded: HookNode) -> None:
+def test_a_hook_killed_at_any_time_leaves_a_valid_ledger_that_never_goes_back(bootstrapped: HookNode) -> None:
     rng = random.Random(20260)
     started = time.monotonic()
-    founded.ask(prepare(1))
+    bootstrapped.ask(prepare(1))
     usual_s = time.monotonic() - started
     promised, answered, unanswered, longest_s = 1, 0, 0, usual_s
     for number in range(2, 32):
-        with founded.start(codec.encode(prepare(number))) as hook:
+        with bootstrapped.start(codec.encode(prepare(number))) as hook:
             try:
                 hook.wait(rng.uniform(0.0, longest_s))
             except subprocess.TimeoutExpired:
                 hook.kill()
             out, err = hook.communicate()
         assert err == b""
-        after = founded.register()
+        after = bootstrapped.register()
         assert after.accepted == ZERO
         assert after.promised in (Ballot(promised, ATTEMPT), Ballot(number, ATTEMPT)), number
         if out:
@@ -265,14 +265,14 @@ def test_a_hook_killed_at_any_time_leaves_a_valid_ledger_that_never_goes_back(fo
 
 
 @pytest.mark.slow
-def test_a_hook_paused_at_any_time_overwrites_nothing_when_it_continues(founded: HookNode) -> None:
+def test_a_hook_paused_at_any_time_overwrites_nothing_when_it_continues(bootstrapped: HookNode) -> None:
     rng = random.Random(20261)
     started = time.monotonic()
-    founded.ask(prepare(1))
+    bootstrapped.ask(prepare(1))
     usual_s = time.monotonic() - started
     overtaken = 0
     for number in range(10, 200, 20):
-        with founded.start(codec.encode(prepare(number))) as slow:
+        with bootstrapped.start(codec.encode(prepare(number))) as slow:
             # The first is stopped at once, so that at least one has not reached the ledger.
             wait_s = 0.0 if number == 10 else rng.uniform(0.3 * usual_s, 1.1 * usual_s)
             try:
@@ -280,13 +280,13 @@ def test_a_hook_paused_at_any_time_overwrites_nothing_when_it_continues(founded:
             except subprocess.TimeoutExpired:
                 slow.send_signal(signal.SIGSTOP)
             # If the paused hook has the ledger's lock, this one gives no answer.
-            fast = founded.run(codec.encode(prepare(number + 10)))
-            assert fast.code == (0 if fast.out else 1), founded.log_text()
+            fast = bootstrapped.run(codec.encode(prepare(number + 10)))
+            assert fast.code == (0 if fast.out else 1), bootstrapped.log_text()
             if slow.poll() is None:
                 slow.send_signal(signal.SIGCONT)
             out, _ = slow.communicate(timeout=60)
         expected = Ballot(number + 10 if fast.out else number, ATTEMPT)
-        assert founded.register().promised == expected
+        assert bootstrapped.register().promised == expected
         for answer in filter(None, (out, fast.out)):
             reply = codec.decode_reply(answer)
             assert isinstance(reply, m.State)
@@ -298,11 +298,11 @@ def test_a_hook_paused_at_any_time_overwrites_nothing_when_it_continues(founded:
     assert overtaken, "no hook was stopped before it reached the ledger"
 
 
-def test_a_failed_import_is_logged_and_not_answered(founded, tmp_path):
+def test_a_failed_import_is_logged_and_not_answered(bootstrapped, tmp_path):
     """As in the middle of an upgrade."""
     (tmp_path / "msgpack.py").write_text("print('half installed'); raise ImportError('no msgpack')")
-    assert founded.run(codec.encode(prepare(1)), PYTHONPATH=str(tmp_path)) == Result(1, b"", b"")
-    assert "ERROR polity-hook: ImportError: no msgpack" in founded.log_text()
+    assert bootstrapped.run(codec.encode(prepare(1)), PYTHONPATH=str(tmp_path)) == Result(1, b"", b"")
+    assert "ERROR polity-hook: ImportError: no msgpack" in bootstrapped.log_text()
 
 
 # The processes that the hook starts.
@@ -358,7 +358,7 @@ def test_a_member_event_starts_the_failover_process_if_there_are_roles(
     ids=["candidate", "held", "another role", "no candidate", "no roles"],
 )
 def test_an_announced_vacancy_starts_the_failover_process_on_candidates(
-    founded: HookNode,
+    bootstrapped: HookNode,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     spawned: list[tuple[str, ...]],
@@ -373,16 +373,16 @@ def test_an_announced_vacancy_starts_the_failover_process_on_candidates(
     tenure = held.emptied(b"another-") if is_vacant else held
     message = m.Announce(POLITY, 1, role, Ballot(9, ATTEMPT), tenure)
     monkeypatch.setattr(hook_event, "_read_stdin", lambda most: codec.encode(message))
-    given = founded.env(SERF_EVENT="user", SERF_USER_EVENT="polity", POLITY_CONFIG=str(config))
+    given = bootstrapped.env(SERF_EVENT="user", SERF_USER_EVENT="polity", POLITY_CONFIG=str(config))
     for name, value in given.items():
         monkeypatch.setenv(name, value)
     assert handle_event() is None
-    assert founded.register(role).confirmed == tenure
-    expected = [("polity_cli.failover.hook_process", str(founded.state_dir), "polity", "user", os.devnull)][
-        :is_started
-    ]
+    assert bootstrapped.register(role).confirmed == tenure
+    expected = [
+        ("polity_cli.failover.hook_process", str(bootstrapped.state_dir), "polity", "user", os.devnull)
+    ][:is_started]
     assert spawned == expected
-    with closing(founded.ledger()) as ledger:
+    with closing(bootstrapped.ledger()) as ledger:
         handle(
             ledger, m.Announce(POLITY, 1, role, Ballot(10, ATTEMPT), tenure._replace(term=tenure.term + 2))
         )
@@ -392,17 +392,17 @@ def test_an_announced_vacancy_starts_the_failover_process_on_candidates(
 
 @pytest.mark.usefixtures("restored_logger")
 def test_a_command_starts_a_check_of_the_voter_set_once_a_minute(
-    founded: HookNode, monkeypatch: pytest.MonkeyPatch, spawned: list[tuple[str, ...]]
+    bootstrapped: HookNode, monkeypatch: pytest.MonkeyPatch, spawned: list[tuple[str, ...]]
 ) -> None:
     def ask(query: m.Query, save_due: str | None = None, serial_entries: tuple[bytes, ...] = ()) -> int:
         spawned.clear()
         monkeypatch.delenv("POLITY_TEND", raising=False)
-        for name, value in founded.env(POLITY_TEND=save_due).items():
+        for name, value in bootstrapped.env(POLITY_TEND=save_due).items():
             monkeypatch.setenv(name, value)
         monkeypatch.setattr(hook_event, "_read_stdin", lambda most: codec.encode(query, serial_entries))
         assert handle_event()
         programs = [" ".join(command[:3]) for command in spawned]
-        rejoining = f"polity_cli.membership.hook_process {founded.state_dir} polity"
+        rejoining = f"polity_cli.membership.hook_process {bootstrapped.state_dir} polity"
         assert programs in ([], [rejoining, "polity_cli voters tend"])
         return len(programs) // 2
 
@@ -411,7 +411,7 @@ def test_a_command_starts_a_check_of_the_voter_set_once_a_minute(
     # The process that is started sends such messages itself.
     assert ask(m.Fetch(ATTEMPT, b"", 0), serial_entries=(bytes(len(NO_CHECK)), NO_CHECK)) == 0
     assert [ask(about_role), ask(about_role)] == [1, 0]
-    file = founded.state_dir / "polity@n1.reconciled"
+    file = bootstrapped.state_dir / "polity@n1.reconciled"
     os.utime(file, (0, 0))
     lock = locks.acquire(str(file))
     assert lock is not None
@@ -424,7 +424,7 @@ def test_a_command_starts_a_check_of_the_voter_set_once_a_minute(
     file.mkdir()
     os.utime(file, (0, 0))
     assert ask(about_role) == 0, "it answers, and starts nothing that it could not limit"
-    assert "cannot check the voter list" in founded.log_text()
+    assert "cannot check the voter list" in bootstrapped.log_text()
 
 
 def test_a_query_does_not_read_the_configuration_file(

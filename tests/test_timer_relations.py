@@ -14,7 +14,7 @@ MODULES = (
     "election.absences",
     "election.take_over",
     "membership.bootstrapper",
-    "membership.founding",
+    "membership.bootstrap",
     "transport.direct",
     "transport.exchange.greetings",
     "transport.exchange.server",

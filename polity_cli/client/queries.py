@@ -34,27 +34,27 @@ _OLD_VERSION_S = 3.0
 
 
 def learn_voter_list(
-    voters: Broadcaster, *, deadline: Deadline, unfounded: set[str] | None = None
+    voters: Broadcaster, *, deadline: Deadline, without_cluster: set[str] | None = None
 ) -> VoterList | None:
     """Return the record that the voters have entered, or None if no answering voter has entered one.
 
-    Adds the nodes that answer without a record to `unfounded`. Raises NoQuorum if no voter answers.
+    Adds the nodes that answer without a record to `without_cluster`. Raises NoQuorum if no voter answers.
     """
     voters.start()
     tagged = {node.name for node in voters.network.members() if node.is_live_voter}
-    unfounded = set() if unfounded is None else unfounded
+    without_cluster = set() if without_cluster is None else without_cluster
     unreadable: set[str] = set()
 
     def is_over(asks: int) -> bool:
         # Voters that Serf shows alive may only be slow.
-        has_majority = 2 * len(unfounded) > len(tagged) or not tagged
-        return (asks >= 3 and has_majority) or (asks >= _MAX_SENDS and bool(unfounded))
+        has_majority = 2 * len(without_cluster) > len(tagged) or not tagged
+        return (asks >= 3 and has_majority) or (asks >= _MAX_SENDS and bool(without_cluster))
 
     for first in voters.answers(m.Fetch(voters.rng.id(), b"", 0), deadline, is_over):
         match first.reply:
             case m.Page(polity=m.NO_POLITY):
-                unfounded.add(first.node)
-                if unfounded >= tagged:
+                without_cluster.add(first.node)
+                if without_cluster >= tagged:
                     break
             case m.Page(pages=pages) if pages and first.node not in unreadable:
                 record = _fetch_remaining_pages(voters, first, deadline, unreadable)
@@ -66,7 +66,7 @@ def learn_voter_list(
             hint="try again; if the error persists, upgrade polity on this node to the version that the "
             "voters run",
         )
-    if unfounded:
+    if without_cluster:
         return None
     members = voters.network.members()
     if not any(node.votes for node in members):

@@ -160,7 +160,7 @@ class VoterListRecords:
 
     def _ask_all(self, deadline: Deadline) -> VoterList | NotFounded | NoQuorum:
         without_record: set[str] = set()
-        fetched = queries.learn_voter_list(self._voters, deadline=deadline, unfounded=without_record)
+        fetched = queries.learn_voter_list(self._voters, deadline=deadline, without_cluster=without_record)
         if fetched is None:
             return self._missing_record_error(without_record)
         would_join = self._ledger.read(lambda ledger: ledger.me().polity == NO_POLITY, False)

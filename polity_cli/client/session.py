@@ -90,8 +90,8 @@ class Session:
     cluster is not bootstrapped, Unfit for other problems with this node or the voter list, and NoQuorum if
     too few voters reply. Without a `deadline`, the timeout is DEFAULT_TIMEOUT_S.
 
-    `leases` records and reads leases. If this session bootstrapped the cluster, `founded` is the first voter
-    list. `connections`, `serf`, `voters`, `records`, `names`, `ledger` and `ledger_reader` are only for
+    `leases` records and reads leases. If this session bootstrapped the cluster, `bootstrapped` is the first
+    voter list. `connections`, `serf`, `voters`, `records`, `names`, `ledger` and `ledger_reader` are only for
     `client/` and `operations/`.
     """
 
@@ -113,7 +113,7 @@ class Session:
         self.namespace = connections.settings.namespace
         self.node = connections.node
         self.stop = voters.stop
-        self.founded: VoterList | None = None
+        self.bootstrapped: VoterList | None = None
         self.ledger_reader = ledger
         self.voters = voters
         self.records = records

@@ -44,12 +44,12 @@ from polity_cli.consensus import horizon
 from polity_cli.consensus.ballot import ID_BYTES, MAX_JUMP, ZERO, Ballot
 from polity_cli.consensus.messages import (
     BEHIND,
-    FOUNDED,
+    BOOTSTRAPPED,
     NO_POLITY,
     NO_RECORD,
+    NOT_BOOTSTRAPPED,
     OLD_EPOCH,
     OTHER_POLITY,
-    UNFOUNDED,
     UNUSABLE,
     Accept,
     Announce,
@@ -157,12 +157,12 @@ def _refusal(
     """Return the reason to refuse the message, or 0."""
     if message.polity != identity.polity:
         if identity.polity == NO_POLITY:
-            return UNFOUNDED
-        return FOUNDED if message.polity == NO_POLITY else OTHER_POLITY
+            return NOT_BOOTSTRAPPED
+        return BOOTSTRAPPED if message.polity == NO_POLITY else OTHER_POLITY
     if message.epoch != identity.epoch:
         return OLD_EPOCH if message.epoch < identity.epoch else BEHIND
     if identity.polity == NO_POLITY and message.role != VOTER_LIST:
-        return UNFOUNDED
+        return NOT_BOOTSTRAPPED
     if isinstance(message, Read):
         return 0
     if message.ballot.round > register.promised.round + MAX_JUMP:
@@ -236,8 +236,8 @@ def on_entering(identity: VoterIdentity, epoch: int, register: Register) -> Regi
     return register._replace(accepted=register.accepted.classic, tenure=register.tenure.vacancy_before())
 
 
-def may_enter(identity: VoterIdentity, founding: Register, record: VoterList) -> bool:
-    """Return whether the voter may enter the chosen `record`. `founding` is the voter's membership register.
+def may_enter(identity: VoterIdentity, register: Register, record: VoterList) -> bool:
+    """Return whether the voter may enter the chosen `record`. `register` is the voter's membership register.
 
     A voter that has accepted a bootstrap record may be the last voter that this bootstrap needs. So until it
     belongs to a cluster, such a voter enters only a record that lists it, or a record of the cluster that it
@@ -245,8 +245,8 @@ def may_enter(identity: VoterIdentity, founding: Register, record: VoterList) ->
     """
     if identity.polity == NO_POLITY:
         return (
-            founding.accepted == ZERO
-            or founding.tenure.claim == record.polity
+            register.accepted == ZERO
+            or register.tenure.claim == record.polity
             or record.node_of(identity.voter) is not None
         )
     return record.polity == identity.polity and record.epoch > identity.epoch

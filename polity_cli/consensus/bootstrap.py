@@ -57,7 +57,7 @@ class BootstrapPhase(Enum):
 
 
 class BootstrapVerdict(Enum):
-    FOUNDED = "founded"
+    BOOTSTRAPPED = "founded"
     ALREADY = "already founded"
     MISSING = "somebody did not answer"
     CLASH = "another founding is in the way"
@@ -85,7 +85,7 @@ class BootstrapOutcome(NamedTuple):
 
     @property
     def may_take_effect(self) -> bool:
-        return self.verdict in (BootstrapVerdict.FOUNDED, BootstrapVerdict.UNKNOWN)
+        return self.verdict in (BootstrapVerdict.BOOTSTRAPPED, BootstrapVerdict.UNKNOWN)
 
 
 class UnfinishedBootstrap(NamedTuple):
@@ -218,7 +218,7 @@ def wake(
     if state.phase is BootstrapPhase.YIELD:
         return _roll_call(state, now_s, rng)
     if state.phase is BootstrapPhase.ENTER and state.asks >= ENTER_ASKS:
-        return _done(state, BootstrapVerdict.FOUNDED, record=state.record)
+        return _done(state, BootstrapVerdict.BOOTSTRAPPED, record=state.record)
     # Wait longer each time, because more requests only make slow voters slower. ENTER does not need a longer
     # wait: voters that miss the record get it from the next operation.
     factor = 1 if state.phase is BootstrapPhase.ENTER else min(state.asks, MAX_WAIT_FACTOR)
@@ -232,7 +232,7 @@ def give_up(state: Bootstrap) -> Step[Bootstrap]:
         case BootstrapPhase.DONE:
             return Step(state)
         case BootstrapPhase.ENTER:
-            return _done(state, BootstrapVerdict.FOUNDED, record=state.record)
+            return _done(state, BootstrapVerdict.BOOTSTRAPPED, record=state.record)
         case _ if state.proposed:
             return _done(state, BootstrapVerdict.UNKNOWN, missing=state.waiting_for)
         case phase if phase is BootstrapPhase.YIELD or (state.roll_calls > 1 and state.asks < 3):
@@ -332,7 +332,7 @@ def _count_node(state: Bootstrap, node: str, now_s: float, rng: Randomness, code
         case BootstrapPhase.ACCEPT:
             return _enter_phase(state, BootstrapPhase.ENTER, now_s)
         case _:
-            return _done(state, BootstrapVerdict.FOUNDED, record=state.record)
+            return _done(state, BootstrapVerdict.BOOTSTRAPPED, record=state.record)
 
 
 def _recover(state: Bootstrap, now_s: float, codec: Codec) -> Step[Bootstrap]:

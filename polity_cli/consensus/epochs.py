@@ -120,7 +120,7 @@ def on_reply(
                 return Step(state)
             record_fetch = RecordFetch(rng.id(), reply.digest)
             return Step(state._replace(record_fetch=record_fetch), (record_fetch.message,))
-        case m.Refusal(attempt=state.attempt, reason=m.BEHIND | m.UNFOUNDED) if request is not None:
+        case m.Refusal(attempt=state.attempt, reason=m.BEHIND | m.NOT_BOOTSTRAPPED) if request is not None:
             # Offers go to all voters, so at most one is sent per wait: many voters could not keep up with an
             # offer for each of them.
             if state.has_offered or voter_list.node_of(reply.voter) != node:

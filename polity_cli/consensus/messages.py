@@ -309,11 +309,13 @@ class Refusal(NamedTuple):
     serial: int = 0
 
 
-UNFOUNDED, FOUNDED, OTHER_POLITY, OLD_EPOCH, BEHIND, NO_RECORD, UNUSABLE, ROLLED_BACK = range(1, 9)
+NOT_BOOTSTRAPPED, BOOTSTRAPPED, OTHER_POLITY, OLD_EPOCH, BEHIND, NO_RECORD, UNUSABLE, ROLLED_BACK = range(
+    1, 9
+)
 
 REASONS = {
-    UNFOUNDED: "belongs to no polity yet",
-    FOUNDED: "belongs to a polity already",  # and the query is part of a bootstrap
+    NOT_BOOTSTRAPPED: "belongs to no polity yet",
+    BOOTSTRAPPED: "belongs to a polity already",  # and the query is part of a bootstrap
     OTHER_POLITY: "belongs to another polity",
     OLD_EPOCH: "has a newer voter list",
     BEHIND: "does not have this voter list yet",
@@ -522,3 +524,7 @@ Reply = (
     | Queue
     | Excerpt
 )
+
+
+FOUNDED = BOOTSTRAPPED
+"""The name in 0.8.0, for the files that its running processes import late."""

@@ -186,12 +186,12 @@ def rescue(
             role, register, ballot, leased_claim(claim) if is_leased else claim, floor, jump
         )
     # The same register as after a normal bootstrap.
-    founded = Register(ballot, ballot, Tenure(voter_list.epoch, digest.hex(), claim))
+    list_register = Register(ballot, ballot, Tenure(voter_list.epoch, digest.hex(), claim))
     if is_group or floor or known != ZERO:  # the terms of unknown and forgotten roles jump too
         above = horizon.at(max(known.round, _HORIZON_ROUND), floor_of(polity))
-        founded = founded._replace(confirmed_ballot=above, confirmed=horizon.vacancy(above))
+        list_register = list_register._replace(confirmed_ballot=above, confirmed=horizon.vacancy(above))
     identity = VoterIdentity(voter, voter_list.polity, voter_list.epoch, digest)
-    return Rescue(identity, voter_list, data, ((VOTER_LIST, founded), *decided.items()))
+    return Rescue(identity, voter_list, data, ((VOTER_LIST, list_register), *decided.items()))
 
 
 def _decided(role: str, register: Register, ballot: Ballot, claim: bytes, floor: int, jump: int) -> Register:

@@ -40,7 +40,7 @@ from polity_cli.doctor.units import check_units
 from polity_cli.doctor.voter_list import check_voter_list
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
 from polity_cli.membership.unused_ledgers import find_unused_ledgers
-from polity_cli.operations.founding import known_record
+from polity_cli.operations.bootstrap import known_record
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.member_status import MemberStatus

@@ -14,8 +14,8 @@ from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.doctor.zones import check_zones
 from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.membership.auto_bootstrap import second_cluster_error
+from polity_cli.membership.bootstrap import blocked_bootstrap, bootstrap_error
 from polity_cli.membership.fault_tolerance import fault_tolerance_hint
-from polity_cli.membership.founding import blocked_bootstrap, error_of_founding
 from polity_cli.operations.existing_cluster import find_existing_cluster
 from polity_cli.operations.reports import read_reports
 from polity_cli.operations.voter_list import ask_for_voter_list, cluster_conflict, roll_call
@@ -127,7 +127,7 @@ def _explain_missing_list(session: Session, members: Sequence[Node]) -> Finding:
         refusal = second_cluster_error(existing)
         return Finding("electorate", FAIL, str(refusal), refusal.hint)
     if blocked := blocked_bootstrap(session):
-        failure = error_of_founding(blocked, status, session.namespace)
+        failure = bootstrap_error(blocked, status, session.namespace)
         return Finding("electorate", FAIL, str(failure), failure.hint)
     advice = "to bootstrap it, run `polity found`"
     if any(member.expects for member in members):

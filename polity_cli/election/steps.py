@@ -28,7 +28,8 @@ def run_election(
     """Try to make this node the holder of a role. With `take_over`, also replace a holder that is gone.
 
     Raises Drained and NotEligible if this node may not have the role, FoundingRefused if a cluster cannot be
-    bootstrapped, and the errors of any operation of a session. After a bootstrap, `session.founded` is set.
+    bootstrapped, and the errors of any operation of a session. After a bootstrap, `session.bootstrapped` is
+    set.
     """
     check_unreserved(request.role)
 
@@ -89,8 +90,8 @@ def _bootstrap_if_necessary(
         return
     except NotFounded:
         # Imported here, so that ordinary elections do not load code that is needed once per cluster.
-        from polity_cli.membership.auto_bootstrap import found_or_join  # noqa: PLC0415
-    found_or_join(
+        from polity_cli.membership.auto_bootstrap import bootstrap_or_join  # noqa: PLC0415
+    bootstrap_or_join(
         session, default_rule=request.default_rule, deadline=deadline, give_way=starting_group.give_way
     )
 

@@ -6,9 +6,9 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import FoundingRefused
-from polity_cli.membership.founding import expected_voters, found, future_voters, has_plan
+from polity_cli.membership.bootstrap import bootstrap_cluster, expected_voters, future_voters, has_plan
+from polity_cli.operations.bootstrap import known_record
 from polity_cli.operations.existing_cluster import ExistingCluster, find_existing_cluster, join_cluster
-from polity_cli.operations.founding import known_record
 from polity_cli.operations.starting_agents import MIN_VOTERS
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
@@ -20,14 +20,14 @@ class SecondClusterRefused(FoundingRefused):
     nodes: tuple[str, ...] = ()
 
 
-def found_or_join(
+def bootstrap_or_join(
     session: Session,
     *,
     deadline: Deadline,
     default_rule: QuorumRule | None = None,
     give_way: Callable[[], None] = lambda: None,
 ) -> tuple[VoterList, bool]:
-    """Like `found`, but first look for a cluster that a non-voter knows.
+    """Like `bootstrap_cluster`, but first look for a cluster that a non-voter knows.
 
     `give_way` is called once the voters' tags have arrived, and so show whether another node should
     bootstrap. It may wait for that node, or raise an error.
@@ -37,10 +37,12 @@ def found_or_join(
         give_way()
         return known_record(session) or _join_existing(session, deadline)
 
-    return found(session, default_rule=default_rule, deadline=deadline, automatic=True, existing=existing)
+    return bootstrap_cluster(
+        session, default_rule=default_rule, deadline=deadline, automatic=True, existing=existing
+    )
 
 
-def found_if_planned(session: Session, *, deadline: Deadline) -> VoterList | None:
+def bootstrap_if_planned(session: Session, *, deadline: Deadline) -> VoterList | None:
     """Bootstrap the cluster if the voters that `polity init` expects have joined.
 
     Returns the voter list if this call created it, and otherwise None.
@@ -48,7 +50,7 @@ def found_if_planned(session: Session, *, deadline: Deadline) -> VoterList | Non
     members = session.members()
     if not has_plan(members) or len(future_voters(members)) < max(expected_voters(members), MIN_VOTERS):
         return None
-    voter_list, is_new = found_or_join(session, deadline=deadline)
+    voter_list, is_new = bootstrap_or_join(session, deadline=deadline)
     return voter_list if is_new else None
 
 
@@ -79,3 +81,7 @@ def _join_existing(session: Session, deadline: Deadline) -> VoterList | None:
         raise second_cluster_error(existing)
     join_cluster(session, existing.record)
     return existing.record
+
+
+found_or_join = bootstrap_or_join
+"""The name in 0.8.0, for the files that its running processes import late."""

@@ -29,13 +29,13 @@ from polity_cli.errors import LedgerError, NoQuorum, NotFounded, PolityError, Se
 from polity_cli.membership.auto_bootstrap import (
     SecondClusterRefused,
     are_expected_agents_up,
-    found_or_join,
+    bootstrap_or_join,
     second_cluster_error,
 )
-from polity_cli.membership.founding import TAG_SPREAD_S, expected_voters
+from polity_cli.membership.bootstrap import TAG_SPREAD_S, expected_voters
 from polity_cli.membership.unused_ledgers import find_unused_ledgers
+from polity_cli.operations.bootstrap import known_record
 from polity_cli.operations.existing_cluster import find_existing_cluster
-from polity_cli.operations.founding import known_record
 from polity_cli.operations.group_start import bootstrap_ballot
 from polity_cli.operations.starting_agents import MIN_VOTERS
 from polity_cli.operations.voter_list import ask_for_voter_list, fetch_voter_list
@@ -228,7 +228,7 @@ def _bootstrap(session: Session, line: _InLine) -> None:
         fetch_voter_list(session, Deadline(DEFAULT_TIMEOUT_S))
         return
     give_way = partial(_check_turn, session, line)
-    voter_list, is_new = found_or_join(session, deadline=Deadline(_ATTEMPT_S), give_way=give_way)
+    voter_list, is_new = bootstrap_or_join(session, deadline=Deadline(_ATTEMPT_S), give_way=give_way)
     if is_new:
         logger.info("bootstrapped the cluster with %d voters", len(voter_list.voters))
     else:

@@ -18,7 +18,7 @@ from polity_cli.consensus.drain_marks import is_reserved
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import LedgerError, NoQuorum, Unfit
-from polity_cli.membership.founding import blocked_bootstrap
+from polity_cli.membership.bootstrap import blocked_bootstrap
 from polity_cli.membership.recovery.notes import NoteStore
 from polity_cli.membership.rescue import archive_before_following, reports_on
 from polity_cli.operations import own_voter

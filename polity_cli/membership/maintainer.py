@@ -17,13 +17,13 @@ from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import Settings
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfUnreachable
-from polity_cli.membership.auto_bootstrap import found_if_planned
+from polity_cli.membership.auto_bootstrap import bootstrap_if_planned
 from polity_cli.membership.observation import ask_about_unknown_voters, observe
 from polity_cli.membership.policy import REPLACE_AFTER_S, failures_tolerated, nodes_of
 from polity_cli.membership.reconcile import is_due, reconcile, try_lock
 from polity_cli.membership.rejoin import RETRY_S, Rejoiner
 from polity_cli.membership.voter_watch import VoterWatch
-from polity_cli.operations.founding import known_record
+from polity_cli.operations.bootstrap import known_record
 from polity_cli.operations.voter_list import fetch_voter_list, is_voter, reread_voter_list
 from polity_cli.system.clock import Deadline, backoff_s, time, uniform
 from polity_cli.system.log import logger, occurrence
@@ -253,7 +253,7 @@ class MembershipMaintainer:
                 health=self.voter_watch.health,
             )
         except NotFounded:
-            if voter_list := found_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S)):
+            if voter_list := bootstrap_if_planned(session, deadline=Deadline(DEFAULT_TIMEOUT_S)):
                 logger.info("bootstrapped the cluster with %d voters", len(voter_list.voters))
             return True
         return self._review_fault_tolerance(session)

@@ -15,7 +15,7 @@ from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.errors import PolityError
 from polity_cli.membership.policy import UNABLE_GRACE_S
 from polity_cli.membership.voter_health import CHECK_EVERY_S, NO_FINDINGS, ObservedHealth
-from polity_cli.operations.founding import known_record
+from polity_cli.operations.bootstrap import known_record
 from polity_cli.operations.reports import alive_nodes, read_reports
 from polity_cli.operations.voter_list import identify
 from polity_cli.operations.voter_probes import answering_directly, using_only_serf

@@ -24,8 +24,8 @@ from polity_cli.errors import (
     SerfUnreachable,
     Unfit,
 )
-from polity_cli.membership import founding, voters
-from polity_cli.membership.auto_bootstrap import found_or_join
+from polity_cli.membership import bootstrap, voters
+from polity_cli.membership.auto_bootstrap import bootstrap_or_join
 from polity_cli.membership.voters import VoterListStatus
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Ack
@@ -145,15 +145,15 @@ class NodeReadiness:
 
     def _bootstrap_or_join(self, session: Session, deadline: Deadline) -> BootstrapProgress:
         members = session.members()
-        tagged = sorted(node.name for node in founding.future_voters(members))
-        expected = founding.expected_voters(members)
+        tagged = sorted(node.name for node in bootstrap.future_voters(members))
+        expected = bootstrap.expected_voters(members)
         try:
             session.voter_list(deadline=deadline)
         except NotFounded:
             if self._is_sole_voter:
-                founding.found(session, expect=1, rule=founding.rule_for(1), deadline=deadline)
+                bootstrap.bootstrap_cluster(session, expect=1, rule=bootstrap.rule_for(1), deadline=deadline)
             elif expected and len(tagged) >= expected:
-                found_or_join(session, deadline=deadline)
+                bootstrap_or_join(session, deadline=deadline)
             else:
                 return BootstrapProgress(None, tagged, expected)
         voter_status = voters.read_voter_status(session, deadline=deadline, awaited=[session.node])

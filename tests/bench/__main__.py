@@ -26,7 +26,7 @@ from polity_cli.consensus.quorum import SimpleMajority, fast_quorum
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.devcluster.loopback import MAX_NODES
 from polity_cli.errors import SerfTimeout
-from polity_cli.membership.founding import found
+from polity_cli.membership.bootstrap import bootstrap_cluster
 from polity_cli.serf.types import Ack
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -196,7 +196,7 @@ def measure_all_elections(report: Report, rounds: int) -> None:
         with DevCluster(size, voters="agent") as cluster:
             wait_until_voting(cluster)
             with session_on(cluster.nodes[0]) as own:
-                found(own, deadline=Deadline(30))
+                bootstrap_cluster(own, deadline=Deadline(30))
             measure_elections(report, cluster, rounds)
             measure_crowd(report, cluster, rounds // 3)
             measure_after_death(report, cluster, rounds // 3)

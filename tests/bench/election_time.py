@@ -10,7 +10,7 @@ from pathlib import Path
 
 from polity_cli import Polity
 from polity_cli.devcluster import DevCluster
-from tests.cluster.commands import founded
+from tests.cluster.commands import bootstrapped
 from tests.support.releases import LATEST, exported
 
 _BARS = {"vacant": 2.0, "held": 1.2, "lost": 1.2}
@@ -31,7 +31,7 @@ def measure_election_time(report, rounds):
     times_s = defaultdict(list)
     with ExitStack() as stack:
         source = exported(LATEST, Path(stack.enter_context(tempfile.TemporaryDirectory())))
-        node, other, _ = founded(stack.enter_context(DevCluster(3, voters="agent"))).nodes
+        node, other, _ = bootstrapped(stack.enter_context(DevCluster(3, voters="agent"))).nodes
         rival = stack.enter_context(Polity(rpc_addr=other.rpc_addr, state_dir=other.state_dir))
         rival.run_election("taken").result()
         versions = {"now": node.env, LATEST: node.env | {"PYTHONPATH": str(source), "PYTHONSAFEPATH": "1"}}

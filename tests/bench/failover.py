@@ -85,7 +85,7 @@ def measure(report, voters: Voters, rounds: int) -> None:
         serf_config = hooks if voters == "hook" else None
         with NetCluster(SIZE, voters=voters, env=env, serf_config=serf_config) as cluster:
             assert cluster.nodes[0].polity(*found).returncode == 0
-            if voters == "hook":  # no event follows a founding, so no hook would fill the vacant role
+            if voters == "hook":  # no event follows a bootstrap, so no hook would fill the vacant role
                 # Unless the process of an earlier event still runs, and was faster.
                 elected = cluster.nodes[0].polity("elect", ROLE)
                 assert elected.returncode in (0, 3), elected.stderr

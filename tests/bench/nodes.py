@@ -37,8 +37,8 @@ def fleet():
         "log_level": "warn",
     }
     with DevCluster(VOTERS, voters="agent", **options) as cluster, closing(Children()) as children:
-        founding = cluster.nodes[0].polity("found", "--expect", str(VOTERS), "--wait")
-        assert founding.returncode == 0, founding.stderr
+        bootstrapping = cluster.nodes[0].polity("found", "--expect", str(VOTERS), "--wait")
+        assert bootstrapping.returncode == 0, bootstrapping.stderr
         with closing(Fleet(cluster, children)) as made:
             yield made
 

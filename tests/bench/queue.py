@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 
 from polity_cli.devcluster import DevCluster
 from tests.bench.etcd import etcd_servers
-from tests.cluster.commands import founded
+from tests.cluster.commands import bootstrapped
 from tests.cluster.waiters import Waiters
 
 _TICK_S = 0.2
@@ -34,7 +34,7 @@ def measure_queue(report, rounds):
 
 
 def run_on(cluster):
-    founded(cluster, "--min-votes", "2")  # as etcd
+    bootstrapped(cluster, "--min-votes", "2")  # as etcd
 
     def add(waiters, number):
         waiters.add_run(str(number), cluster.nodes[number % 3], "deploy")
@@ -76,7 +76,7 @@ def _gaps_s(turns):
 def _measure_crowd(report):
     names = [str(number) for number in range(_CROWD + 1)]
     with DevCluster(5, voters="agent") as cluster, TemporaryDirectory() as folder, Waiters(folder) as waiters:
-        founded(cluster)
+        bootstrapped(cluster)
         for number, name in enumerate(names):
             waiters.add_run(name, cluster.nodes[number % 5], "deploy", "--verbose")
 

@@ -17,7 +17,7 @@ _COMMAND = "polity_cli.cli.main"
 
 
 def measure_start(report, rounds, node):
-    """Measures the hook, `polity elect` and `polity run` on a node of a founded cluster."""
+    """Measures the hook, `polity elect` and `polity run` on a node of a bootstrapped cluster."""
     with TemporaryDirectory() as release, TemporaryDirectory() as state_dir:
         assert export(_RELEASE, release), f"this checkout lacks the commit {_RELEASE}"
         query = {

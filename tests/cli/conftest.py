@@ -7,14 +7,14 @@ from collections.abc import Iterator
 import pytest
 
 from polity_cli.devcluster import DevCluster
-from tests.cli.on_nodes import found_with_one_to_spare
+from tests.cli.on_nodes import bootstrap_with_one_to_spare
 from tests.support.guards import place as place
 
 
 @pytest.fixture(scope="package")
 def _package_cluster() -> Iterator[DevCluster]:
     with DevCluster(3, voters="agent") as cluster:
-        yield found_with_one_to_spare(cluster)
+        yield bootstrap_with_one_to_spare(cluster)
 
 
 @pytest.fixture

@@ -31,7 +31,7 @@ def run(node: DevNode, *words: str, code: int) -> tuple[str, str]:
     return done.stdout, done.stderr
 
 
-def found_with_one_to_spare(cluster: DevCluster) -> DevCluster:
-    """Founds a polity of three voters, of which one may fail, unless that has happened."""
+def bootstrap_with_one_to_spare(cluster: DevCluster) -> DevCluster:
+    """Bootstraps a cluster of three voters, of which one may fail, unless that has happened."""
     run(cluster["n1"], "found", "--expect", "3", "--min-votes", "2", code=0)
     return cluster

@@ -10,7 +10,7 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 from polity_cli.voter.ledger import Ledger
-from tests.cluster.commands import NO, OK, UNFIT, ask, founded, ledger_of
+from tests.cluster.commands import NO, OK, UNFIT, ask, bootstrapped, ledger_of
 from tests.support.clusters import ClusterFactory
 from tests.support.shapes import mismatches
 
@@ -28,8 +28,8 @@ def meet(left: DevCluster, right: DevCluster) -> None:
 
 @pytest.mark.slow
 def test_dissolving_a_cluster_lists_its_roles_and_frees_its_voters(cluster: ClusterFactory) -> None:
-    left = founded(cluster(3, voters="agent", name_prefix="left"))
-    right = founded(cluster(3, voters="agent", name_prefix="right"))
+    left = bootstrapped(cluster(3, voters="agent", name_prefix="left"))
+    right = bootstrapped(cluster(3, voters="agent", name_prefix="right"))
     assert ask(left["left1"], "elect", "leader").code == OK
     assert ask(right["right2"], "elect", "leader").code == OK
     assert ask(right["right2"], "recall", "leader").code == OK
@@ -111,7 +111,7 @@ def test_dissolving_a_cluster_lists_its_roles_and_frees_its_voters(cluster: Clus
 
 @pytest.mark.slow
 def test_a_cluster_without_a_quorum_can_be_dissolved(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     n1, n2, n3 = nodes.nodes
     assert ask(n1, "elect", "leader").code == OK
     assert ask(n1, "who", "leader").code == OK

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from tests.cli.on_nodes import ask, found_with_one_to_spare
+from tests.cli.on_nodes import ask, bootstrap_with_one_to_spare
 from tests.support.clusters import ClusterFactory
 from tests.support.commands import environment, listener
 from tests.support.shapes import mismatches
@@ -50,7 +50,7 @@ def test_a_signal_during_the_connection_stops_the_command_at_once(
 
 @pytest.mark.slow
 def test_an_interrupted_election_reports_that_it_may_take_effect(shared_cluster: ClusterFactory) -> None:
-    nodes = found_with_one_to_spare(shared_cluster(3))
+    nodes = bootstrap_with_one_to_spare(shared_cluster(3))
     ask(nodes["n1"], "voters", code=0)
     with (
         answering_only_reads(nodes["n2"], nodes["n3"]),
@@ -70,7 +70,7 @@ def test_an_interrupted_election_reports_that_it_may_take_effect(shared_cluster:
 
 
 def test_a_second_signal_stops_a_command_that_hangs_in_the_agent(shared_cluster: ClusterFactory) -> None:
-    nodes = found_with_one_to_spare(shared_cluster(3))
+    nodes = bootstrap_with_one_to_spare(shared_cluster(3))
     nodes["n2"].kill()
     nodes["n3"].kill()
     with nodes["n1"].popen("elect", "hung", "--wait", "-v", "--timeout", "60") as command:

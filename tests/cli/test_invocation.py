@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import wait_for
-from tests.cli.on_nodes import ask, found_with_one_to_spare
+from tests.cli.on_nodes import ask, bootstrap_with_one_to_spare
 from tests.support.clusters import ClusterFactory
 from tests.support.commands import NO_AGENT, answer_of, listener, polity
 from tests.support.shapes import mismatches
@@ -80,7 +80,7 @@ def test_serf_requires_the_right_token(cluster: ClusterFactory, tmp_path: Path) 
 
 @pytest.mark.release
 def test_without_a_quorum_commands_quickly_list_the_unresponsive_voters(cluster: ClusterFactory) -> None:
-    nodes = found_with_one_to_spare(cluster(3, voters="agent"))
+    nodes = bootstrap_with_one_to_spare(cluster(3, voters="agent"))
     ask(nodes["n1"], "elect", "before", code=0)
     nodes["n2"].kill()
     nodes["n3"].kill()

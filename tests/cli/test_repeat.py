@@ -14,7 +14,7 @@ import pytest
 from tests.cluster.commands import (
     add_nodes,
     ask,
-    founded,
+    bootstrapped,
     ok,
 )
 from tests.support.clusters import ClusterFactory
@@ -22,7 +22,7 @@ from tests.support.clusters import ClusterFactory
 
 @pytest.mark.slow
 def test_voters_watch_prints_each_voter_set_once(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     n1 = nodes.nodes[0]
     command = [sys.executable, "-m", "polity_cli", "voters", "--watch", "--json"]
     with subprocess.Popen(command, env=n1.env, stdout=subprocess.PIPE, text=True) as watcher:
@@ -46,7 +46,7 @@ def test_voters_watch_prints_each_voter_set_once(cluster: ClusterFactory) -> Non
 
 @pytest.mark.slow
 def test_roles_watch_prints_each_change_once(cluster: ClusterFactory) -> None:
-    n1, n2, _ = founded(cluster(3, voters="agent")).nodes
+    n1, n2, _ = bootstrapped(cluster(3, voters="agent")).nodes
     command = [sys.executable, "-m", "polity_cli", "roles", "--watch", "--json"]
     with subprocess.Popen(command, env=n1.env, stdout=subprocess.PIPE, text=True) as watcher:
         assert watcher.stdout is not None
@@ -62,7 +62,7 @@ def test_roles_watch_prints_each_change_once(cluster: ClusterFactory) -> None:
 
 @pytest.mark.slow
 def test_watching_ends_when_the_reader_has_gone_or_the_disk_is_full(cluster: ClusterFactory) -> None:
-    node = founded(cluster(3, voters="agent")).nodes[0]
+    node = bootstrapped(cluster(3, voters="agent")).nodes[0]
     for name in ("roles", "voters", "status"):
         command = ["timeout", "15", sys.executable, "-m", "polity_cli", name, "--watch"]
         with subprocess.Popen(command, env=node.env, stdout=subprocess.PIPE) as watcher:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from polity_cli.cli.common.voter_list_text import founded
+from polity_cli.cli.common.voter_list_text import bootstrapped
 from polity_cli.cli.membership.voters import voter_table
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
@@ -30,8 +30,8 @@ def test_bootstrap_lists_the_voters_and_how_many_may_fail():
         VoterList(b"\x01", 1, (voter_set,)) for voter_set in (voter_set_of("a"), voter_set_of("a", "b", "c"))
     )
     rule = alone.current.rule
-    assert founded(alone) == f"cluster 01 is bootstrapped: 1 voter (a), quorum 1 ({rule}); none may fail"
-    assert founded(three, is_new=False) == (
+    assert bootstrapped(alone) == f"cluster 01 is bootstrapped: 1 voter (a), quorum 1 ({rule}); none may fail"
+    assert bootstrapped(three, is_new=False) == (
         f"cluster 01 was already bootstrapped: 3 voters (a, b, c), quorum 2 ({rule}); 1 may fail"
     )
 

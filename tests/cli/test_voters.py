@@ -47,8 +47,8 @@ def test_a_single_voter_lists_a_new_node_as_not_enrolled(cluster: ClusterFactory
     refused = ask(first, "elect", "leader", code=8)
     assert "a new cluster needs at least 3 voters" in refused["error"]
     assert ask(first, "who", "leader", code=8)["outcome"] == "error"
-    founded = ask(first, "found", "--expect", "1", "--min-votes", "1", code=0)
-    assert (founded["outcome"], founded["quorum"]) == ("founded", 1)
+    bootstrapped = ask(first, "found", "--expect", "1", "--min-votes", "1", code=0)
+    assert (bootstrapped["outcome"], bootstrapped["quorum"]) == ("founded", 1)
     assert ask(first, "elect", "leader", code=0)["outcome"] == "won"
 
     new_node = alone.add_node()

@@ -12,8 +12,8 @@ from tests.cluster.commands import (
     add_nodes,
     ask,
     ask_all,
+    bootstrapped,
     describe,
-    founded,
     ledger_files,
     ok,
 )
@@ -30,7 +30,7 @@ def listed_voters(node: DevNode) -> dict[str, str]:
 
 @pytest.mark.slow
 def test_after_growing_from_three_to_five_voters_two_may_fail(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     n1, n2, n3 = nodes.nodes
     ok(ask(n1, "elect", "leader"))
     n4, n5 = add_nodes(nodes, 2)
@@ -53,7 +53,7 @@ def test_after_growing_from_three_to_five_voters_two_may_fail(cluster: ClusterFa
 
 @pytest.mark.slow
 def test_concurrent_changes_add_both_nodes(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     add_nodes(nodes, 2)
     answers = [*ask_all(nodes.nodes[:1], "voters", "add", "n4", "--timeout", "30")]
     answers += ask_all(nodes.nodes[1:4], "voters", "sync", "--timeout", "60")

@@ -24,7 +24,7 @@ def test_reconciliation_adds_a_new_voter_and_reports_whether_anything_changed(
         assert done.returncode == 0, done
         return json.loads(done.stdout)["outcome"]
 
-    assert reconcile("1") == "unchanged", "before the founding there is no error for the hook's log"
+    assert reconcile("1") == "unchanged", "before the bootstrap there is no error for the hook's log"
     ok(ask(first, "found", "--expect", "1", "--min-votes", "1"))
     add_nodes(nodes, 1)
     assert [reconcile(every_s) for every_s in ("0", "1", "1")] == ["unchanged", "changed", "unchanged"]

@@ -19,7 +19,7 @@ from tests.cluster.commands import (
     UNFIT,
     UNKNOWN,
     ask,
-    founded,
+    bootstrapped,
     ledger_files,
     ok,
     start,
@@ -62,7 +62,7 @@ def findings(node: DevNode) -> dict[str, str]:
 
 @pytest.mark.slow
 def test_the_last_of_three_voters_is_rescued_and_decides_alone(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     n1, n2, n3 = nodes.nodes
     ok(ask(n2, "elect", "leader"))
     wait_until_all_know(nodes, "leader", 1)
@@ -77,7 +77,7 @@ def test_the_last_of_three_voters_is_rescued_and_decides_alone(cluster: ClusterF
 
 @pytest.mark.release
 def test_after_a_rescue_other_survivors_can_join(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(5, voters="agent"))
+    nodes = bootstrapped(cluster(5, voters="agent"))
     n1, n2, n3, n4, n5 = nodes.nodes
     ok(ask(n3, "elect", "lost holder"))
     ok(ask(n2, "elect", "kept"))

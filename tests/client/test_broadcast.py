@@ -25,12 +25,12 @@ from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rollback import ROLLED_BACK, RollbackDetector
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, SerfUnreachable, TwoPolities
-from polity_cli.operations.founding import run_founding
+from polity_cli.operations.bootstrap import run_bootstrap
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Received
 from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, run, who
-from tests.simulator.cluster import ROUND_TRIP_S, Cluster, founded, node_names, unreliable
+from tests.simulator.cluster import ROUND_TRIP_S, Cluster, bootstrapped, node_names, unreliable
 from tests.simulator.faults import Slow
 from tests.simulator.source import replace_source
 from tests.simulator.voter_lists import POLITY, ROLE
@@ -46,7 +46,7 @@ LatestTenure = dict[tuple[str, bytes], int]
 
 
 def test_a_watcher_sees_messages_answers_and_missing_voters() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.down.update({"n3", "n4", "n5"})
     told: DeliveryStage = []
     who(cluster, record, by=operations(cluster, told=told), timeout_s=2.0)
@@ -60,7 +60,7 @@ def test_a_watcher_sees_messages_answers_and_missing_voters() -> None:
 
 def test_an_operation_asks_slow_voters_less_often() -> None:
     def asks(answer_s: float) -> int:
-        cluster, record = founded(5)
+        cluster, record = bootstrapped(5)
         cluster.answer_s = answer_s
         cluster.down |= {"n3", "n4", "n5"}
         who(cluster, record, timeout_s=5.0)
@@ -74,8 +74,8 @@ def test_an_operation_asks_slow_voters_less_often() -> None:
 
 def meeting() -> tuple[Cluster, VoterList]:
     cluster = Cluster([*node_names(3), "m1", "m2", "m3"])
-    cluster.found_another("m1", "m2", "m3")
-    return cluster, cluster.found(3)
+    cluster.bootstrap_another("m1", "m2", "m3")
+    return cluster, cluster.bootstrap(3)
 
 
 def test_an_error_lists_both_polity_clusters_in_one_serf_cluster() -> None:
@@ -208,7 +208,7 @@ def test_a_rolled_back_voter_cannot_help_to_elect_a_second_holder(
 
 
 def test_a_rollback_during_an_operation_is_detected_on_the_next_request() -> None:
-    cluster, record = founded(3)
+    cluster, record = bootstrapped(3)
     snapshot = deepcopy(cluster.ledger("n2"))
     runner = cluster.broadcaster()
     order = Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id())
@@ -226,7 +226,7 @@ def test_a_rollback_during_an_operation_is_detected_on_the_next_request() -> Non
 
 
 def test_nobody_waits_for_a_rolled_back_voter() -> None:
-    cluster, record = founded(3)
+    cluster, record = bootstrapped(3)
     cluster.kill("n3")
     voter = cluster.ledger("n2").me().voter
     runner = operations(cluster, remembered={("n2", voter): ROLLED_BACK})
@@ -242,7 +242,7 @@ def test_nobody_waits_for_a_rolled_back_voter() -> None:
 
 
 def test_a_rolled_back_voter_does_not_count_in_role_listings_or_roll_calls() -> None:
-    cluster, record = founded(3)
+    cluster, record = bootstrapped(3)
     voter = cluster.ledger("n3").me().voter
     remembered = {("n3", voter): 1_000}
     assert set(
@@ -262,7 +262,7 @@ def test_a_rolled_back_voter_does_not_count_in_role_listings_or_roll_calls() -> 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_no_healthy_voter_is_rejected_on_an_unreliable_network(seed: int) -> None:
-    cluster, record = founded(3, seed=seed)
+    cluster, record = bootstrapped(3, seed=seed)
     cluster.faults = unreliable(0.1, 0.4, 0.5)
     remembered: LatestTenure = {}
     for number in range(8):
@@ -292,7 +292,7 @@ def test_no_healthy_voter_is_rejected_on_an_unreliable_network(seed: int) -> Non
 @pytest.mark.parametrize("purpose", Purpose)
 @pytest.mark.parametrize("retry", [False, True])
 def test_the_time_limit_holds_if_no_voter_answers(purpose: Purpose, timeout_s: float, retry: bool) -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.down.update(node_names(5))
     outcome = run(cluster, record, purpose, timeout_s=timeout_s, retry=retry)
     assert outcome.verdict is Verdict.NO_QUORUM
@@ -301,7 +301,7 @@ def test_the_time_limit_holds_if_no_voter_answers(purpose: Purpose, timeout_s: f
 
 
 def test_without_retry_an_operation_fails_early_if_too_few_voters_are_alive() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.kill("n3", "n4", "n5")
     elect(cluster, record)
     assert cluster.now_s < 2.0
@@ -311,7 +311,7 @@ def test_without_retry_an_operation_fails_early_if_too_few_voters_are_alive() ->
 
 
 def test_a_retrying_operation_succeeds_when_voters_return() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.kill("n3", "n4", "n5")
 
     def come_back(message: m.Query) -> None:
@@ -337,7 +337,7 @@ def go_silent_at(cluster: Cluster, kind: type[m.Query]) -> None:
 def test_an_election_stopped_after_its_proposal_has_an_unknown_outcome(
     kind: type[m.Query], stopped: bool
 ) -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     if kind is m.Accept:
         cluster.kill("n5")
         cluster.status["n5"] = "alive"
@@ -353,7 +353,7 @@ def test_an_election_stopped_after_its_proposal_has_an_unknown_outcome(
 
 
 def test_an_operation_stopped_before_its_proposal_reports_no_quorum() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.down.update({"n2", "n3", "n4", "n5"})
     outcome = elect(cluster, record, by=operations(cluster, stop_at_s=0.6))
     assert (outcome.verdict, outcome.may_take_effect) == (Verdict.NO_QUORUM, False)
@@ -363,7 +363,7 @@ def test_an_operation_stopped_before_its_proposal_reports_no_quorum() -> None:
 
 
 def test_a_decided_operation_reports_its_outcome_although_it_was_stopped() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     got: list[Replied] = []
     stop = Stop()
 
@@ -381,12 +381,12 @@ def test_a_decided_operation_reports_its_outcome_although_it_was_stopped() -> No
 
 @pytest.mark.parametrize("timeout_s", [0.0, -1.0, float("nan")])
 def test_a_time_limit_of_zero_is_bad_input(timeout_s: float) -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     calls: list[Callable[[Broadcaster], object]] = [
         lambda c: queries.learn_voter_list(c, deadline=Deadline(timeout_s)),
         lambda c: queries.list_roles(c, record, deadline=Deadline(timeout_s)),
         lambda c: queries.roll_call(c, deadline=Deadline(timeout_s), enough=lambda names: False),
-        lambda c: run_founding(c, node_names(3), POLITY, record.current.rule, deadline=Deadline(timeout_s)),
+        lambda c: run_bootstrap(c, node_names(3), POLITY, record.current.rule, deadline=Deadline(timeout_s)),
     ]
     for call in calls:
         with pytest.raises(BadInput):
@@ -398,7 +398,7 @@ def test_a_time_limit_of_zero_is_bad_input(timeout_s: float) -> None:
 
 @pytest.mark.parametrize("purpose", [Purpose.ELECT, Purpose.RECALL])
 def test_an_operation_stopped_at_its_start_sends_nothing(purpose: Purpose) -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.sent.clear()
     outcome = run(cluster, record, purpose, hint=True, by=operations(cluster, stop_at_s=0.0))
     assert (outcome.verdict, outcome.may_take_effect) == (Verdict.NO_QUORUM, False)
@@ -409,7 +409,7 @@ def test_an_operation_stopped_at_its_start_sends_nothing(purpose: Purpose) -> No
 
 
 def test_an_outcome_is_reported_even_if_the_agent_fails_right_after_it() -> None:
-    cluster, record = founded(3)
+    cluster, record = bootstrapped(3)
     listen = cluster.network.listen
 
     def fail_after_the_vote(timeout_s: float) -> Received | None:
@@ -422,7 +422,7 @@ def test_an_outcome_is_reported_even_if_the_agent_fails_right_after_it() -> None
 
 
 def test_an_agent_that_fails_after_a_proposal_leaves_the_outcome_unknown() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
 
     def fail(message: m.Query) -> None:
         if isinstance(message, m.Stand):
@@ -435,7 +435,7 @@ def test_an_agent_that_fails_after_a_proposal_leaves_the_outcome_unknown() -> No
 
 
 def test_an_agent_that_fails_before_a_proposal_is_a_serf_error() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
 
     def fail(message: m.Query) -> None:
         raise SerfUnreachable("the agent went away")
@@ -463,7 +463,7 @@ def test_rounds_grow_with_the_clock_up_to_what_voters_accept(
 
 def test_a_clock_in_the_next_century_does_not_block_a_role(monkeypatch):
     """Voters that missed the election of that clock must accept the ballots that follow it."""
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
 
     def decide(purpose, says_s, *down):
         replace_source(monkeypatch, time=lambda: says_s)

@@ -307,7 +307,7 @@ def test_a_client_without_a_ledger_caches_the_voter_set_and_detects_a_new_bootst
     with client.session() as session:
         assert (session.voter_list(), cluster.sent) == (first, [])
     cluster.kill("n1", "n2", "n3")
-    second = cluster.found_another("n4", "n5", "n6")
+    second = cluster.bootstrap_another("n4", "n5", "n6")
     with pytest.raises(TwoPolities):
         elect(client, "job")
     with client.session() as session:

@@ -27,14 +27,14 @@ def test_three_nodes_are_asked_and_the_newest_list_counts(group):
 def test_a_sample_that_shows_two_clusters_is_not_trusted_although_the_tags_agree(scripted_group):
     group = scripted_group(0, 9)
     record = group.enter(group.record_of(["n1", "n3", "n4"]), "n1", "n3", "n4")
-    group.found_another("n2")
+    group.bootstrap_another("n2")
     group.tags["n2"] = {"auto": cluster_label(record)}
     assert sample(group) is NoList.ASK_ALL
 
 
 @pytest.mark.parametrize("tags", [{}, {"auto": ""}], ids=["replaceable", "permanent"])
 def test_a_second_cluster_outside_the_sample_is_noticed(group, tags):
-    group.found_another("n9")
+    group.bootstrap_another("n9")
     group.tags["n9"] = tags
     assert sample(group) is NoList.ASK_ALL
 
@@ -71,7 +71,7 @@ def test_a_sample_rules_out_a_cluster_only_if_every_tagged_node_waits_for_one(sc
 
 def test_a_node_that_has_replied_from_a_cluster_is_asked_although_its_tag_is_late(scripted_group):
     group = scripted_group(0, 9)
-    record = group.found_another("n9")
+    record = group.bootstrap_another("n9")
     group.tags["n9"] = {"auto": NO_CLUSTER, "expects": 3}
     voters = group.broadcaster()
     voters.cluster_id_by_node["n9"] = record.polity

@@ -7,7 +7,7 @@ import pytest
 from polity_cli.client.local import known_history, known_tenure, node_name, open_ledger, voter_nodes
 from polity_cli.errors import SerfProtocolError, Unfit
 from tests.simulator.calls import elect
-from tests.simulator.cluster import founded
+from tests.simulator.cluster import bootstrapped
 from tests.simulator.faults import Drop, Only, Way
 from tests.simulator.voter_lists import ROLE
 
@@ -25,7 +25,7 @@ def test_no_ledger_is_made_for_a_node_without_one(tmp_path):
 
 
 def test_a_fast_vote_is_not_reported_as_the_holder_until_it_is_announced():
-    cluster, record = founded(3)
+    cluster, record = bootstrapped(3)
     cluster.faults = [Only(Way.NEWS, Drop(1.0))]
     elect(cluster, record, "n1", hint=True)
     ledger = cluster.ledger("n2")

@@ -15,7 +15,7 @@ from polity_cli.errors import SerfTimeout
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.simulator.calls import TIMEOUT_S, elect, holds, operations, recall, run, who
-from tests.simulator.cluster import Cluster, founded, node_names, unreliable
+from tests.simulator.cluster import Cluster, bootstrapped, node_names, unreliable
 from tests.simulator.voter_lists import POLITY, ROLE, voter_id
 
 DeliveryStage = list[Sent | Replied | Waiting]
@@ -25,7 +25,7 @@ DeliveryStage = list[Sent | Replied | Waiting]
 
 
 def test_a_won_election_is_announced() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     told: DeliveryStage = []
     won = elect(cluster, record, by=operations(cluster, told=told), hint=True)
     assert (won.verdict, holds(won), won.required, won.population) == (Verdict.WON, ("n1", 1), 4, 5)
@@ -38,21 +38,21 @@ def test_a_won_election_is_announced() -> None:
 
 
 def test_reelecting_the_holder_succeeds_in_the_same_term() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     elect(cluster, record, "n2")
     again = elect(cluster, record, "n2")
     assert (again.verdict, holds(again)) == (Verdict.HELD, ("n2", 1))
 
 
 def test_another_candidate_loses_and_learns_the_holder() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     elect(cluster, record, "n2")
     lost = elect(cluster, record, "n3")
     assert (lost.verdict, holds(lost)) == (Verdict.LOST, ("n2", 1))
 
 
 def test_a_recall_empties_the_role_and_the_next_holder_has_a_greater_term() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     elect(cluster, record, "n2")
     recalled = recall(cluster, record, "n3")
     assert (recalled.verdict, recalled.previous_holder, holds(recalled)) == (
@@ -66,7 +66,7 @@ def test_a_recall_empties_the_role_and_the_next_holder_has_a_greater_term() -> N
 
 
 def test_a_recall_of_another_holder_changes_nothing() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     elect(cluster, record, "n2")
     assert recall(cluster, record, holder="n3").verdict is Verdict.GUARD
     assert recall(cluster, record, term=7).verdict is Verdict.GUARD
@@ -75,7 +75,7 @@ def test_a_recall_of_another_holder_changes_nothing() -> None:
 
 
 def test_a_query_answers_and_changes_nothing() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     assert holds(who(cluster, record)) == (None, 0)
     elect(cluster, record, "n4")
     before = [ledger.register(ROLE) for ledger in cluster.ledgers()]
@@ -85,7 +85,7 @@ def test_a_query_answers_and_changes_nothing() -> None:
 
 
 def test_two_of_five_may_be_down_and_three_may_not() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.kill("n4", "n5")
     assert elect(cluster, record).verdict is Verdict.WON
     cluster.kill("n3")
@@ -96,7 +96,7 @@ def test_two_of_five_may_be_down_and_three_may_not() -> None:
 
 
 def test_an_election_can_require_more_votes_than_the_rule() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.kill("n5")
     outcome = elect(cluster, record, at_least=5, timeout_s=4.0)
     assert outcome.verdict in (Verdict.NO_QUORUM, Verdict.UNKNOWN)
@@ -109,7 +109,7 @@ def test_an_election_can_require_more_votes_than_the_rule() -> None:
 
 @pytest.mark.parametrize("seed", range(25))
 def test_lost_duplicate_and_late_answers_do_not_change_the_outcome(seed: int) -> None:
-    cluster, record = founded(5, seed=seed)
+    cluster, record = bootstrapped(5, seed=seed)
     cluster.faults = unreliable(0.2, 0.2, 0.3)
     outcomes = [elect(cluster, record, f"n{i}", timeout_s=60.0) for i in (1, 2, 3)]
     assert {outcome.verdict for outcome in outcomes} <= {
@@ -127,7 +127,7 @@ def test_lost_duplicate_and_late_answers_do_not_change_the_outcome(seed: int) ->
 
 
 def test_a_failed_announcement_does_not_change_the_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
 
     def fail(news: m.Announce) -> None:
         raise SerfTimeout("no answer to: event")
@@ -138,7 +138,7 @@ def test_a_failed_announcement_does_not_change_the_outcome(monkeypatch: pytest.M
 
 @pytest.mark.parametrize("final", [True, False])
 def test_a_final_recall_ends_elections_with_an_unknown_outcome(final: bool) -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
 
     def only_n5_accepts(message: m.Query) -> None:
         cluster.down = set()
@@ -171,7 +171,7 @@ def test_a_voter_that_missed_the_bootstrap_gets_the_voter_list_and_the_request_a
 
 
 def test_a_voter_that_is_an_epoch_behind_gets_the_newer_voter_list() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     newer = record._replace(epoch=3)
     cluster.enter(newer, "n1", "n2")
     outcome = elect(cluster, newer)
@@ -187,7 +187,7 @@ def test_the_voter_list_is_offered_at_most_once_per_request() -> None:
     def refuse(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
         reply = codec.decode_reply(data)
         if node == "n5":
-            reply = m.Refusal(reply.attempt, voter_id(5), b"", 0, b"", m.UNFOUNDED)
+            reply = m.Refusal(reply.attempt, voter_id(5), b"", 0, b"", m.NOT_BOOTSTRAPPED)
         return [(node, codec.encode(reply))]
 
     cluster.tamper = refuse
@@ -212,7 +212,7 @@ def test_a_new_node_outside_the_voter_set_gets_no_voter_list() -> None:
 
 @pytest.mark.parametrize("purpose", Purpose)
 def test_an_operation_in_an_old_epoch_learns_the_new_voter_list_and_continues(purpose: Purpose) -> None:
-    cluster, record = founded(60)
+    cluster, record = bootstrapped(60)
     newer = record._replace(epoch=3)
     cluster.enter(newer)
     it = cluster.broadcaster()
@@ -233,7 +233,7 @@ def test_an_operation_in_an_old_epoch_learns_the_new_voter_list_and_continues(pu
 
 
 def test_one_voter_in_a_newer_epoch_brings_the_others_up_to_date() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.enter(record._replace(epoch=3), "n4")
     assert recall(cluster, record, "n2", at_least=5).verdict is Verdict.VACANT
     assert elect(cluster, record).verdict is Verdict.WON
@@ -241,7 +241,7 @@ def test_one_voter_in_a_newer_epoch_brings_the_others_up_to_date() -> None:
 
 
 def test_an_election_that_changes_the_epoch_takes_effect_once() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
 
     def on_ask(message: m.Query) -> None:
         if isinstance(message, m.Accept):
@@ -256,7 +256,7 @@ def test_an_election_that_changes_the_epoch_takes_effect_once() -> None:
 
 
 def test_an_unreadable_newer_voter_list_leads_to_no_false_outcome() -> None:
-    cluster, record = founded(3)
+    cluster, record = bootstrapped(3)
     cluster.enter(record._replace(epoch=3))
     cluster.tamper = lambda node, data: [] if isinstance(codec.decode_reply(data), m.Page) else [(node, data)]
     outcome = elect(cluster, record, timeout_s=3.0, hint=True)
@@ -313,8 +313,8 @@ def test_dead_old_voters_do_not_end_an_operation_that_fetches_a_newer_voter_list
 
 
 def test_refusals_of_other_attempts_are_ignored() -> None:
-    cluster, record = founded(5)
-    for reason in (m.OTHER_POLITY, m.OLD_EPOCH, m.UNFOUNDED, m.BEHIND):
+    cluster, record = bootstrapped(5)
+    for reason in (m.OTHER_POLITY, m.OLD_EPOCH, m.NOT_BOOTSTRAPPED, m.BEHIND):
         cluster.send_answer("n2", m.Refusal(b"another!", voter_id(2), b"polity-2", 9, b"", reason), after_s=0)
     assert elect(cluster, record).verdict is Verdict.WON
     assert not any(isinstance(message, m.Offer) for message in cluster.sent)
@@ -324,7 +324,7 @@ def test_refusals_of_other_attempts_are_ignored() -> None:
 
 
 def test_a_copied_ledger_on_another_node_does_not_count() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.kill("n3", "n4", "n5")
     for copy in ("copy-1", "copy-2"):
         cluster.add(copy, deepcopy(cluster.ledger("n3")))
@@ -336,7 +336,7 @@ def test_a_copied_ledger_on_another_node_does_not_count() -> None:
 
 
 def test_the_state_of_a_node_outside_the_voter_set_does_not_count() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.kill("n3", "n4", "n5")
 
     def double(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
@@ -350,7 +350,7 @@ def test_the_state_of_a_node_outside_the_voter_set_does_not_count() -> None:
 
 
 def test_the_state_for_another_attempt_does_not_count() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
 
     def mix_up(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
         reply = codec.decode_reply(data)
@@ -366,7 +366,7 @@ def test_the_state_for_another_attempt_does_not_count() -> None:
 
 
 def test_undecodable_answers_are_counted_and_ignored() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.tamper = lambda node, data: [(node, b"\xc1 what?"), (node, data)]
     assert elect(cluster, record).verdict is Verdict.WON
     assert cluster.network.undecodable >= 4

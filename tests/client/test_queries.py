@@ -19,7 +19,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.wire import codec, voter_list_codec
 from tests.simulator.calls import TIMEOUT_S, alter_raising, elect, holds, operations, recall, run
-from tests.simulator.cluster import Cluster, founded, node_names, unreliable
+from tests.simulator.cluster import Cluster, bootstrapped, node_names, unreliable
 from tests.simulator.voter_lists import POLITY, ROLE, voter_id
 
 HELD = VACANT.filled_by("n2", b"claim--1")
@@ -31,7 +31,7 @@ ROLES = [f"role {number:02}" for number in range(30)]
 
 @pytest.mark.parametrize("size", [3, 100])
 def test_the_voter_set_is_fetched_in_pages(size: int) -> None:
-    cluster, record = founded(size)
+    cluster, record = bootstrapped(size)
     assert queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
     fetched = {message.page for message in cluster.sent if isinstance(message, m.Fetch)}
     assert len(fetched) == len(voter_list_codec.pages(voter_list_codec.encode_record(record)))
@@ -40,7 +40,7 @@ def test_the_voter_set_is_fetched_in_pages(size: int) -> None:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_the_voter_set_is_fetched_despite_lost_messages(seed: int) -> None:
-    cluster, record = founded(40, seed=seed)
+    cluster, record = bootstrapped(40, seed=seed)
     cluster.faults = unreliable(0.3, 0.3)
     assert queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S)) == record
 
@@ -67,7 +67,7 @@ def test_slow_voters_are_awaited_before_reporting_that_there_is_no_cluster() -> 
 
 
 def test_no_answer_at_all_is_reported_as_no_quorum() -> None:
-    cluster, _ = founded(5)
+    cluster, _ = bootstrapped(5)
     cluster.kill(*node_names(5))
     with pytest.raises(NoQuorum, match="no voter of this cluster answered") as caught:
         queries.learn_voter_list(cluster.broadcaster(), deadline=Deadline(TIMEOUT_S))
@@ -76,7 +76,7 @@ def test_no_answer_at_all_is_reported_as_no_quorum() -> None:
 
 
 def test_garbage_with_a_matching_digest_is_ignored() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
 
     def lie(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
         reply = codec.decode_reply(data)
@@ -89,7 +89,7 @@ def test_garbage_with_a_matching_digest_is_ignored() -> None:
 
 
 def test_an_error_says_that_all_voter_lists_were_unreadable() -> None:
-    cluster, _ = founded(5)
+    cluster, _ = bootstrapped(5)
 
     def lie(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
         reply = codec.decode_reply(data)
@@ -106,7 +106,7 @@ def test_an_error_says_that_all_voter_lists_were_unreadable() -> None:
 
 @pytest.mark.parametrize(("size", "garbled"), [(5, 0), (100, 0), (100, 1)])
 def test_one_garbled_page_does_not_prevent_learning_the_voter_list(size: int, garbled: int) -> None:
-    cluster, record = founded(size)
+    cluster, record = bootstrapped(size)
 
     def lie(node: str, data: bytes) -> Iterable[tuple[str, bytes]]:
         reply = codec.decode_reply(data)
@@ -119,7 +119,7 @@ def test_one_garbled_page_does_not_prevent_learning_the_voter_list(size: int, ga
 
 
 def test_answers_to_another_request_are_ignored() -> None:
-    cluster, record = founded(3)
+    cluster, record = bootstrapped(3)
     cluster.down.update(node_names(3))
     page = voter_list_codec.encode_record(record)
     cluster.send_answer(
@@ -147,7 +147,7 @@ def touch(cluster: Cluster, record: VoterList, node: str, roles: Iterable[str]) 
 
 
 def test_hundreds_of_long_names_are_listed_although_voters_know_different_ones() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     roles = [f"{number:04d}-" + "a very long name of a röle " * 4 for number in range(300)]
     for at, role in enumerate(roles):
         for offset in range(3):
@@ -160,7 +160,7 @@ def test_hundreds_of_long_names_are_listed_although_voters_know_different_ones()
 
 @pytest.mark.parametrize("seed", range(3))
 def test_lists_are_complete_although_messages_are_lost(seed: int) -> None:
-    cluster, record = founded(5, seed=seed)
+    cluster, record = bootstrapped(5, seed=seed)
     roles = [f"role-{number}" for number in range(150)]
     for at, role in enumerate(roles):
         for offset in range(3):
@@ -171,7 +171,7 @@ def test_lists_are_complete_although_messages_are_lost(seed: int) -> None:
 
 
 def test_names_are_sorted_by_their_bytes() -> None:
-    cluster, record = founded(3)
+    cluster, record = bootstrapped(3)
     roles = ["a", "z", "ä", "\uffee", "\U0001f600"]
     for node in node_names(3):
         touch(cluster, record, node, roles)
@@ -179,7 +179,7 @@ def test_names_are_sorted_by_their_bytes() -> None:
 
 
 def test_a_list_of_roles_needs_a_quorum() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.kill("n3", "n4", "n5")
     cluster.add("copy", deepcopy(cluster.ledger("n3")))
     with pytest.raises(NoQuorum, match="2 of 5 voters answered, 3 are needed; no answer from n3, n4, n5"):
@@ -189,7 +189,7 @@ def test_a_list_of_roles_needs_a_quorum() -> None:
 
 def test_requests_to_unresponsive_voters_back_off() -> None:
     def asked_s(answer_s: float) -> list[float]:
-        cluster, record = founded(5)
+        cluster, record = bootstrapped(5)
         cluster.answer_s = answer_s
         cluster.down |= {"n3", "n4", "n5"}
         times: list[float] = []
@@ -215,7 +215,7 @@ def test_a_role_listing_offers_the_voter_list_to_a_voter_that_missed_the_bootstr
 
 def carried_over(*, is_confirmed):
     """Four voters, of which n1 is new and answers first."""
-    cluster, record = founded(4)
+    cluster, record = bootstrapped(4)
     record = record._replace(epoch=3)
     cluster.enter(record)
     cluster.message_bytes = 2000
@@ -266,7 +266,7 @@ def test_a_late_answer_counts_only_from_its_own_node(senders):
 
 @pytest.mark.parametrize("forgotten", [ROLES[:1], ROLES[:4]], ids=["one", "several"])
 def test_a_returning_voter_does_not_restore_the_holder_of_a_forgotten_role(forgotten):
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     rng, runner = cluster.rng, cluster.broadcaster()
     rng.round_floor = count(1, 10).__next__
 
@@ -298,7 +298,7 @@ def test_a_returning_voter_does_not_restore_the_holder_of_a_forgotten_role(forgo
 
 
 def test_a_roll_call_returns_the_voters_that_answer_and_their_voter_lists() -> None:
-    cluster, _ = founded(3)
+    cluster, _ = bootstrapped(3)
     cluster.down.add("n2")
     present = queries.roll_call(
         cluster.broadcaster(),
@@ -325,7 +325,7 @@ def test_a_roll_call_returns_the_voters_that_answer_and_their_voter_lists() -> N
 
 def test_a_roll_call_waits_longer_for_awaited_nodes() -> None:
     def present(*awaited: str) -> set[str]:
-        cluster, _ = founded(3)
+        cluster, _ = bootstrapped(3)
         cluster.down.add("n2")
         cluster.on_ask = lambda message: cluster.down.clear() if len(cluster.sent) > 5 else None
         found = queries.roll_call(
@@ -343,7 +343,7 @@ def test_a_roll_call_waits_longer_for_awaited_nodes() -> None:
 
 
 def test_voters_log_a_missed_vacancy_from_a_stand_message() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     assert elect(cluster, record).verdict is Verdict.WON
     cluster.on_ask = lambda message: setattr(
         cluster, "down", {"n1", "n3", "n4", "n5"} if isinstance(message, m.Accept) else set()
@@ -364,7 +364,7 @@ def test_voters_log_a_missed_vacancy_from_a_stand_message() -> None:
 
 
 def test_the_log_of_a_role_comes_from_a_quorum() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     for number in range(12):
         node = f"n{number % 5 + 1}"
         assert elect(cluster, record, node).verdict is Verdict.WON
@@ -386,7 +386,7 @@ def test_the_log_of_a_role_comes_from_a_quorum() -> None:
 
 
 def test_only_the_voter_of_a_node_can_say_when_a_command_ended_there() -> None:
-    cluster, _ = founded(3)
+    cluster, _ = bootstrapped(3)
 
     def tell(node: str, data: bytes) -> list[tuple[str, bytes]]:
         reply = codec.decode_reply(data)

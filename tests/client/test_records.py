@@ -16,7 +16,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.connections import HolderTerms
 from polity_cli.config.settings import Settings
 from polity_cli.errors import FoundingRefused, LedgerError, NoQuorum, NotFounded, TwoPolities
-from polity_cli.membership.founding import found
+from polity_cli.membership.bootstrap import bootstrap_cluster
 from polity_cli.operations.drains import seems_drained
 from polity_cli.system.clock import Deadline
 from polity_cli.voter.ledger import Ledger, ledger_path
@@ -50,7 +50,7 @@ def test_a_session_bound_to_a_cluster_does_not_change_the_local_voter(simulated)
 
 def test_a_new_node_joins_neither_of_two_clusters(simulated):
     cluster = simulated(3, 5)
-    cluster.found_another("n4")
+    cluster.bootstrap_another("n4")
     with pytest.raises(TwoPolities):
         cluster.session("n5").voter_list()
 
@@ -76,12 +76,12 @@ def test_a_node_that_sees_only_itself_says_so(simulated):
 def test_a_cluster_of_two_voters_must_be_requested_explicitly(simulated):
     session = simulated(0, 2).session("n1")
     with pytest.raises(FoundingRefused, match="at least 3 voters, but Serf shows 2: n1, n2"):
-        found(session, deadline=Deadline(15), rule=MAJORITY)
-    record, is_new = found(session, deadline=Deadline(15), expect=2, rule=MAJORITY)
+        bootstrap_cluster(session, deadline=Deadline(15), rule=MAJORITY)
+    record, is_new = bootstrap_cluster(session, deadline=Deadline(15), expect=2, rule=MAJORITY)
     assert (
         record.current.n,
         is_new,
-        found(
+        bootstrap_cluster(
             session,
             deadline=Deadline(15),
         ),

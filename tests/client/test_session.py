@@ -14,7 +14,7 @@ def test_only_an_election_bootstraps_a_cluster(simulated):
         with pytest.raises(NotFounded):
             operation("job")
     assert elect_role(session, "job", deadline=Deadline(15)).verdict is Verdict.WON
-    assert [voter.node for voter in session.founded.voters] == ["n1", "n2", "n3"]
+    assert [voter.node for voter in session.bootstrapped.voters] == ["n1", "n2", "n3"]
 
 
 def test_the_local_ledger_saves_a_round_trip_but_only_on_a_voter(simulated):

@@ -19,7 +19,7 @@ WORKING = STALE._replace(polity=POLITY, has_quorum=True)
 def group(scripted_group):
     """n1 to n3 are a cluster, and n4 and n5 are stale nodes of another one."""
     made = scripted_group(3, 5)
-    made.found_another("n4", "n5")
+    made.bootstrap_another("n4", "n5")
     answer(made, n4=STALE, n5=STALE)
     return made
 

@@ -18,7 +18,7 @@ from collections import Counter
 from typing import NamedTuple
 
 RESCUE = "voters rescue"
-FOUND_ALONE = "found --expect 1"
+BOOTSTRAP_ALONE = "found --expect 1"
 REFUSED = 3
 OVERLAP = 99
 """The exit status of a lock's command that finds another one running."""

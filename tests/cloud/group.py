@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from random import Random
 
 from tests.cloud import checkers
-from tests.cloud.checkers import FOUND_ALONE, RESCUE, History, Violation, successes
+from tests.cloud.checkers import BOOTSTRAP_ALONE, RESCUE, History, Violation, successes
 from tests.cloud.fleet import ZONES
 
 CRON_LINE = "elect report --quiet --take-over --json"
@@ -155,7 +155,7 @@ class Group:
                 remedy = None
 
     def _apply(self, remedy, instances):
-        if remedy == FOUND_ALONE:
+        if remedy == BOOTSTRAP_ALONE:
             self.fleet.run(instances[0], remedy)
             return
         voting = [instance for instance in instances if instance.options] or instances

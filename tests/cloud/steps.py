@@ -8,7 +8,7 @@ from collections import Counter
 
 from polity_cli.devcluster.children import alive
 from tests.cloud import checkers
-from tests.cloud.checkers import FOUND_ALONE, RESCUE, Violation
+from tests.cloud.checkers import BOOTSTRAP_ALONE, RESCUE, Violation
 from tests.cloud.fleet import ZONES
 from tests.cloud.work import JOBS, LOCK, LongCommand, compete_for_lock, run_job, work_through_rescue
 
@@ -54,7 +54,7 @@ def scale_to_zero(group):
 def single(group):
     """A new group has one instance. One or two more join, and all but one leave."""
     group.start_over(1)
-    group.resume_elections(FOUND_ALONE)
+    group.resume_elections(BOOTSTRAP_ALONE)
     run_job(group, JOBS[0], fails=True)
     group.launch(group.rng.randint(1, 2))
     group.settle()

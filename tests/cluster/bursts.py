@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from polity_cli.config.serf_handler import hook_path
 from polity_cli.devcluster import DevCluster
-from tests.cluster.commands import founded
+from tests.cluster.commands import bootstrapped
 
 
 class Burst(NamedTuple):
@@ -24,10 +24,10 @@ class Burst(NamedTuple):
 
 @contextmanager
 def slow_cluster(size, hook_s):
-    """A founded cluster whose hooks take `hook_s` at least, and count themselves. With 0 it has agents."""
+    """A working cluster whose hooks take `hook_s` at least, and count themselves. With 0 it has agents."""
     handler = f'sleep {hook_s} & printf . >>"$POLITY_STATE_DIR/../hooks"; {shlex.quote(hook_path())}; wait'
     with DevCluster(size, voters="hook" if hook_s else "agent", handler=handler) as cluster:
-        yield founded(cluster, "--timeout", "60")
+        yield bootstrapped(cluster, "--timeout", "60")
 
 
 def run_jobs(cluster, jobs, job_s, *, limit_s):

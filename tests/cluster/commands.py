@@ -91,8 +91,8 @@ def describe(answers: Iterable[Answer]) -> str:
     return "\n" + "\n".join(map(str, answers))
 
 
-def founded(cluster: DevCluster, *options: str) -> DevCluster:
-    """Founds the polity with all nodes of the cluster, unless that has happened; returns the cluster.
+def bootstrapped(cluster: DevCluster, *options: str) -> DevCluster:
+    """Bootstraps the cluster with all its nodes, unless that has happened, and returns it.
 
     Without options, a quorum is at least three votes, so each of three voters sees every decision.
     """

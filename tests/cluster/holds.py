@@ -5,12 +5,12 @@ from contextlib import ExitStack
 import pytest
 
 from polity_cli import Polity
-from tests.cluster.commands import founded
+from tests.cluster.commands import bootstrapped
 
 
 @pytest.fixture
 def nodes(shared_cluster):
-    return founded(shared_cluster(3, voters="agent"), "--min-votes", "2")
+    return bootstrapped(shared_cluster(3, voters="agent"), "--min-votes", "2")
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from polity_cli.serf.tags import excess_bytes
 from polity_cli.system import reload_socket
 from tests.cluster.agent_tokens import NEW_KEY, OLD_KEY, logged, token
 from tests.cluster.autoscaling import OPTIONS as VOTE_OPTIONS
-from tests.cluster.commands import OK, ask, founded
+from tests.cluster.commands import OK, ask, bootstrapped
 from tests.support.sessions import session_on
 
 
@@ -109,7 +109,7 @@ def test_a_non_voter_detects_a_new_key_without_querying_other_nodes(cluster):
 
 @pytest.mark.slow
 def test_a_short_lease_survives_a_key_change_and_a_reload(cluster):
-    nodes = founded(cluster(3, voters="agent", serf_config={"encrypt_key": OLD_KEY}), "--min-votes", "2")
+    nodes = bootstrapped(cluster(3, voters="agent", serf_config={"encrypt_key": OLD_KEY}), "--min-votes", "2")
     node = nodes["n1"]
     before = {token(each) for each in nodes.nodes}
     with node.popen("run", "web", "--lease", "2", "--", "sh", "-c", "echo up; exec sleep 600") as run:

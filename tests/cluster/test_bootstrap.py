@@ -17,8 +17,8 @@ from tests.cluster.commands import (
     Answer,
     ask,
     ask_all,
+    bootstrapped,
     describe,
-    founded,
     ledger_of,
 )
 from tests.support.clusters import ClusterFactory
@@ -39,7 +39,7 @@ def recorded_voter_list(node: DevNode) -> tuple[str, int, str]:
 
 
 def assert_one_polity(nodes: DevCluster, polity: str) -> None:
-    """Checks that every voter is in this polity. The last message of a founding may have been lost."""
+    """Checks that every voter is in this polity. The last message of a bootstrap may have been lost."""
     for _ in range(3):
         if all(recorded_voter_list(node)[:2] == (polity, 1) for node in nodes.nodes):
             break
@@ -78,7 +78,7 @@ def test_bootstrap_reports_an_unresponsive_voter_and_stops(cluster: ClusterFacto
     assert not any(f"n{i} (" in answer.stderr for i in (1, 2, 4)), answer
     assert {recorded_voter_list(node)[0] for node in nodes.nodes} == {""}
 
-    # The first election founds the polity too, and needs n3 as well.
+    # The first election bootstraps the polity too, and needs n3 as well.
     assert ask(nodes["n2"], "elect", "leader", "--timeout", "3").code == UNFIT
     nodes.heal()
     won = ask(nodes["n2"], "elect", "leader")
@@ -191,21 +191,21 @@ def test_the_next_bootstrap_completes_or_adopts_a_killed_one(cluster: ClusterFac
             assert (won.code, won.data["term"]) == (OK, 1), f"{context}\n{won}"
         finally:
             nodes.stop()
-    assert len(results) > 1, "every founding was killed in the same phase"
+    assert len(results) > 1, "every bootstrap was killed in the same phase"
 
 
 def kill_after(node: DevNode, lines: int) -> str:
     """Kills `polity found` after this many lines of its stderr, or at its end; returns these lines."""
     stderr = []
-    with node.popen("found", "--verbose") as founder:
-        assert founder.stderr is not None
+    with node.popen("found", "--verbose") as bootstrapper:
+        assert bootstrapper.stderr is not None
         for _ in range(lines):
-            line = founder.stderr.readline()
+            line = bootstrapper.stderr.readline()
             if not line:
                 break
             stderr.append(line)
-        founder.kill()
-        founder.wait()
+        bootstrapper.kill()
+        bootstrapper.wait()
     return "".join(stderr)
 
 
@@ -233,8 +233,8 @@ def test_a_paused_bootstrap_adopts_the_cluster_that_another_node_created(cluster
 def test_commands_report_both_clusters_after_their_serf_clusters_are_joined(
     cluster: ClusterFactory,
 ) -> None:
-    left = founded(cluster(3, voters="agent", name_prefix="left"))
-    right = founded(cluster(3, voters="agent", name_prefix="right"))
+    left = bootstrapped(cluster(3, voters="agent", name_prefix="left"))
+    right = bootstrapped(cluster(3, voters="agent", name_prefix="right"))
     ids = [ask(side.nodes[0], "voters").data["polity"] for side in (left, right)]
     assert ids[0] != ids[1]
     assert ask(left["left1"], "elect", "leader").code == OK

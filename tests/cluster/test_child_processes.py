@@ -12,7 +12,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.system.processes import is_running, of_environment, signal_all
-from tests.cluster.commands import ask, founded
+from tests.cluster.commands import ask, bootstrapped
 from tests.cluster.runs import pid_in
 
 pytestmark = pytest.mark.slow
@@ -24,7 +24,7 @@ SERVERS = "sleep 600 & echo $! >child; setsid sleep 600 & echo $! >daemon"
 
 @pytest.fixture
 def node(shared_cluster):
-    return founded(shared_cluster(1, voters="agent"), "--min-votes", "1").nodes[0]
+    return bootstrapped(shared_cluster(1, voters="agent"), "--min-votes", "1").nodes[0]
 
 
 @pytest.fixture

@@ -16,8 +16,8 @@ from tests.cluster.commands import (
     Answer,
     ask,
     ask_all,
+    bootstrapped,
     describe,
-    founded,
 )
 from tests.support.clusters import ClusterFactory
 
@@ -29,7 +29,7 @@ PATIENT = ("--timeout", "60")
 
 @pytest.mark.parametrize("voters", KINDS)
 def test_one_of_five_concurrent_candidates_wins(cluster: ClusterFactory, voters: str) -> None:
-    nodes = founded(cluster(5, voters=voters))
+    nodes = bootstrapped(cluster(5, voters=voters))
     winners = set()
     for number in range(MOST_ROUNDS):
         answers = ask_all(nodes.nodes, "elect", "leader", "--verbose", *PATIENT)
@@ -58,7 +58,7 @@ def winner_of(answers: list[Answer], *, term: int) -> str:
 
 @pytest.mark.slow
 def test_concurrent_elections_and_recalls_give_each_term_one_holder(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(5, voters="agent"))
+    nodes = bootstrapped(cluster(5, voters="agent"))
     terms: dict[int, set[str]] = {}
     for _ in range(5):
         answers = ask_all(nodes.nodes[:3], "elect", "leader")

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import wait_for
-from tests.cluster.commands import OK, founded
+from tests.cluster.commands import OK, bootstrapped
 from tests.cluster.runs import minutes_ago
 
 
@@ -49,7 +49,9 @@ def result_of(run, limit_s):
 )
 def test_many_jobs_at_the_same_second_run_once_each_without_a_mail(cluster, tmp_path, count, roles, runnable):
     (tmp_path / "loadavg").write_text(f"0 0 0 {runnable}/200000 1")
-    nodes = founded(cluster(max(3, count), voters="agent", env={"HOST_PROC": str(tmp_path)})).nodes[:count]
+    nodes = bootstrapped(cluster(max(3, count), voters="agent", env={"HOST_PROC": str(tmp_path)})).nodes[
+        :count
+    ]
     write = f'echo "$POLITY_ROLE $POLITY_NODE" >>{tmp_path}/runs'
     names = [f"job-{number}" for number in range(roles)]
     # One machine does the work of all nodes here.
@@ -65,7 +67,7 @@ def test_many_jobs_at_the_same_second_run_once_each_without_a_mail(cluster, tmp_
 
 @pytest.mark.slow
 def test_only_the_run_for_the_latest_slot_waits_for_a_busy_role(cluster, tmp_path):
-    n1, n2, _ = founded(cluster(3, voters="agent")).nodes
+    n1, n2, _ = bootstrapped(cluster(3, voters="agent")).nodes
     busy = tmp_path / "busy"
     os.mkfifo(busy)
     slots = [minutes_ago(count) for count in (9, 8, 7, 6)]
@@ -98,7 +100,7 @@ def test_only_the_run_for_the_latest_slot_waits_for_a_busy_role(cluster, tmp_pat
 @pytest.mark.slow
 def test_of_two_cron_jobs_with_the_same_role_and_minute_the_skipped_one_reports_it(cluster, seconds):
     """On one node the second run meets the first run's lock, not its slot."""
-    node = founded(cluster(3, voters="agent")).nodes[0]
+    node = bootstrapped(cluster(3, voters="agent")).nodes[0]
     line = ("repo", *minutes_ago(1), "--conflict-exit-code", "0", "--", "/bin/sh", "-c")
     with ExitStack() as stack:
         backup = started(stack, node, *line, f"echo backup; sleep {seconds + 1}")
@@ -112,7 +114,7 @@ def test_of_two_cron_jobs_with_the_same_role_and_minute_the_skipped_one_reports_
 
 @pytest.mark.slow
 def test_the_two_cron_lines_in_the_manual_run_in_sequence_without_sending_mail(cluster, tmp_path):
-    nodes = founded(cluster(3, voters="agent")).nodes[:2]
+    nodes = bootstrapped(cluster(3, voters="agent")).nodes[:2]
     manual = (Path(__file__).parents[2] / "docs/guides/jobs.md").read_text().splitlines()
     lines = [shlex.split(text.partition("polity run")[2]) for text in manual if " run repo " in text]
     done, busy = tmp_path / "done", tmp_path / "busy"
@@ -135,7 +137,7 @@ def test_the_two_cron_lines_in_the_manual_run_in_sequence_without_sending_mail(c
 @pytest.mark.release
 @pytest.mark.alone
 def test_with_hooks_a_job_is_retried_on_another_node_and_one_node_reports(cluster):
-    nodes = founded(cluster(3, voters="hook")).nodes[:2]
+    nodes = bootstrapped(cluster(3, voters="hook")).nodes[:2]
     line = ("job", *minutes_ago(1), "--retries", "1", "--retry-delay", "0", "--conflict-exit-code", "0")
     work = ("--timeout", "60", "--", "/bin/sh", "-c", "echo $POLITY_ATTEMPT; exit 7")
     with ExitStack() as stack:
@@ -148,7 +150,7 @@ def test_with_hooks_a_job_is_retried_on_another_node_and_one_node_reports(cluste
 
 @pytest.mark.slow
 def test_the_node_with_the_lowest_priority_runs_each_job(cluster, tmp_path):
-    nodes = founded(cluster(3, voters="agent")).nodes
+    nodes = bootstrapped(cluster(3, voters="agent")).nodes
     jobs = {"first": (1, 2, 3), "second": (100, 98, 99), "third": (1, 1, 0)}
     for index, node in enumerate(nodes):
         tables = [f"[roles.{role}]\npriority = {numbers[index]}\n" for role, numbers in jobs.items()]
@@ -163,7 +165,7 @@ def test_the_node_with_the_lowest_priority_runs_each_job(cluster, tmp_path):
 
 @pytest.mark.slow
 def test_the_recipe_for_once_every_n_seconds_survives_a_new_n(cluster, tmp_path):
-    nodes = founded(cluster(3, voters="agent")).nodes
+    nodes = bootstrapped(cluster(3, voters="agent")).nodes
     guide = (Path(__file__).parents[2] / "docs/guides/jobs.md").read_text()
     (recipe,) = re.findall(r"```sh\nN=300\n(.*?)```", guide, re.DOTALL)
     for name, script in {"date": 'echo "$NOW"', "run-refresh": "echo ran"}.items():

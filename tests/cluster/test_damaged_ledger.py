@@ -11,8 +11,8 @@ from tests.cluster.commands import (
     OK,
     UNFIT,
     ask,
+    bootstrapped,
     dump,
-    founded,
     ledger_files,
     ledger_of,
     start,
@@ -58,7 +58,7 @@ def damage(path, kind):
 
 def stopped_holder(nodes):
     wait_until_voting(nodes.nodes)
-    n1 = founded(nodes, "--min-votes", "2")["n1"]
+    n1 = bootstrapped(nodes, "--min-votes", "2")["n1"]
     assert ask(n1, "elect", "report").code == OK
     wait_until_all_know(nodes, "report", 1)
     n1.kill_voter()

@@ -18,9 +18,9 @@ from tests.cluster.commands import (
     VACANT,
     ask,
     ask_all,
+    bootstrapped,
     describe,
     dump_all,
-    founded,
     wait_until_all_know,
 )
 from tests.support.clusters import ClusterFactory
@@ -38,11 +38,11 @@ from tests.support.users import COMMAND_USERS, with_commands_of, with_ledger
     ids=["5 agents", "3 hooks", *(f"only commands as {user}" for user in COMMAND_USERS)],
 )
 def nodes(request: pytest.FixtureRequest, shared_cluster: ClusterFactory) -> DevCluster:
-    """A founded polity that the tests of this module share."""
+    """A bootstrapped polity that the tests of this module share."""
     size, kind = request.param
     if kind in COMMAND_USERS:
-        return founded(with_commands_of(kind, shared_cluster, size))
-    return founded(shared_cluster(size, voters=kind))
+        return bootstrapped(with_commands_of(kind, shared_cluster, size))
+    return bootstrapped(shared_cluster(size, voters=kind))
 
 
 def test_every_node_reports_the_winner(nodes: DevCluster) -> None:
@@ -200,7 +200,7 @@ def test_roles_may_have_long_and_unusual_names(nodes: DevCluster) -> None:
 
 @pytest.mark.slow
 def test_node_and_role_names_of_128_bytes_work(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="hook", name_prefix="n" * 127))
+    nodes = bootstrapped(cluster(3, voters="hook", name_prefix="n" * 127))
     role, (holder, *_) = "r" * 128, nodes.nodes
     won = ask(holder, "elect", role)
     assert (won.code, won.data["holder"]) == (OK, holder.name), won
@@ -221,7 +221,7 @@ def test_roles_are_independent_even_if_their_names_differ_only_in_spaces(nodes: 
 @pytest.mark.slow
 def test_each_namespace_has_its_own_cluster(cluster: ClusterFactory) -> None:
     both = {"env": {}, "serf_config": {"tags": {"polity": "voter", "lab": "voter"}}}
-    nodes = founded(cluster(3, voters="agent", **both))
+    nodes = bootstrapped(cluster(3, voters="agent", **both))
     with ExitStack() as voters:
         for node in nodes.nodes:
             voters.enter_context(node.popen("agent", "--namespace", "lab"))

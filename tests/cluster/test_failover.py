@@ -11,7 +11,7 @@ import pytest
 
 from polity_cli.devcluster import DevNode, wait_for
 from polity_cli.failover.policy import stagger_s
-from tests.cluster.commands import LOST, NO, OK, VACANT, ask, founded, register_of
+from tests.cluster.commands import LOST, NO, OK, VACANT, ask, bootstrapped, register_of
 from tests.cluster.runs import clock, end, pid_in, running
 from tests.support.clusters import ClusterFactory
 
@@ -65,7 +65,7 @@ def has_holder_after(node: DevNode, role: str, term: int) -> bool:
 
 def test_another_node_takes_over_the_role_of_a_dead_holder(cluster: ClusterFactory, tmp_path: Path) -> None:
     env = configured(tmp_path, "[roles.leader]\ntakeover_delay = 0\n")
-    n1, n2, *_ = founded(cluster(4, voters="agent", env=env)).nodes
+    n1, n2, *_ = bootstrapped(cluster(4, voters="agent", env=env)).nodes
     hold(n1, "leader")
     n1.kill()
     wait_for(lambda: holder(n2, "leader") in ("n2", "n3", "n4"), WAIT_LIMIT_S, "a successor")
@@ -75,7 +75,7 @@ def test_another_node_takes_over_the_role_of_a_dead_holder(cluster: ClusterFacto
 def test_agents_take_over_the_configured_roles(cluster: ClusterFactory, tmp_path: Path) -> None:
     survivors = {"n2", "n3", "n4"}
     first, *_, last = sorted(survivors, key=lambda name: stagger_s(name, survivors, "picky", 0))
-    nodes = founded(cluster(4, voters="agent", env=configured(tmp_path, ROLES.replace("LAST", last))))
+    nodes = bootstrapped(cluster(4, voters="agent", env=configured(tmp_path, ROLES.replace("LAST", last))))
     n1, n2, n3, n4 = nodes.nodes
     for role in ("fast", "slow", "picky"):
         hold(n1, role)
@@ -150,7 +150,7 @@ def test_without_agents_even_slow_hooks_start_the_failover(cluster: ClusterFacto
     events = "member-join,member-failed,member-leave,member-reap"
     busy = tmp_path / "busy"
     config = hooks(events, before=f"test -e {shlex.quote(str(busy))} && sleep 0.8; ")
-    nodes = founded(cluster(4, voters="hook", env=configured(tmp_path, text), serf_config=config))
+    nodes = bootstrapped(cluster(4, voters="hook", env=configured(tmp_path, text), serf_config=config))
     n1, n2, n3, _ = nodes.nodes
     hold(n1, "soon")
     hold(n1, "slow")

@@ -11,14 +11,14 @@ from polity_cli import Polity
 from polity_cli.config.paths import file_of
 from polity_cli.devcluster import wait_for
 from polity_cli.operations.gate import _Gate
-from tests.cluster.commands import LIMIT_S, OK, ask, founded, register_of
+from tests.cluster.commands import LIMIT_S, OK, ask, bootstrapped, register_of
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
 def node(shared_cluster):
-    return founded(shared_cluster(1, voters="hook"), "--min-votes", "1").nodes[0]
+    return bootstrapped(shared_cluster(1, voters="hook"), "--min-votes", "1").nodes[0]
 
 
 @contextmanager

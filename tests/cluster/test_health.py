@@ -9,7 +9,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
-from tests.cluster.commands import ask, founded
+from tests.cluster.commands import ask, bootstrapped
 from tests.cluster.runs import end, running
 from tests.cluster.waiters import waiting
 
@@ -18,7 +18,7 @@ RESTARTED = 'while :; do "$@"; echo "exit $?"; done'
 
 
 def test_a_service_that_is_unhealthy_on_all_nodes_backs_off_and_recovers(cluster, tmp_path):
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     sick, well, report = tmp_path / "sick", tmp_path / "well", tmp_path / "report"
     check = f"if [ -e {sick} ]; then echo $POLITY_NODE is full; exit 1; fi; echo $POLITY_TERM >{well}"
     run = [sys.executable, "-m", "polity_cli", "run", "web", "--wait", "--lease", "10", "--report", report]
@@ -49,7 +49,7 @@ def test_a_service_that_is_unhealthy_on_all_nodes_backs_off_and_recovers(cluster
 
 
 def test_slots_record_the_results_of_a_hung_job_and_a_stopped_job(cluster, tmp_path):
-    node = founded(cluster(3, voters="agent"))["n1"]
+    node = bootstrapped(cluster(3, voters="agent"))["n1"]
     with running(node, "job", "--slot-id", "1", "--max-runtime", "0.2", "--", "sleep", "600") as run:
         code, _, said = end(run)
     assert (code, "job has reached its --max-runtime of 0.2 s" in said) == (124, True), said

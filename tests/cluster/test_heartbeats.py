@@ -15,7 +15,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from polity_cli.run.job import Bounds
 from polity_cli.system.processes import is_running
-from tests.cluster.commands import OK, VACANT, ask, founded, ledger_of, ok, start
+from tests.cluster.commands import OK, VACANT, ask, bootstrapped, ledger_of, ok, start
 from tests.cluster.heartbeats import wait_for_heartbeats
 from tests.cluster.runs import end, pid_in, running
 from tests.support import hooks
@@ -55,7 +55,7 @@ def options(tmp_path_factory):
 
 @pytest.fixture
 def nodes(shared_cluster, options):
-    nodes = founded(shared_cluster(3, **options), "--min-votes", "2").nodes
+    nodes = bootstrapped(shared_cluster(3, **options), "--min-votes", "2").nodes
     yield nodes
     for node in nodes:
         unstall(node)
@@ -175,7 +175,7 @@ def test_programs_that_cannot_see_in_memory_heartbeats_still_honour_their_leases
 @pytest.mark.release
 @pytest.mark.alone
 def test_two_hundred_holds_survive_an_agent_restart_and_a_voter_change(cluster):
-    n1, n2, _ = founded(cluster(3, voters="agent"), "--min-votes", "2").nodes
+    n1, n2, _ = bootstrapped(cluster(3, voters="agent"), "--min-votes", "2").nodes
     lease_s = 20
     with holds(n1, "shard", 200, lease_s) as holder:
 

@@ -16,8 +16,8 @@ from tests.cluster.commands import (
     Answer,
     ask,
     ask_all,
+    bootstrapped,
     describe,
-    founded,
     wait_until_all_know,
     wait_until_gossiped,
 )
@@ -31,9 +31,9 @@ def quick(answer: Answer) -> bool:
 
 @pytest.mark.slow
 def test_new_nodes_elect_no_second_leader(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     assert ask(nodes["n1"], "elect", "leader").code == OK
-    # Otherwise messages of the founding that are still gossiped could reach the new nodes.
+    # Otherwise messages of the bootstrap that are still gossiped could reach the new nodes.
     wait_until_gossiped(nodes)
     new_nodes = [nodes.add_node() for _ in range(4)]
     nodes.wait_converged()
@@ -73,7 +73,7 @@ def test_serf_members_that_run_no_voter_do_not_count_towards_the_quorum(cluster:
 @pytest.mark.slow
 @pytest.mark.parametrize("silent", ["voter", pytest.param("node", marks=pytest.mark.slow)])
 def test_one_unresponsive_voter_causes_no_delay(cluster: ClusterFactory, silent: str) -> None:
-    nodes = founded(cluster(5, voters="agent"))
+    nodes = bootstrapped(cluster(5, voters="agent"))
     assert ask(nodes["n1"], "elect", "before").code == OK
     wait_until_all_know(nodes, "before", 1)
     if silent == "voter":
@@ -90,7 +90,7 @@ def test_one_unresponsive_voter_causes_no_delay(cluster: ClusterFactory, silent:
 @pytest.mark.release
 @pytest.mark.parametrize("blip", ["paused", "killed"])
 def test_an_agent_without_serf_uses_no_cpu(cluster: ClusterFactory, blip: str) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     node = nodes["n1"]
     pid = node.voter_pid
     assert pid is not None

@@ -13,7 +13,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
-from tests.cluster.commands import founded
+from tests.cluster.commands import bootstrapped
 from tests.cluster.waiters import waiting
 from tests.support.needs import demand
 
@@ -23,7 +23,7 @@ _LIMIT_S = 60
 
 @pytest.fixture
 def nodes(shared_cluster):
-    return founded(shared_cluster(3, voters="agent"), "--min-votes", "2")
+    return bootstrapped(shared_cluster(3, voters="agent"), "--min-votes", "2")
 
 
 @pytest.fixture

@@ -3,14 +3,14 @@
 import pytest
 
 from polity_cli.devcluster import wait_for
-from tests.cluster.commands import OK, ask, founded
+from tests.cluster.commands import OK, ask, bootstrapped
 from tests.cluster.runs import pid_in, running
 from tests.support.sessions import session_on
 
 
 @pytest.mark.release
 def test_a_transfer_to_a_node_without_a_standby_is_refused_and_is_reported_if_forced(cluster, tmp_path):
-    n1, n2, n3 = founded(cluster(3, voters="agent")).nodes
+    n1, n2, n3 = bootstrapped(cluster(3, voters="agent")).nodes
     line = ("web", "--wait", "--lease", "5", "--", "sh", "-c")
 
     def warnings():
@@ -38,7 +38,7 @@ def test_a_transfer_to_a_node_without_a_standby_is_refused_and_is_reported_if_fo
 
 @pytest.mark.slow
 def test_an_ineligible_standby_reports_why_and_does_not_leave_the_service_down(cluster, tmp_path):
-    n1, n2, n3 = founded(cluster(3, voters="agent")).nodes
+    n1, n2, n3 = bootstrapped(cluster(3, voters="agent")).nodes
     config = tmp_path / "unfit.toml"
     config.write_text('[roles.web]\nonly_if = "echo disk full; false"\n')
     line = ("--wait", "--lease", "5", "--", "sh", "-c")

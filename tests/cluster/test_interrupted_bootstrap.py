@@ -9,7 +9,7 @@ import pytest
 
 from polity_cli.consensus.messages import Offer
 from polity_cli.devcluster import wait_for
-from polity_cli.membership.founding import found
+from polity_cli.membership.bootstrap import bootstrap_cluster
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
@@ -36,7 +36,7 @@ def interrupt_bootstrap(nodes) -> Offer:
 
         session.voters.ask = send
         with pytest.raises(InterruptedError) as caught:
-            found(session, deadline=Deadline(TIMEOUT_S), automatic=True)
+            bootstrap_cluster(session, deadline=Deadline(TIMEOUT_S), automatic=True)
     return caught.value.args[0]
 
 

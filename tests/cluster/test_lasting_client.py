@@ -14,7 +14,7 @@ from polity_cli.system.processes import is_running
 from polity_cli.transport import news
 from polity_cli.transport.direct import AgentLink
 from polity_cli.voter.ledger import Ledger
-from tests.cluster.commands import founded, ledger_of
+from tests.cluster.commands import bootstrapped, ledger_of
 from tests.cluster.runs import pid_in, running
 from tests.cluster.waiters import waiting
 
@@ -24,12 +24,12 @@ RARE_CHECKS = ("--check", "300", "--grace", "900")
 
 @pytest.fixture
 def nodes(shared_cluster):
-    return founded(shared_cluster(3, voters="agent"), "--min-votes", "2").nodes
+    return bootstrapped(shared_cluster(3, voters="agent"), "--min-votes", "2").nodes
 
 
 @pytest.fixture
 def lone_node(cluster):
-    return founded(cluster(1, voters="agent"), "--min-votes", "1")["n1"]
+    return bootstrapped(cluster(1, voters="agent"), "--min-votes", "1")["n1"]
 
 
 @pytest.fixture

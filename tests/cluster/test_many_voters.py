@@ -28,12 +28,12 @@ def test_commands_work_with_many_voters(request: pytest.FixtureRequest) -> None:
     nodes = DevCluster(size, voters="agent", log_level="warn", name_prefix=PREFIX)
     try:
         nodes.start(timeout_s=240)
-        found_elect_recall_and_change(nodes)
+        bootstrap_elect_recall_and_change(nodes)
     finally:
         nodes.stop()
 
 
-def found_elect_recall_and_change(nodes: DevCluster) -> None:
+def bootstrap_elect_recall_and_change(nodes: DevCluster) -> None:
     size, (n1, n2, n3, n4, n5, n6, *_, last) = nodes.size, nodes.nodes
     assert ok(ask(n1, "found", "--expect", str(size), *PATIENT)).data["population"] == size
     won = ok(ask(n1, "elect", "leader", *PATIENT)).data

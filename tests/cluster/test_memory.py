@@ -15,8 +15,8 @@ from tests.cluster.commands import (
     VACANT,
     ask,
     ask_all,
+    bootstrapped,
     describe,
-    founded,
     ledger_files,
     ledger_of,
     register_of,
@@ -58,7 +58,7 @@ def damage(file: Path) -> None:
 
 @pytest.mark.slow
 def test_holder_and_term_survive_killing_all_nodes(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     assert ask(nodes["n2"], "elect", "leader").data["term"] == 1
     assert ask(nodes["n1"], "recall", "leader").data["term"] == 2
     assert ask(nodes["n3"], "elect", "leader").data["term"] == 3
@@ -87,7 +87,7 @@ def test_holder_and_term_survive_killing_all_nodes(cluster: ClusterFactory) -> N
 def test_a_node_that_lost_its_ledger_returns_as_a_new_voter_without_a_vote(
     cluster: ClusterFactory, voters: str
 ) -> None:
-    nodes = founded(cluster(5, voters=voters))
+    nodes = bootstrapped(cluster(5, voters=voters))
     assert ask(nodes["n1"], "elect", "leader").code == OK
     before = ids(nodes)
 
@@ -128,7 +128,11 @@ def wipe(node: DevNode) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("voters", KINDS)
 def test_a_damaged_ledger_is_reported_and_left_alone(cluster: ClusterFactory, voters: str) -> None:
-    nodes = founded(cluster(3, voters=voters)) if voters == "hook" else founded(cluster(5, voters=voters))
+    nodes = (
+        bootstrapped(cluster(3, voters=voters))
+        if voters == "hook"
+        else bootstrapped(cluster(5, voters=voters))
+    )
     assert ask(nodes["n1"], "elect", "leader").code == OK
     wait_until_all_know(nodes, "leader", 1)
     damaged = nodes["n3"]
@@ -161,7 +165,7 @@ def test_a_damaged_ledger_is_reported_and_left_alone(cluster: ClusterFactory, vo
 
 @pytest.mark.slow
 def test_an_agent_with_a_damaged_ledger_exits_with_an_error(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     damaged = nodes["n3"]
     damaged.kill_voter()
     damage(ledger_of(damaged))
@@ -175,7 +179,7 @@ def test_an_agent_with_a_damaged_ledger_exits_with_an_error(cluster: ClusterFact
 @pytest.mark.parametrize("voters", KINDS)
 @pytest.mark.slow
 def test_a_ledger_of_another_node_is_refused(cluster: ClusterFactory, voters: str) -> None:
-    nodes = founded(cluster(5, voters=voters))
+    nodes = bootstrapped(cluster(5, voters=voters))
     assert ask(nodes["n1"], "elect", "leader").code == OK
     copier, original = nodes["n5"], nodes["n4"]
     copier.kill()

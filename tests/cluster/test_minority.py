@@ -15,8 +15,8 @@ from tests.cluster.commands import (
     Answer,
     ask,
     ask_all,
+    bootstrapped,
     describe,
-    founded,
     register_of,
     wait_until_all_know,
 )
@@ -52,7 +52,7 @@ def wait_until_shown_failed(nodes: DevCluster) -> None:
 def test_a_minority_decides_nothing_until_the_others_return(
     cluster: ClusterFactory,
 ) -> None:
-    nodes = founded(cluster(5, voters="agent"))
+    nodes = bootstrapped(cluster(5, voters="agent"))
     alone, other = nodes["n1"], nodes["n2"]
     assert ask(alone, "elect", "held").code == OK
     wait_until_all_know(nodes, "held", 1)

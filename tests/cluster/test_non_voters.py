@@ -11,7 +11,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.serf.types import Response
 from polity_cli.voter.ledger import ledger_path
 from polity_cli.wire import codec
-from tests.cluster.commands import ask, founded
+from tests.cluster.commands import ask, bootstrapped
 from tests.support.clusters import wait_until_voting
 from tests.support.releases import BEFORE_HEARTBEATS, exported, install
 
@@ -24,7 +24,7 @@ def known_voters(node):
 
 
 def with_non_voters(cluster, count):
-    nodes = founded(cluster(3, voters="agent"), "--min-votes", "2")
+    nodes = bootstrapped(cluster(3, voters="agent"), "--min-votes", "2")
     others = [nodes.add_node(voters="non-voter") for _ in range(count)]
     nodes.wait_converged()
     wait_until_voting(others)

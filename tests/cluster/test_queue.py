@@ -4,7 +4,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.cluster.commands import KINDS, ask, founded
+from tests.cluster.commands import KINDS, ask, bootstrapped
 from tests.cluster.waiters import Waiters
 from tests.support.releases import BEFORE_TAKE_OVER, export, install
 
@@ -27,7 +27,7 @@ def check_order(cluster, folder, arrivals):
 @pytest.mark.parametrize("voters", KINDS)
 def test_waiters_are_served_in_the_order_of_their_arrival(cluster, tmp_path, voters):
     arrivals = ("n1", "n3", "n2", "n1", "n3", "n3", "n2") if voters == "agent" else ("n1", "n3", "n2", "n1")
-    check_order(founded(cluster(3, voters=voters)), tmp_path, arrivals)
+    check_order(bootstrapped(cluster(3, voters=voters)), tmp_path, arrivals)
 
 
 @pytest.mark.release
@@ -37,4 +37,4 @@ def test_voters_of_an_earlier_release_serve_the_queue(cluster, tmp_path):
     nodes = cluster(5, voters="agent")
     for name in ("n3", "n4", "n5"):  # so each quorum has one of them
         install(nodes[name], tmp_path)
-    check_order(founded(nodes), tmp_path, ("n1", "n2", "n2", "n1", "n2"))
+    check_order(bootstrapped(nodes), tmp_path, ("n1", "n2", "n2", "n1", "n2"))

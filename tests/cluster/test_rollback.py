@@ -17,7 +17,7 @@ from tests.cluster.commands import (
     UNFIT,
     Answer,
     ask,
-    founded,
+    bootstrapped,
     ledger_files,
     ledger_of,
     start,
@@ -172,7 +172,7 @@ def test_a_rolled_back_ledger_is_noticed_after_later_elections(
 def test_a_restarted_voter_is_not_mistaken_for_a_rolled_back_one(
     cluster: ClusterFactory,
 ) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     for turn in range(3):
         for node in nodes.nodes:
             ok(ask(node, "elect", f"{node.name}-{turn}"))

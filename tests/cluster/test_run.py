@@ -19,7 +19,7 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 from polity_cli.system.processes import children, is_running
-from tests.cluster.commands import KINDS, LOST, NO, NO_QUORUM, OK, UNKNOWN, VACANT, ask, founded
+from tests.cluster.commands import KINDS, LOST, NO, NO_QUORUM, OK, UNKNOWN, VACANT, ask, bootstrapped
 from tests.cluster.runs import (
     TIGHT,
     clock,
@@ -44,13 +44,13 @@ USAGE = 2
 
 @pytest.fixture
 def nodes(cluster: ClusterFactory) -> DevCluster:
-    return founded(cluster(3, voters="agent"))
+    return bootstrapped(cluster(3, voters="agent"))
 
 
 @pytest.fixture
 def shared(shared_cluster: ClusterFactory) -> DevCluster:
     """For tests that stop no node. Each has a role of its own."""
-    return founded(shared_cluster(3, voters="agent"))
+    return bootstrapped(shared_cluster(3, voters="agent"))
 
 
 def read_until(fd: int, text: bytes) -> None:
@@ -361,7 +361,7 @@ def test_a_users_next_run_waits_for_root_processes_left_by_a_killed_run(
     cluster: ClusterFactory, tmp_path: Path, sudo: str, tty: tuple[str, ...]
 ) -> None:
     """This user cannot see whether there are any, and sudo(8) removes the variables that would tell."""
-    n1, *_ = founded(
+    n1, *_ = bootstrapped(
         cluster(3, voters="agent", env={"POLITY_TEND": "0"})
     ).nodes  # no agent gives the role back
     first, second = tmp_path / "first", tmp_path / "second"
@@ -384,7 +384,7 @@ def test_a_users_next_run_waits_for_root_processes_left_by_a_killed_run(
 def test_after_a_holder_died_the_next_run_waits_for_its_time_limits(
     cluster: ClusterFactory, tmp_path: Path, tty: tuple[str, ...]
 ) -> None:
-    n1, n2, *_ = founded(cluster(5, voters="agent")).nodes
+    n1, n2, *_ = bootstrapped(cluster(5, voters="agent")).nodes
     first, second = tmp_path / "first", tmp_path / "second"
     # The lease must outlast the recall and the start of the next run, even on a busy machine.
     with running(n1, "job", "--lease", "19", "--timeout", "4", "--", *clock(first), user=tty) as run:
@@ -404,7 +404,7 @@ def test_a_dead_holder_is_reported_despite_conflict_exit_code_0(
     cluster: ClusterFactory,
 ) -> None:
     """Otherwise a cron line would stay silent every night although no node runs its command."""
-    n1, n2, *_ = founded(cluster(5, voters="agent")).nodes
+    n1, n2, *_ = bootstrapped(cluster(5, voters="agent")).nodes
     assert ask(n1, "elect", "job").code == OK
     line = ("job", "--slot", "* * * * *", "--conflict-exit-code", "0", "--", "true")
     with running(n2, *line) as run:
@@ -521,7 +521,7 @@ def test_the_next_run_releases_a_role_that_the_previous_one_could_not(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
     # With this setting, agents do not give the role back.
-    nodes = founded(cluster(3, voters="agent", env={"POLITY_TEND": "0"}))
+    nodes = bootstrapped(cluster(3, voters="agent", env={"POLITY_TEND": "0"}))
     n1, n2, n3 = nodes.nodes
     started = tmp_path / "started"
     with running(n1, "job", *TIGHT, "--timeout", "3", "--", *clock(started)) as run:
@@ -545,7 +545,10 @@ def test_the_next_run_releases_a_role_that_the_previous_one_could_not(
 def test_a_foreign_cluster_on_the_same_serf_does_not_stop_a_command(
     cluster: ClusterFactory, tmp_path: Path
 ) -> None:
-    nodes, others = founded(cluster(3, voters="agent")), founded(cluster(3, voters="agent", name_prefix="m"))
+    nodes, others = (
+        bootstrapped(cluster(3, voters="agent")),
+        bootstrapped(cluster(3, voters="agent", name_prefix="m")),
+    )
     guest = nodes.add_node(voters="none")
     nodes.wait_converged()
     started = tmp_path / "started"
@@ -570,7 +573,7 @@ def test_a_foreign_cluster_on_the_same_serf_does_not_stop_a_command(
 def test_killing_the_runner_stops_its_command_and_releases_the_role(
     cluster: ClusterFactory, tmp_path: Path, victim: str, voters: str, tty: tuple[str, ...]
 ) -> None:
-    n1, n2, _ = founded(cluster(3, voters=voters, env={"POLITY_TEND": "2"})).nodes
+    n1, n2, _ = bootstrapped(cluster(3, voters=voters, env={"POLITY_TEND": "2"})).nodes
     started = tmp_path / "started"
     bounds = ("--grace", "600", "--kill-grace", "1")  # it is not the deadline that ends the command
     with running(n1, "job", *bounds, "--", *BEHIND_A_SHELL, *clock(started), user=tty) as run:

@@ -17,7 +17,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S
 from polity_cli.system.process_stat import stat_field
 from polity_cli.system.processes import children, family, is_running, state_of
-from tests.cluster.commands import VACANT, ask, founded
+from tests.cluster.commands import VACANT, ask, bootstrapped
 from tests.cluster.runs import TIGHT, clock, last_alive, pid_in, start_of_successor
 from tests.support.commands import listener
 from tests.support.needs import demand
@@ -101,7 +101,7 @@ class Runbook:
 
 @pytest.fixture
 def node(shared_cluster):
-    return founded(shared_cluster(1, voters="agent"), "--min-votes", "1").nodes[0]
+    return bootstrapped(shared_cluster(1, voters="agent"), "--min-votes", "1").nodes[0]
 
 
 @pytest.fixture
@@ -472,7 +472,7 @@ def test_the_script_gets_the_terminal_back_after_a_failure(start, line):
 
 
 def test_a_recall_kills_a_suspended_command_before_a_successor_starts(start, shared_cluster, role, tmp_path):
-    n1, n2, _ = founded(shared_cluster(3, voters="agent")).nodes
+    n1, n2, _ = bootstrapped(shared_cluster(3, voters="agent")).nodes
     first = tmp_path / "first"
     line = f"{POLITY} run $role {shlex.join(TIGHT)} -- sh step"
     runbook = start(line, f"setsid -w {shlex.join(clock(first))}; true", node=n1)
@@ -710,7 +710,7 @@ def test_a_suspended_command_is_stopped_without_a_quorum(type_job, node, role):
 
 def test_a_suspended_job_keeps_its_lock_next_to_the_latest_release(type_job, cluster, role, tmp_path):
     nodes = cluster(3, voters="agent")
-    new, old, other = founded(nodes, "--min-votes", "2").nodes
+    new, old, other = bootstrapped(nodes, "--min-votes", "2").nodes
     install(old, exported(LATEST, tmp_path))
     job = type_job(f"{POLITY} run {role} --lease {LEASE_S} -- sh step", node=new)
     job.suspend()

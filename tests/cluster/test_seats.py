@@ -13,13 +13,13 @@ import pytest
 
 from polity_cli import LostElection, Polity
 from polity_cli.devcluster.children import Children
-from tests.cluster.commands import founded
+from tests.cluster.commands import bootstrapped
 from tests.docs.command_lines import ROOT
 
 
 @pytest.mark.slow
 def test_library_holds_acquire_seats(cluster):
-    nodes = founded(cluster(2, voters="agent"), "--min-votes", "2")
+    nodes = bootstrapped(cluster(2, voters="agent"), "--min-votes", "2")
     n1, n2 = (Polity.connect(it.rpc_addr, state_dir=str(it.state_dir), vote=False) for it in nodes.nodes)
     with n1, n2, n1.hold("pool", max=2) as first:
         with n1.hold("pool", max=2) as second:
@@ -33,7 +33,7 @@ def test_library_holds_acquire_seats(cluster):
 @pytest.mark.release
 @pytest.mark.parametrize("seats", [1, 3])
 def test_the_sample_lets_one_of_three_voters_reboot_whatever_max_says(cluster, seats):
-    nodes = founded(cluster(3, voters="agent"), "--min-votes", "2")
+    nodes = bootstrapped(cluster(3, voters="agent"), "--min-votes", "2")
     unit = (ROOT / "docs" / "samples" / "reboot-in-turn.service").read_text()
     line = re.findall(r"^ExecStart=(polity .*)", unit, re.MULTILINE)[0]
     assert "--max 1 " in line
@@ -52,7 +52,7 @@ def test_the_sample_lets_one_of_three_voters_reboot_whatever_max_says(cluster, s
 @pytest.mark.alone
 def test_twenty_nodes_all_get_a_turn_despite_kills_and_changing_seat_counts(cluster, tmp_path):
     """Five nodes vote. A command locks a file of its seat, and the kernel unlocks it even after a kill."""
-    nodes = founded(cluster(5, voters="agent"))
+    nodes = bootstrapped(cluster(5, voters="agent"))
     for _ in range(15):
         nodes.add_node(voters="none")
     nodes.wait_converged()

@@ -7,7 +7,7 @@ import pytest
 from polity_cli.config import settings
 from polity_cli.devcluster import wait_for
 from polity_cli.doctor.checks import run_checks
-from tests.cluster.commands import OK, ask, founded
+from tests.cluster.commands import OK, ask, bootstrapped
 
 WAIT_LIMIT_S = 30
 LIFETIME_S = 1.0
@@ -18,7 +18,7 @@ def test_commands_with_agents_leave_no_error_in_the_serf_log(cluster, monkeypatc
     # The error comes at the end of the query.
     monkeypatch.setattr("polity_cli.doctor.node._BUSY_TIMEOUT_S", LIFETIME_S)
     monkeypatch.setattr("polity_cli.transport.serf_queries.QUERY_LIFETIME_S", LIFETIME_S)
-    node = founded(cluster(3, voters="agent"))["n3"]
+    node = bootstrapped(cluster(3, voters="agent"))["n3"]
 
     def doctor():
         run_checks(lambda: settings.load(environ=node.env))

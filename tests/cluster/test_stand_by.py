@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 import polity_cli
-from tests.cluster.commands import OK, ask, founded
+from tests.cluster.commands import OK, ask, bootstrapped
 
 
 @pytest.mark.slow
 def test_standbys_keep_working_after_the_polity_installation_is_replaced(cluster, tmp_path):
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     assert ask(nodes["n1"], "elect", "web").code == OK
     installed = tmp_path / "polity_cli"
     shutil.copytree(Path(polity_cli.__file__).parent, installed)

@@ -23,8 +23,8 @@ def states(node, *options):
 @pytest.mark.parametrize("voters", KINDS)
 def test_a_service_that_crashed_everywhere_is_distinguished_from_a_finished_job(cluster, voters, tmp_path):
     first, *others = nodes = cluster(3, voters=voters).nodes
-    unfounded = run_on(first, "status")
-    assert (unfounded.returncode, "polity found" in unfounded.stderr) == (8, True)
+    without_cluster = run_on(first, "status")
+    assert (without_cluster.returncode, "polity found" in without_cluster.stderr) == (8, True)
     assert run_on(first, "found", "--min-votes", "3", "--wait").returncode == 0
     assert run_on(first, "run", "hello", "--", "true").returncode == 0
     assert run_on(first, "run", "backup", "--slot", "0 3 1 1 *", "--", "true").returncode == 0

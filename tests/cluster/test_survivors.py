@@ -12,7 +12,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from polity_cli.system.process_stat import stat_field
 from polity_cli.system.processes import is_running, signal_all, state_of, variable_of
-from tests.cluster.commands import VACANT, ask, founded
+from tests.cluster.commands import VACANT, ask, bootstrapped
 from tests.cluster.runs import pid_in
 from tests.support.needs import demand
 from tests.support.terminals import TIMEOUT_S, LoginShell
@@ -29,7 +29,7 @@ def sleeper(name):
 
 @pytest.fixture
 def node(shared_cluster):
-    return founded(shared_cluster(1, voters="agent"), "--min-votes", "1").nodes[0]
+    return bootstrapped(shared_cluster(1, voters="agent"), "--min-votes", "1").nodes[0]
 
 
 @pytest.fixture

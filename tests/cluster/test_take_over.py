@@ -7,7 +7,7 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from polity_cli.system.processes import children
-from tests.cluster.commands import KINDS, NO, OK, age_leases, ask, founded, start
+from tests.cluster.commands import KINDS, NO, OK, age_leases, ask, bootstrapped, start
 from tests.cluster.runs import clock, end, pid_in, running
 from tests.support.releases import BEFORE_TAKE_OVER, export, install
 
@@ -28,7 +28,7 @@ def cut_power(node, runs):
 @pytest.mark.parametrize("voters", KINDS)
 @pytest.mark.parametrize("is_back", [False, pytest.param(True, marks=pytest.mark.slow)], ids=["dead", "back"])
 def test_a_nightly_job_runs_the_night_after_its_node_died(cluster, tmp_path, voters, is_back):
-    nodes = founded(cluster(3, voters=voters), "--min-votes", "2")
+    nodes = bootstrapped(cluster(3, voters=voters), "--min-votes", "2")
     n1, n2, _ = nodes.nodes
     line = ("backup", "--conflict-exit-code", "0", "--slot-id")
     with running(n1, *line, "2026-11-24", "--", *clock(tmp_path / "pid")) as run:
@@ -55,7 +55,7 @@ def test_a_nightly_job_runs_the_night_after_its_node_died(cluster, tmp_path, vot
 
 @pytest.mark.slow
 def test_a_change_of_the_voters_does_not_make_a_service_wait_for_another_roles_lease(cluster, tmp_path):
-    n1, n2, n3 = founded(cluster(3, voters="agent"), "--min-votes", "2").nodes
+    n1, n2, n3 = bootstrapped(cluster(3, voters="agent"), "--min-votes", "2").nodes
     service = ("web", "--wait", "--lease", "10", "--")
     with ExitStack() as stack:
         nightly = stack.enter_context(running(n2, "nightly", "--lease", "3600", *clock(tmp_path / "nightly")))
@@ -78,7 +78,7 @@ def test_only_roles_that_need_a_lease_are_taken_from_dead_nodes(cluster, tmp_pat
     new, old, taker, old_taker, old_voter = nodes.nodes
     for node in (old, old_taker, old_voter):
         install(node, tmp_path)
-    founded(nodes)
+    bootstrapped(nodes)
     options = {"run": (), "slot": ("--slot-id", "1"), "keep": ("--keep",)}
     holders = {
         new: {f"new-{kind}": words for kind, words in options.items()} | {"unasked": (), "old-taker": ()},

@@ -17,7 +17,7 @@ import pytest
 from polity_cli import Polity
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
-from tests.cluster.commands import founded
+from tests.cluster.commands import bootstrapped
 from tests.support.needs import demand
 
 pytestmark = pytest.mark.slow
@@ -59,7 +59,7 @@ def nodes(shared_cluster):
     version = subprocess.check_output(["/usr/bin/python3", "-c", "import sys; print(sys.version_info[:2])"])
     if version.decode().strip() != str(sys.version_info[:2]):
         pytest.skip("uWSGI embeds the system's Python, which cannot use this environment")
-    return founded(shared_cluster(3, voters="agent"), "--min-votes", "2")
+    return bootstrapped(shared_cluster(3, voters="agent"), "--min-votes", "2")
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from polity_cli.consensus.tenure import VACANT
 from polity_cli.devcluster import DevCluster
 from polity_cli.serf.types import Done, Response
 from polity_cli.wire import codec
-from tests.cluster.commands import OK, ask, dump_all, founded, wait_until_all_know
+from tests.cluster.commands import OK, ask, bootstrapped, dump_all, wait_until_all_know
 from tests.support.agents import end, polity_agent
 from tests.support.clusters import ClusterFactory
 
@@ -31,7 +31,7 @@ POLITY = b"pol-ity1"
 @pytest.mark.alone
 @pytest.mark.slow
 def test_hook_and_agent_of_a_node_are_one_voter(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="hook"))
+    nodes = bootstrapped(cluster(3, voters="hook"))
     with ExitStack() as stack:
         agents = [stack.enter_context(polity_agent(node)) for node in nodes.nodes]
         for number in range(5):
@@ -58,7 +58,7 @@ def test_hook_and_agent_of_a_node_are_one_voter(cluster: ClusterFactory) -> None
 @pytest.mark.alone
 def test_stopping_an_agent_during_many_queries_does_not_crash_serf(cluster: ClusterFactory) -> None:
     """Serf panics if a streaming client disconnects at the wrong moment; see `transport/subscription.py`."""
-    nodes = founded(cluster(3, voters="hook"))
+    nodes = bootstrapped(cluster(3, voters="hook"))
     node, pid = nodes["n1"], nodes["n1"].serf_pid
     with many_queries(nodes):
         for number in range(12):
@@ -75,7 +75,7 @@ def test_stopping_an_agent_during_many_queries_does_not_crash_serf(cluster: Clus
 def test_closing_the_library_during_many_queries_does_not_crash_serf(
     cluster: ClusterFactory,
 ) -> None:
-    nodes = founded(cluster(3, voters="hook"))
+    nodes = bootstrapped(cluster(3, voters="hook"))
     node, pid = nodes["n1"], nodes["n1"].serf_pid
     with many_queries(nodes):
         for number in range(12):
@@ -139,7 +139,7 @@ def garbage(rng: random.Random) -> list[bytes]:
 
 @pytest.mark.slow
 def test_invalid_messages_are_ignored_and_rarely_logged(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     assert ask(nodes["n1"], "elect", "leader").code == OK
     wait_until_all_know(nodes, "leader", 1)
     before = dump_all(nodes)
@@ -166,7 +166,7 @@ def test_invalid_messages_are_ignored_and_rarely_logged(cluster: ClusterFactory)
 
 @pytest.mark.slow
 def test_valid_messages_from_other_clusters_and_epochs_change_nothing(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent"))
+    nodes = bootstrapped(cluster(3, voters="agent"))
     assert ask(nodes["n1"], "elect", "leader").code == OK
     wait_until_all_know(nodes, "leader", 1)
     before = dump_all(nodes)
@@ -179,7 +179,7 @@ def test_valid_messages_from_other_clusters_and_epochs_change_nothing(cluster: C
         (m.Prepare(ATTEMPT, mine, 2, "leader", ballot), m.BEHIND),
         (m.Prepare(ATTEMPT, mine, 0, "leader", ballot), m.OLD_EPOCH),
         (m.Prepare(ATTEMPT, mine, 1, "leader", ballot), m.UNUSABLE),
-        (m.Prepare(ATTEMPT, b"", 0, "", Ballot(9, ATTEMPT)), m.FOUNDED),
+        (m.Prepare(ATTEMPT, b"", 0, "", Ballot(9, ATTEMPT)), m.BOOTSTRAPPED),
         (m.Stand(ATTEMPT, mine, 1, "", ZERO, VACANT, usurper, Ballot(9, ATTEMPT)), m.UNUSABLE),
     ]
     with nodes["n2"].serf() as serf:

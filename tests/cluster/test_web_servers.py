@@ -20,7 +20,7 @@ import pytest
 from polity_cli import Polity
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
-from tests.cluster.commands import founded
+from tests.cluster.commands import bootstrapped
 from tests.support.needs import demand
 
 SAMPLES = Path(__file__).parents[2] / "docs" / "samples"
@@ -113,7 +113,7 @@ def test_one_job_runs_and_all_workers_serve_through_a_recall_a_drain_a_kill_and_
 ):
     for name in ("gunicorn", "gevent", "uvicorn", "fastapi"):
         demand(None if find_spec(name) else f"there is no {name} here; `scripts/setup --all` installs it")
-    nodes = founded(shared_cluster(3, voters="agent"), "--min-votes", "2")
+    nodes = bootstrapped(shared_cluster(3, voters="agent"), "--min-votes", "2")
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))  # short enough for sockets
         (jobs := folder / "jobs").touch()

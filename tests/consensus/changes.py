@@ -12,8 +12,8 @@ from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict as
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.voter import handler
 from tests.simulator.calls import Died, ask, holds
-from tests.simulator.cluster import Cluster, founded, node_names, voter_set
-from tests.simulator.voter_lists import FIVE, THREE, founding_record
+from tests.simulator.cluster import Cluster, bootstrapped, node_names, voter_set
+from tests.simulator.voter_lists import FIVE, THREE, first_voter_list
 
 
 def die_after(cluster: Cluster, messages: int) -> None:
@@ -40,7 +40,7 @@ OTHERS = voter_set(4, 5, 6)
 
 def with_roles(count, *, voters=3):
     """Six nodes, of which the first ones vote, and n1 holds so many roles."""
-    cluster, record = founded(voters, 6)
+    cluster, record = bootstrapped(voters, 6)
     held = Tenure(1, "n1", b"claim--1", b"")
     ballot = ZERO.fast
     roles = [f"customer {number:04}" for number in range(count)]
@@ -67,5 +67,5 @@ def is_carried(cluster, outcome, roles):
         assert holds(ask(cluster, outcome.voter_list, Purpose.QUERY, "n4", role)) == ("n1", 1)
 
 
-GROWING = Reconfiguration(founding_record(THREE), FIVE.voter_set, b"claim--1", "n0", frozenset())
+GROWING = Reconfiguration(first_voter_list(THREE), FIVE.voter_set, b"claim--1", "n0", frozenset())
 """The state of a change from three voters to five, before its first message."""

@@ -18,7 +18,7 @@ ROLE = "leader"
 POLITY = b"a polity"
 ATTEMPT = b"attempt1"
 ME = VoterIdentity(b"voter000", POLITY, 3, b"d" * 16)
-UNFOUNDED = VoterIdentity(b"voter000", m.NO_POLITY, 0, b"")
+NOT_BOOTSTRAPPED = VoterIdentity(b"voter000", m.NO_POLITY, 0, b"")
 HEAD = (ATTEMPT, POLITY, 3, ROLE)
 
 
@@ -248,7 +248,7 @@ def test_a_tenure_of_a_fast_round_is_announced_at_its_fast_ballot() -> None:
         (prepare(B4)._replace(epoch=4), m.BEHIND),
         (m.Read(*HEAD)._replace(epoch=2), m.OLD_EPOCH),
         (prepare(B4)._replace(polity=b"another!"), m.OTHER_POLITY),
-        (prepare(B4)._replace(polity=m.NO_POLITY), m.FOUNDED),
+        (prepare(B4)._replace(polity=m.NO_POLITY), m.BOOTSTRAPPED),
     ],
 )
 def test_a_refusal_changes_nothing_and_says_why(message: m.RoleQuery, reason: int) -> None:
@@ -266,10 +266,10 @@ def test_the_largest_allowed_jump_of_rounds_is_accepted() -> None:
     assert after(PROMISED, prepare(ballot(3 + MAX_JUMP))).promised == ballot(3 + MAX_JUMP)
 
 
-# foundings
+# bootstraps
 
 
-def founding(message: m.Prepare | m.Accept) -> m.Prepare | m.Accept:
+def bootstrapping(message: m.Prepare | m.Accept) -> m.Prepare | m.Accept:
     return message._replace(polity=m.NO_POLITY, epoch=0, role=VOTER_LIST)
 
 
@@ -279,34 +279,34 @@ RECORD_OF_ALL = Tenure(1, DIGEST.hex(), POLITY)
 
 def test_no_role_is_voted_on_before_the_cluster_is_bootstrapped() -> None:
     for message in (m.Read(*HEAD), prepare(B1), accept(B1, T1), stand(B1)):
-        assert refusal(receive(UNFOUNDED, FRESH, message)) == m.UNFOUNDED
+        assert refusal(receive(NOT_BOOTSTRAPPED, FRESH, message)) == m.NOT_BOOTSTRAPPED
         nowhere = message._replace(polity=m.NO_POLITY, epoch=0)
-        assert refusal(receive(UNFOUNDED, FRESH, nowhere)) == m.UNFOUNDED
+        assert refusal(receive(NOT_BOOTSTRAPPED, FRESH, nowhere)) == m.NOT_BOOTSTRAPPED
 
 
 def test_a_bootstrap_ballot_is_promised_before_any_cluster_exists() -> None:
-    step = receive(UNFOUNDED, FRESH, founding(prepare(B1)))
+    step = receive(NOT_BOOTSTRAPPED, FRESH, bootstrapping(prepare(B1)))
     assert step.register == Register(B1)
     assert isinstance(step.reply, m.State)
 
 
 def test_a_bootstrap_is_accepted_only_by_a_voter_that_has_its_voter_list() -> None:
-    message = founding(accept(B1, RECORD_OF_ALL))
-    assert refusal(receive(UNFOUNDED, FRESH, message)) == m.NO_RECORD
-    assert refusal(receive(UNFOUNDED, FRESH, message, {b"x" * 16})) == m.NO_RECORD
-    assert receive(UNFOUNDED, FRESH, message, {DIGEST}).register == Register(B1, B1, RECORD_OF_ALL)
+    message = bootstrapping(accept(B1, RECORD_OF_ALL))
+    assert refusal(receive(NOT_BOOTSTRAPPED, FRESH, message)) == m.NO_RECORD
+    assert refusal(receive(NOT_BOOTSTRAPPED, FRESH, message, {b"x" * 16})) == m.NO_RECORD
+    assert receive(NOT_BOOTSTRAPPED, FRESH, message, {DIGEST}).register == Register(B1, B1, RECORD_OF_ALL)
 
 
 @pytest.mark.parametrize(
     "message", [accept(B1.fast, RECORD_OF_ALL), accept(B1, RECORD_OF_ALL._replace(holder=None))]
 )
 def test_a_fast_or_empty_bootstrap_proposal_is_refused(message: m.Accept) -> None:
-    assert refusal(receive(UNFOUNDED, FRESH, founding(message), {DIGEST})) == m.UNUSABLE
+    assert refusal(receive(NOT_BOOTSTRAPPED, FRESH, bootstrapping(message), {DIGEST})) == m.UNUSABLE
 
 
 def test_a_cluster_member_takes_no_part_in_another_bootstrap() -> None:
-    for message in (founding(prepare(B1)), founding(accept(B1, RECORD_OF_ALL))):
-        assert refusal(receive(ME, FRESH, message, {DIGEST})) == m.FOUNDED
+    for message in (bootstrapping(prepare(B1)), bootstrapping(accept(B1, RECORD_OF_ALL))):
+        assert refusal(receive(ME, FRESH, message, {DIGEST})) == m.BOOTSTRAPPED
 
 
 def voter_list(*voters: str, polity: bytes = POLITY, epoch: int = 1) -> VoterList:
@@ -316,12 +316,12 @@ def voter_list(*voters: str, polity: bytes = POLITY, epoch: int = 1) -> VoterLis
 
 def test_a_voter_adopts_a_bootstrap_voter_list_that_omits_it_unless_it_accepted_another_cluster() -> None:
     voted = Register(B1, B1, RECORD_OF_ALL)
-    assert may_enter(UNFOUNDED, FRESH, voter_list("voter001"))
-    assert may_enter(UNFOUNDED, Register(B1), voter_list("voter001"))
+    assert may_enter(NOT_BOOTSTRAPPED, FRESH, voter_list("voter001"))
+    assert may_enter(NOT_BOOTSTRAPPED, Register(B1), voter_list("voter001"))
     for epoch in (1, 3):
-        assert may_enter(UNFOUNDED, voted, voter_list("voter001", epoch=epoch))
-        assert may_enter(UNFOUNDED, voted, voter_list("voter000", polity=b"another!", epoch=epoch))
-        assert not may_enter(UNFOUNDED, voted, voter_list("voter001", polity=b"another!", epoch=epoch))
+        assert may_enter(NOT_BOOTSTRAPPED, voted, voter_list("voter001", epoch=epoch))
+        assert may_enter(NOT_BOOTSTRAPPED, voted, voter_list("voter000", polity=b"another!", epoch=epoch))
+        assert not may_enter(NOT_BOOTSTRAPPED, voted, voter_list("voter001", polity=b"another!", epoch=epoch))
 
 
 def test_a_member_adopts_newer_voter_lists_only_from_its_own_cluster() -> None:

@@ -21,7 +21,7 @@ from polity_cli.consensus.quorum import QuorumPercentage, SimpleMajority
 from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import BadInput, FoundingRefused
-from polity_cli.operations.founding import run_founding
+from polity_cli.operations.bootstrap import run_bootstrap
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from polity_cli.wire import codec, voter_list_codec
@@ -38,10 +38,10 @@ SLACK_S = 0.25
 ONE_IS_ENOUGH = QuorumPercentage(0.5, 1)
 
 
-def found(cluster, nodes=(), *, polity=MINE, timeout_s=TIMEOUT_S, **options):
+def bootstrap_cluster(cluster, nodes=(), *, polity=MINE, timeout_s=TIMEOUT_S, **options):
     """Found a polity with these nodes of a cluster, or with all."""
     runner = operations(cluster, **options)
-    return run_founding(
+    return run_bootstrap(
         runner, nodes or cluster.voters(), polity, SimpleMajority, deadline=Deadline(timeout_s)
     )
 
@@ -57,8 +57,8 @@ def entered(cluster: Cluster) -> set[bytes]:
 @pytest.mark.parametrize("size", [3, 5, 100])
 def test_a_cluster_is_bootstrapped_and_all_voters_join_it(size: int) -> None:
     cluster = Cluster(size)
-    outcome = found(cluster)
-    assert (outcome.verdict, outcome.polity) == (Verdict.FOUNDED, MINE)
+    outcome = bootstrap_cluster(cluster)
+    assert (outcome.verdict, outcome.polity) == (Verdict.BOOTSTRAPPED, MINE)
     assert outcome.record == cluster.record_of()
     digest = voter_list_codec.digest(voter_list_codec.encode_record(outcome.record))
     assert {ledger.me()[1:4] for ledger in cluster.ledgers()} == {(MINE, 1, digest)}
@@ -68,7 +68,7 @@ def test_a_cluster_is_bootstrapped_and_all_voters_join_it(size: int) -> None:
 
 def test_a_bootstrap_takes_four_messages() -> None:
     cluster = Cluster(3)
-    found(cluster)
+    bootstrap_cluster(cluster)
     kinds = [type(message) for message in cluster.sent]
     assert kinds == [m.Prepare, m.Offer, m.Accept, m.Offer]
     assert [message.chosen for message in cluster.sent if isinstance(message, m.Offer)] == [False, True]
@@ -78,8 +78,8 @@ def test_a_bootstrap_takes_four_messages() -> None:
 def test_a_bootstrap_succeeds_on_an_unreliable_network(seed: int) -> None:
     cluster = Cluster(7, seed=seed)
     cluster.faults = unreliable(0.2, 0.2, 0.2)
-    outcome = found(cluster, timeout_s=120.0)
-    assert outcome.verdict is Verdict.FOUNDED
+    outcome = bootstrap_cluster(cluster, timeout_s=120.0)
+    assert outcome.verdict is Verdict.BOOTSTRAPPED
     assert outcome.record == cluster.record_of()
 
 
@@ -91,20 +91,20 @@ def test_a_bootstrap_succeeds_even_if_a_voter_misses_its_end() -> None:
             cluster.down.add("n3")
 
     cluster.on_ask = cut
-    assert found(cluster).verdict is Verdict.FOUNDED
+    assert bootstrap_cluster(cluster).verdict is Verdict.BOOTSTRAPPED
     assert entered(cluster) == {MINE, m.NO_POLITY}
     cluster.down.clear()
     cluster.on_ask = lambda message: None
-    again = found(cluster, polity=OTHER)
+    again = bootstrap_cluster(cluster, polity=OTHER)
     assert (again.verdict, again.polity) == (Verdict.ALREADY, MINE)
 
 
 def test_an_existing_cluster_is_reported() -> None:
     cluster = Cluster(3)
-    record = found(cluster).record
+    record = bootstrap_cluster(cluster).record
     assert record is not None
     cluster.sent.clear()
-    again = found(cluster, polity=OTHER)
+    again = bootstrap_cluster(cluster, polity=OTHER)
     assert (again.verdict, again.polity) == (Verdict.ALREADY, MINE)
     assert again.digest == voter_list_codec.digest(voter_list_codec.encode_record(record))
     assert again.record is None
@@ -119,7 +119,7 @@ def test_unresponsive_nodes_prevent_a_bootstrap_and_are_listed() -> None:
     cluster = Cluster(5)
     cluster.down.update({"n2", "n4"})
     told: list[object] = []
-    outcome = found(cluster, timeout_s=3.0, told=told)
+    outcome = bootstrap_cluster(cluster, timeout_s=3.0, told=told)
     assert (outcome.verdict, outcome.missing) == (Verdict.MISSING, ("n2", "n4"))
     assert outcome.mine == tuple(node_names(5))
     assert cluster.now_s <= 3.0 + SLACK_S
@@ -128,7 +128,7 @@ def test_unresponsive_nodes_prevent_a_bootstrap_and_are_listed() -> None:
     assert (waiting.have, waiting.need, waiting.nodes) == (3, 5, ("n2", "n4"))
     assert [event.again for event in told if isinstance(event, Sent)][:3] == [False, True, True]
     cluster.down.clear()
-    assert found(cluster).verdict is Verdict.FOUNDED
+    assert bootstrap_cluster(cluster).verdict is Verdict.BOOTSTRAPPED
 
 
 @pytest.mark.parametrize("stopped", [False, True])
@@ -140,12 +140,12 @@ def test_missing_acceptances_leave_the_outcome_unknown_until_the_bootstrap_is_re
             cluster.tamper = lambda node, data: [] if node == "n3" else [(node, data)]
 
     cluster.on_ask = swallow
-    outcome = found(cluster, timeout_s=3.0, stop_at_s=1.0 if stopped else inf)
+    outcome = bootstrap_cluster(cluster, timeout_s=3.0, stop_at_s=1.0 if stopped else inf)
     assert (outcome.verdict, outcome.missing) == (Verdict.UNKNOWN, ("n3",))
     assert entered(cluster) == {m.NO_POLITY}
     cluster.heal()
-    again = found(cluster, polity=OTHER)
-    assert (again.verdict, again.polity) == (Verdict.FOUNDED, MINE), (
+    again = bootstrap_cluster(cluster, polity=OTHER)
+    assert (again.verdict, again.polity) == (Verdict.BOOTSTRAPPED, MINE), (
         "it was founded, so it is carried through"
     )
 
@@ -153,14 +153,14 @@ def test_missing_acceptances_leave_the_outcome_unknown_until_the_bootstrap_is_re
 def test_two_nodes_with_the_same_voter_id_prevent_a_bootstrap() -> None:
     cluster = Cluster(4)
     cluster.add("n4", MemoryLedger(voter_id(2)))
-    outcome = found(cluster)
+    outcome = bootstrap_cluster(cluster)
     assert (outcome.verdict, outcome.missing) == (Verdict.CLONED, ("n2", "n4"))
     assert not any(isinstance(message, m.Offer | m.Accept) for message in cluster.sent)
 
 
 def test_answers_of_other_nodes_do_not_count() -> None:
     cluster = Cluster([*node_names(3), "stranger"])
-    outcome = found(cluster, node_names(3))
+    outcome = bootstrap_cluster(cluster, node_names(3))
     assert outcome.record is not None
     assert [e.node for e in outcome.record.voters] == node_names(3)
     assert cluster.ledger("stranger").me().polity == MINE, "it has overheard the bootstrap"
@@ -169,19 +169,19 @@ def test_answers_of_other_nodes_do_not_count() -> None:
 def test_an_unsafe_rule_is_refused_before_any_message() -> None:
     cluster = Cluster(2)
     with pytest.raises(BadInput):
-        found(cluster)
+        bootstrap_cluster(cluster)
     assert cluster.sent == []
 
 
-# Records of earlier foundings.
+# Records of earlier bootstraps.
 
 
 def test_a_voter_list_that_all_its_voters_accepted_is_completed() -> None:
     cluster = Cluster(3)
     earlier = cluster.record_of(polity=OTHER)
     accept(cluster, earlier, node_names(3))
-    outcome = found(cluster)
-    assert (outcome.verdict, outcome.polity, outcome.record) == (Verdict.FOUNDED, OTHER, earlier)
+    outcome = bootstrap_cluster(cluster)
+    assert (outcome.verdict, outcome.polity, outcome.record) == (Verdict.BOOTSTRAPPED, OTHER, earlier)
     assert entered(cluster) == {OTHER}
 
 
@@ -189,8 +189,8 @@ def test_a_large_voter_list_of_an_earlier_bootstrap_is_fetched_in_pages() -> Non
     cluster = Cluster(100)
     earlier = cluster.record_of(polity=OTHER)
     accept(cluster, earlier, node_names(100))
-    outcome = found(cluster, timeout_s=60.0)
-    assert (outcome.verdict, outcome.record) == (Verdict.FOUNDED, earlier)
+    outcome = bootstrap_cluster(cluster, timeout_s=60.0)
+    assert (outcome.verdict, outcome.record) == (Verdict.BOOTSTRAPPED, earlier)
     fetched = {message.page for message in cluster.sent if isinstance(message, m.Fetch)}
     assert fetched == set(range(len(voter_list_codec.pages(voter_list_codec.encode_record(earlier)))))
 
@@ -198,8 +198,8 @@ def test_a_large_voter_list_of_an_earlier_bootstrap_is_fetched_in_pages() -> Non
 def test_a_voter_list_that_one_of_its_voters_lacks_can_be_replaced() -> None:
     cluster = Cluster(3)
     accept(cluster, cluster.record_of(polity=OTHER), ["n1", "n2"])
-    outcome = found(cluster)
-    assert (outcome.verdict, outcome.polity) == (Verdict.FOUNDED, MINE)
+    outcome = bootstrap_cluster(cluster)
+    assert (outcome.verdict, outcome.polity) == (Verdict.BOOTSTRAPPED, MINE)
     assert entered(cluster) == {MINE}
 
 
@@ -208,14 +208,14 @@ def test_of_two_earlier_voter_lists_the_one_that_may_be_chosen_is_completed() ->
     accept(cluster, cluster.record_of(polity=OTHER), ["n1", "n2"])
     later = cluster.record_of(polity=b"polity-3")
     accept(cluster, later, ["n1", "n2", "n3"], round_=2)
-    assert found(cluster).record == later
+    assert bootstrap_cluster(cluster).record == later
 
 
 def test_an_earlier_voter_list_with_other_voters_stops_a_bootstrap() -> None:
     cluster = Cluster([*node_names(3), "m1", "m2"])
     earlier = cluster.record_of(["n3", "m1", "m2"], polity=OTHER)
     accept(cluster, earlier, ["n3", "m1", "m2"])
-    outcome = found(cluster, node_names(3))
+    outcome = bootstrap_cluster(cluster, node_names(3))
     assert outcome.verdict is Verdict.CLASH
     assert outcome.mine == ("n1", "n2", "n3")
     assert outcome.other is not None
@@ -226,23 +226,23 @@ def test_an_earlier_voter_list_with_other_voters_stops_a_bootstrap() -> None:
 def test_an_earlier_voter_list_with_more_voters_stops_a_bootstrap() -> None:
     cluster = Cluster(5)
     accept(cluster, cluster.record_of(polity=OTHER), node_names(5))
-    assert found(cluster, node_names(3)).verdict is Verdict.CLASH
-    assert (again := found(cluster)).verdict is Verdict.FOUNDED
-    assert again.polity == OTHER, "the earlier founding is completed"
+    assert bootstrap_cluster(cluster, node_names(3)).verdict is Verdict.CLASH
+    assert (again := bootstrap_cluster(cluster)).verdict is Verdict.BOOTSTRAPPED
+    assert again.polity == OTHER, "the earlier bootstrap is completed"
 
 
 def test_an_earlier_voter_list_that_cannot_be_chosen_any_more_is_replaced() -> None:
     cluster = Cluster([*node_names(3), "m1"])
     accept(cluster, cluster.record_of(["n2", "n3", "m1"], polity=OTHER), ["n2", "m1"])
-    outcome = found(cluster, node_names(3))
-    assert (outcome.verdict, outcome.polity) == (Verdict.FOUNDED, MINE)
+    outcome = bootstrap_cluster(cluster, node_names(3))
+    assert (outcome.verdict, outcome.polity) == (Verdict.BOOTSTRAPPED, MINE)
 
 
 def test_a_voter_that_accepted_another_bootstrap_voter_list_does_not_adopt_ours() -> None:
     cluster = Cluster([*node_names(3), "m1", "m2"])
     accept(cluster, cluster.record_of(["m1", "m2"], polity=OTHER, rule=ONE_IS_ENOUGH), ["m1"])
     with cluster.without("m1"):
-        record = found(cluster, node_names(3)).record
+        record = bootstrap_cluster(cluster, node_names(3)).record
     for offer in epochs.offers(b"attempt!", record, voter_list_codec, chosen=True):
         cluster.send_query("m1", offer)
     assert cluster.ledger("m1").me().polity == m.NO_POLITY
@@ -258,8 +258,8 @@ def interrupted(size: int = 4) -> tuple[Cluster, VoterList]:
 
 def test_an_interrupted_bootstrap_finishes_although_more_nodes_have_arrived() -> None:
     cluster, earlier = interrupted(5)
-    outcome = found(cluster)
-    assert (outcome.verdict, outcome.record) == (Verdict.FOUNDED, earlier)
+    outcome = bootstrap_cluster(cluster)
+    assert (outcome.verdict, outcome.record) == (Verdict.BOOTSTRAPPED, earlier)
     assert {ledger.me()[1:4] for ledger in cluster.ledgers()} == {(OTHER, 1, outcome.digest)}
 
 
@@ -270,7 +270,7 @@ def test_an_interrupted_bootstrap_finishes_although_more_nodes_have_arrived() ->
 def test_finishing_needs_the_new_nodes_in_every_phase(kind: type, verdict: Verdict) -> None:
     cluster, _ = interrupted()
     cluster.on_ask = lambda message: isinstance(message, kind) and cluster.kill("n4")
-    outcome = found(cluster)
+    outcome = bootstrap_cluster(cluster)
     assert (outcome.verdict, outcome.missing) == (verdict, ("n4",))
     assert entered(cluster) == {m.NO_POLITY}
 
@@ -279,7 +279,7 @@ def test_finishing_needs_the_new_nodes_in_every_phase(kind: type, verdict: Verdi
 def test_a_second_list_that_may_be_chosen_stops_a_bootstrap(asked: int) -> None:
     cluster, _ = interrupted(6)
     accept(cluster, cluster.record_of(["n4", "n5", "n6"], polity=b"polity-3"), ["n4", "n5", "n6"])
-    outcome = found(cluster, node_names(asked))
+    outcome = bootstrap_cluster(cluster, node_names(asked))
     assert (outcome.verdict, outcome.missing) == (Verdict.CLASH, tuple(node_names(6)[asked:]))
     assert outcome.accepted_by + outcome.missing == tuple(e.node for e in outcome.other.voters)
     assert not any(isinstance(message, m.Accept) for message in cluster.sent)
@@ -288,14 +288,14 @@ def test_a_second_list_that_may_be_chosen_stops_a_bootstrap(asked: int) -> None:
 def test_a_second_list_that_cannot_be_chosen_is_no_obstacle() -> None:
     cluster, earlier = interrupted(5)
     accept(cluster, cluster.record_of(["n3", "n4", "n5"], polity=b"polity-3"), ["n4"], round_=2)
-    assert found(cluster, node_names(4)).record == earlier
+    assert bootstrap_cluster(cluster, node_names(4)).record == earlier
     assert cluster.ledger("n4").me().polity == OTHER
 
 
 def test_a_node_with_a_new_ledger_neither_confirms_nor_rules_out_a_list() -> None:
     cluster, earlier = interrupted()
     cluster.add("n3", MemoryLedger(voter_id(9)))
-    outcome = found(cluster)
+    outcome = bootstrap_cluster(cluster)
     assert (outcome.verdict, outcome.other) == (Verdict.CLASH, earlier)
     assert (outcome.accepted_by, outcome.missing) == (("n1", "n2"), ("n3",))
 
@@ -303,7 +303,7 @@ def test_a_node_with_a_new_ledger_neither_confirms_nor_rules_out_a_list() -> Non
 def test_a_node_that_accepted_a_list_without_being_on_it_stops_another_bootstrap() -> None:
     cluster, earlier = interrupted(6)
     accept(cluster, earlier, ["n4"])
-    outcome = found(cluster, ["n4", "n5", "n6"])
+    outcome = bootstrap_cluster(cluster, ["n4", "n5", "n6"])
     assert (outcome.verdict, outcome.accepted_by) == (Verdict.CLASH, ("n4",))
 
 
@@ -323,7 +323,7 @@ def test_an_unreadable_earlier_voter_list_stops_a_bootstrap_with_a_hint() -> Non
 
     cluster.tamper = upgrade
     with pytest.raises(FoundingRefused, match="version 2") as caught:
-        found(cluster)
+        bootstrap_cluster(cluster)
     assert caught.value.hint
 
 
@@ -402,7 +402,7 @@ def test_a_bootstrap_yields_to_a_higher_promise_and_then_retries() -> None:
 
 
 def test_many_nodes_are_asked_less_often() -> None:
-    """Without this, a founding with a hundred real voters on two busy cores took more than a minute."""
+    """Without this, a bootstrap with a hundred real voters on two busy cores took more than a minute."""
 
     def third_ask_s(nodes: int) -> float:
         f = bootstrap.start(node_names(nodes), MINE, SimpleMajority, now_s=0.0, rng=RNG).state
@@ -518,15 +518,15 @@ def test_a_retry_needs_new_promises_but_does_not_send_the_same_list_again() -> N
 @pytest.mark.parametrize("phase", PHASES)
 def test_a_node_of_another_cluster_ends_the_bootstrap(phase: Phase) -> None:
     f = reached(phase)
-    outcome = on_reply(f, 1, refusal(f, m.FOUNDED, b"theirs")).state.outcome
+    outcome = on_reply(f, 1, refusal(f, m.BOOTSTRAPPED, b"theirs")).state.outcome
     assert outcome == BootstrapOutcome(Verdict.ALREADY, f.nodes, polity=OTHER, digest=b"theirs")
 
 
 def test_a_refusal_that_shows_our_list_counts_only_as_entering() -> None:
     f = reached(Phase.ENTER)
-    assert on_reply(f, 1, refusal(f, m.FOUNDED, f.digest)).state.done_by == {"n1"}
+    assert on_reply(f, 1, refusal(f, m.BOOTSTRAPPED, f.digest)).state.done_by == {"n1"}
     f = reached(Phase.ACCEPT)
-    assert on_reply(f, 1, refusal(f, m.FOUNDED, f.digest)).state.outcome.verdict is Verdict.ALREADY
+    assert on_reply(f, 1, refusal(f, m.BOOTSTRAPPED, f.digest)).state.outcome.verdict is Verdict.ALREADY
 
 
 @pytest.mark.parametrize(
@@ -552,7 +552,7 @@ def test_a_second_ledger_on_a_node_stops_a_bootstrap_until_it_has_proposed_and_n
         (Phase.ROLL_CALL, Verdict.MISSING, False),
         (Phase.OFFER, Verdict.MISSING, False),
         (Phase.ACCEPT, Verdict.UNKNOWN, True),
-        (Phase.ENTER, Verdict.FOUNDED, True),
+        (Phase.ENTER, Verdict.BOOTSTRAPPED, True),
     ],
 )
 def test_a_timeout_reports_how_far_the_bootstrap_got(
@@ -580,11 +580,11 @@ def test_requests_are_repeated_and_only_the_last_phase_may_end_without_replies(p
     assert woken(f).phase is (Phase.DONE if phase is Phase.ENTER else phase)
 
 
-# Concurrent foundings.
+# Concurrent bootstraps.
 
 
 class Race:
-    """Concurrent foundings whose messages and answers arrive one by one in a random order.
+    """Concurrent bootstraps whose messages and answers arrive one by one in a random order.
 
     Messages may be lost, doubled and overtaken. `chosen` are the records that were accepted by all of
     their members at one ballot, whatever became of them later.
@@ -598,22 +598,22 @@ class Race:
         self.node_of = {ledger.me().voter: name for name, ledger in self.voters.items()}
         self.accepted: dict[tuple[Ballot, str], set[bytes]] = {}
         self.chosen: dict[bytes, VoterList] = {}
-        self.founders: list[Bootstrap] = []
+        self.bootstrappers: list[Bootstrap] = []
         self.underway: list[tuple[int, str, bytes, bool]] = []
         self.now_s = 0.0
         self.loss = self.random.choice([0.0, 0.1, 0.3])
         self.doubling = self.random.choice([0.0, 0.2])
         self.records: dict[str, VoterList] = {}
         for at, plan in enumerate(plans):
-            self.founders.append(begun())
+            self.bootstrappers.append(begun())
             polity = at.to_bytes(8, "big")
             self.move(at, bootstrap.start(plan, polity, ONE_IS_ENOUGH, now_s=0.0, rng=self.rng))
 
     def move(self, at: int, move: Step[Bootstrap]) -> None:
-        self.founders[at] = move.state
+        self.bootstrappers[at] = move.state
         record = move.state.record
         if record is not None:
-            # By its own digest: while an earlier record is learned, the founding's is that one's.
+            # By its own digest: while an earlier record is learned, the bootstrap's is that one's.
             self.records[voter_list_codec.digest(voter_list_codec.encode_record(record)).hex()] = record
         for message in move.send:
             for name in self.voters:
@@ -632,13 +632,13 @@ class Race:
                 self.note(node)
                 self.post(at, node, reply, False)
             else:
-                f = self.founders[at]
+                f = self.bootstrappers[at]
                 reply_ = codec.decode_reply(data)
                 self.move(at, bootstrap.on_reply(f, node, reply_, self.now_s, self.rng, voter_list_codec))
         else:
-            at = self.random.randrange(len(self.founders))
-            self.now_s = max(self.now_s, self.founders[at].wake_at_s)
-            self.move(at, bootstrap.wake(self.founders[at], self.now_s, self.rng))
+            at = self.random.randrange(len(self.bootstrappers))
+            self.now_s = max(self.now_s, self.bootstrappers[at].wake_at_s)
+            self.move(at, bootstrap.wake(self.bootstrappers[at], self.now_s, self.rng))
 
     def note(self, node: str) -> None:
         """Write down what a voter has accepted, and judge."""
@@ -664,13 +664,13 @@ class Race:
             assert me.polity == m.NO_POLITY or me.digest in self.chosen, (
                 "a voter entered a record that was not chosen"
             )
-        for f in self.founders:
-            if f.outcome is not None and f.outcome.verdict is Verdict.FOUNDED:
+        for f in self.bootstrappers:
+            if f.outcome is not None and f.outcome.verdict is Verdict.BOOTSTRAPPED:
                 assert f.digest in self.chosen, "a founding is reported that did not succeed"
 
     def run(self, steps: int) -> None:
         for _ in range(steps):
-            if all(f.phase is Phase.DONE for f in self.founders):
+            if all(f.phase is Phase.DONE for f in self.bootstrappers):
                 break
             self.step()
             self.evaluate()
@@ -703,7 +703,9 @@ def test_bootstraps_with_the_same_voters_eventually_agree() -> None:
         race = Race(seed, OVERLAPS["the same"])
         race.loss = 0.0
         race.run(20_000)
-        outcomes = [f.outcome for f in race.founders]
-        assert all(o is not None and o.verdict in (Verdict.FOUNDED, Verdict.ALREADY) for o in outcomes), seed
+        outcomes = [f.outcome for f in race.bootstrappers]
+        assert all(
+            o is not None and o.verdict in (Verdict.BOOTSTRAPPED, Verdict.ALREADY) for o in outcomes
+        ), seed
         [polity] = {o.polity for o in outcomes if o is not None}
         assert {ledger.me().polity for ledger in race.voters.values()} <= {polity, m.NO_POLITY}

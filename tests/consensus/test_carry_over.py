@@ -17,7 +17,7 @@ from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.consensus.changes import OTHERS, carries, is_carried, with_roles
 from tests.simulator.calls import alter, ask, holds
-from tests.simulator.cluster import ROUND_TRIP_S, founded, unreliable, voter_set
+from tests.simulator.cluster import ROUND_TRIP_S, bootstrapped, unreliable, voter_set
 from tests.simulator.faults import Only, Way
 
 
@@ -123,7 +123,7 @@ def test_messages_fit_however_long_the_names_are(length):
     tenure = Tenure(MAX_TERM, "n" * length, b"claim--1", b"claim--0claim---", slot, slot, True)
     ballot = Ballot(2**62, b"attempt1")
     roles = tuple(f"{number:02}".rjust(length, "r") for number in range(20))
-    c = Reconfiguration(founded(3, 3)[1], None, b"", "n1", frozenset(), message_bytes=codec.QUERY_BYTES)
+    c = Reconfiguration(bootstrapped(3, 3)[1], None, b"", "n1", frozenset(), message_bytes=codec.QUERY_BYTES)
     carry = carry_over.RoleCopyBatch(roles, 0, b"attempt1", ballot)
     prepares = carry_over.messages(c, carry)
     accepts = carry_over.messages(c, carry._replace(tenures=(tenure,) * 20))
@@ -134,7 +134,7 @@ def test_messages_fit_however_long_the_names_are(length):
 
 
 def test_more_roles_than_one_answer_can_list_are_all_carried_over() -> None:
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
     roles = [f"{'long name ' * 8}{number:03}" for number in range(40)]
     for role in roles:
         assert ask(cluster, record, Purpose.ELECT, "n1", role).verdict is Ended.WON
@@ -150,7 +150,7 @@ def test_more_roles_than_one_answer_can_list_are_all_carried_over() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_many_roles_are_carried_over_although_messages_are_lost(seed: int) -> None:
-    cluster, record = founded(3, 6, seed=seed)
+    cluster, record = bootstrapped(3, 6, seed=seed)
     roles = [f"role {number:02}" for number in range(30)]
     for role in roles:
         assert ask(cluster, record, Purpose.ELECT, "n1", role).verdict is Ended.WON

@@ -13,13 +13,13 @@ from polity_cli.wire import voter_list_codec
 from tests.consensus.candidates import POLITY, standing
 from tests.consensus.changes import kinds
 from tests.simulator.calls import ask
-from tests.simulator.cluster import founded, node_names, voter_set
+from tests.simulator.cluster import bootstrapped, node_names, voter_set
 from tests.simulator.network import Seeded
 
 
 @pytest.mark.parametrize("node", ["n1", "n64"])
 def test_many_voters_that_are_behind_get_the_voter_list_once(node: str) -> None:
-    cluster, record = founded(64)
+    cluster, record = bootstrapped(64)
     newer = record._replace(epoch=3)
     cluster.enter(newer, *node_names(20))
     outcome = ask(cluster, newer, Purpose.ELECT, node)

@@ -18,7 +18,7 @@ from polity_cli.membership.change import error_of_change
 from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.simulator.calls import alter, alter_raising, ask, holds
-from tests.simulator.cluster import founded, voter_set
+from tests.simulator.cluster import bootstrapped, voter_set
 from tests.simulator.network import Seeded
 
 ROLE = "customer 7"
@@ -47,7 +47,7 @@ def horizons(cluster):
 
 
 def test_only_a_vacant_role_can_be_forgotten():
-    cluster, record = founded(3)
+    cluster, record = bootstrapped(3)
     assert forget(cluster, record).verdict is Verdict.VACANT
     assert all(ledger.roles() == [] for ledger in cluster.ledgers()), "an unknown role stays unknown"
     ask(cluster, record, Purpose.ELECT, "n2", ROLE)
@@ -64,7 +64,7 @@ def test_only_a_vacant_role_can_be_forgotten():
 @pytest.mark.parametrize("message_bytes", [codec.QUERY_BYTES, 65_000], ids=["serf", "direct"])
 @pytest.mark.parametrize("after", [(1, 2, 3, 4), (4, 5, 6), (2, 3, 4)])
 def test_a_change_carries_a_tombstone_over_with_its_slot_and_raises_no_horizon(after, message_bytes):
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
     cluster.message_bytes = message_bytes
     ask(cluster, record, Purpose.ELECT, "n1", ROLE, slot="monday")
     ask(cluster, record, Purpose.RECALL, "n1", ROLE)
@@ -83,7 +83,7 @@ def test_a_change_carries_a_tombstone_over_with_its_slot_and_raises_no_horizon(a
 
 
 def test_a_change_that_had_time_only_for_tombstones_says_that_it_continues():
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     cluster.message_bytes = 65_000
     used(cluster, record)
     with cluster.without("n3"):
@@ -96,7 +96,7 @@ def test_a_change_that_had_time_only_for_tombstones_says_that_it_continues():
 
 @pytest.mark.parametrize("after", [(1, 2, 3, 4), (4, 5, 6), (2, 3, 4)])
 def test_a_voter_change_preserves_an_old_horizon_and_no_term_repeats(after):
-    cluster, record = founded(4, 6)
+    cluster, record = bootstrapped(4, 6)
     used(cluster, record)
     ask(cluster, record, Purpose.ELECT, "n2", "kept")
     forget(cluster, record)
@@ -122,7 +122,7 @@ def test_a_voter_change_preserves_an_old_horizon_and_no_term_repeats(after):
 
 def test_the_first_election_of_a_new_name_after_a_change_takes_two_round_trips():
     """A fast vote could be below the horizon of a coordinator that died, which one voter may know."""
-    cluster, record = founded(3, 4)
+    cluster, record = bootstrapped(3, 4)
     used(cluster, record)
     forget(cluster, record)
     record = alter(cluster, record, voter_set(1, 2, 3, 4)).voter_list
@@ -139,7 +139,7 @@ def test_the_first_election_of_a_new_name_after_a_change_takes_two_round_trips()
 
 @pytest.mark.parametrize(("change", "term"), [(alter, 5), (alter_raising, 7)])
 def test_a_voter_that_returns_does_not_bring_an_old_holder_back(change, term):
-    cluster, record = founded(4)
+    cluster, record = bootstrapped(4)
     ask(cluster, record, Purpose.ELECT, "n4", ROLE)
     cluster.down.add("n4")
     record = alter(cluster, record, voter_set(1, 2, 3)).voter_list
@@ -155,7 +155,7 @@ def test_a_voter_that_returns_does_not_bring_an_old_holder_back(change, term):
 
 def test_a_change_ends_only_if_enough_voters_know_the_horizon():
     """Voters of earlier versions accept the record, and show no horizon."""
-    cluster, record = founded(4, 6)
+    cluster, record = bootstrapped(4, 6)
     used(cluster, record)
     forget(cluster, record)
     record = alter_raising(cluster, record, voter_set(1, 2, 3)).voter_list

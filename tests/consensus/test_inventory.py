@@ -10,7 +10,7 @@ from polity_cli.consensus.ballot import Ballot
 from tests.consensus.changes import OTHERS, carries, is_carried, with_roles
 from tests.simulator.calls import Died, alter
 from tests.simulator.cluster import voter_set
-from tests.simulator.voter_lists import POLITY, THREE, founding_record, voter_id
+from tests.simulator.voter_lists import POLITY, THREE, first_voter_list, voter_id
 
 
 def test_a_second_attempt_resumes_where_the_first_one_stopped():
@@ -32,7 +32,7 @@ def test_a_second_attempt_resumes_where_the_first_one_stopped():
     is_carried(cluster, outcome._replace(carried=roles), roles)
 
 
-JOINT = founding_record(THREE).joint_with(voter_set(1, 2, 3, rule=THREE.rule))
+JOINT = first_voter_list(THREE).joint_with(voter_set(1, 2, 3, rule=THREE.rule))
 """Voter 0 goes, and voter 3 comes."""
 B5, B7 = Ballot(5, b"attempt5"), Ballot(7, b"attempt7")
 AT_5 = m.RoleBallots("a", B5, B5)

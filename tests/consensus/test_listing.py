@@ -6,9 +6,9 @@ from polity_cli.consensus import listing
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.tenure import VACANT
-from tests.simulator.voter_lists import POLITY, THREE, founding_record, voter_id
+from tests.simulator.voter_lists import POLITY, THREE, first_voter_list, voter_id
 
-FIRST = founding_record(THREE)
+FIRST = first_voter_list(THREE)
 B1, B2 = Ballot(1, b"attempt1"), Ballot(2, b"attempt2")
 HELD = VACANT.filled_by("n1", b"claim--1")
 KNOWN = m.Register(B1, B1, HELD, B1, HELD)

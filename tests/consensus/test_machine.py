@@ -11,9 +11,9 @@ from polity_cli.voter import handler
 from polity_cli.wire import voter_list_codec
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.network import Seeded
-from tests.simulator.voter_lists import FIVE, POLITY, ROLE, THREE, enter, founding_record, voter_id
+from tests.simulator.voter_lists import FIVE, POLITY, ROLE, THREE, enter, first_voter_list, voter_id
 
-RECORD = founding_record(THREE)
+RECORD = first_voter_list(THREE)
 NODES = ("n0", "n1", "n2")
 ALIVE = frozenset(map(voter_id, range(3)))
 BEGIN = {

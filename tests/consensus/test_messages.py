@@ -8,7 +8,15 @@ from polity_cli.consensus.tenure import VACANT
 
 
 def test_every_reason_to_refuse_has_a_text() -> None:
-    reasons = {m.UNFOUNDED, m.FOUNDED, m.OTHER_POLITY, m.OLD_EPOCH, m.BEHIND, m.NO_RECORD, m.UNUSABLE}
+    reasons = {
+        m.NOT_BOOTSTRAPPED,
+        m.BOOTSTRAPPED,
+        m.OTHER_POLITY,
+        m.OLD_EPOCH,
+        m.BEHIND,
+        m.NO_RECORD,
+        m.UNUSABLE,
+    }
     reasons.add(m.ROLLED_BACK)
     assert set(m.REASONS) == reasons
     assert len(set(m.REASONS.values())) == len(reasons) == 8

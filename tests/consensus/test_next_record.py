@@ -13,13 +13,13 @@ from polity_cli.system.clock import Deadline
 from polity_cli.wire import voter_list_codec
 from tests.consensus.changes import die_after
 from tests.simulator.calls import PATIENT_S, Died, alter, ask, holds
-from tests.simulator.cluster import founded, unreliable, voter_set
+from tests.simulator.cluster import bootstrapped, unreliable, voter_set
 from tests.simulator.network import Seeded
 
 
 @pytest.mark.parametrize("wanted", ["nothing", "the present voters"])
 def test_a_quorum_must_confirm_that_there_is_nothing_to_do(wanted: str) -> None:
-    cluster, record = founded(3)
+    cluster, record = bootstrapped(3)
     target = None if wanted == "nothing" else record.current
     assert alter(cluster, record, target).verdict is Verdict.NOTHING
     assert all(isinstance(message, m.Read) for message in cluster.sent)
@@ -29,7 +29,7 @@ def test_a_quorum_must_confirm_that_there_is_nothing_to_do(wanted: str) -> None:
 
 
 def test_a_node_that_missed_a_change_does_not_rely_on_its_own_voter_list() -> None:
-    cluster, record = founded(4)
+    cluster, record = bootstrapped(4)
     cluster.down.add("n4")
     assert alter(cluster, record, voter_set(1, 2, 3)).verdict is Verdict.CHANGED
     cluster.down = {"n1", "n2", "n3"}
@@ -40,7 +40,7 @@ def test_a_node_that_missed_a_change_does_not_rely_on_its_own_voter_list() -> No
 
 
 def test_a_node_with_no_change_of_its_own_commits_a_pending_voter_list() -> None:
-    cluster, record = founded(3, 4)
+    cluster, record = bootstrapped(3, 4)
     die_after(cluster, 3)  # prepare, offer, accept
     with pytest.raises(Died):
         alter(cluster, record, voter_set(1, 2, 3, 4))
@@ -52,7 +52,7 @@ def test_a_node_with_no_change_of_its_own_commits_a_pending_voter_list() -> None
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
-    cluster, record = founded(3, 6, seed=seed)
+    cluster, record = bootstrapped(3, 6, seed=seed)
     cluster.faults = unreliable(0.1, 0.1, 0.2, 0.5)
     ask(cluster, record, Purpose.ELECT, "n1")
     targets = [voter_set(1, 2, 3, 4), voter_set(4, 5, 6)]
@@ -83,7 +83,7 @@ def test_two_changes_at_once_happen_one_after_the_other(seed: int) -> None:
 
 
 def test_an_accepted_voter_list_is_completed_before_the_requested_one() -> None:
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
     # The first node dies when only one voter has accepted its record.
     heard = 0
 

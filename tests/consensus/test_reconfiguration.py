@@ -19,7 +19,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.wire import codec
 from tests.consensus.changes import die_after, kinds
 from tests.simulator.calls import PATIENT_S, Died, alter, ask, holds
-from tests.simulator.cluster import Cluster, founded, voter_set
+from tests.simulator.cluster import Cluster, bootstrapped, voter_set
 from tests.simulator.faults import Only, Way
 from tests.simulator.voter_lists import ROLE
 
@@ -28,7 +28,7 @@ GROW, SHRINK, MOVE = (3, (1, 2, 3, 4, 5)), (5, (1, 2, 3)), (3, (4, 5, 6))
 
 @pytest.mark.parametrize(("before", "after"), [GROW, SHRINK, MOVE, (3, (1, 2, 3, 4)), (3, (2, 3, 4))])
 def test_the_new_voters_alone_know_all_decisions(before: int, after: tuple[int, ...]) -> None:
-    cluster, record = founded(before, 6)
+    cluster, record = bootstrapped(before, 6)
     assert ask(cluster, record, Purpose.ELECT, "n1").verdict is Ended.WON
     assert ask(cluster, record, Purpose.ELECT, "n2", "gone").verdict is Ended.WON
     assert ask(cluster, record, Purpose.RECALL, "n2", "gone").verdict is Ended.RECALLED
@@ -45,7 +45,7 @@ def test_the_new_voters_alone_know_all_decisions(before: int, after: tuple[int, 
 
 
 def test_the_new_voters_alone_know_how_long_leases_last() -> None:
-    cluster, record = founded(5, 8)
+    cluster, record = bootstrapped(5, 8)
     cluster.down.update(("n4", "n5"))
     renew(cluster, record, ROLE, 3600)
     cluster.down = {"n1", "n2"}  # only n3 still knows the lease
@@ -80,7 +80,7 @@ def test_voters_of_an_earlier_version_cause_one_lease_bound_to_cover_all_roles(s
         is_new = isinstance(codec.decode_message(parcel.data), m.ListLeases | m.RenewMany)
         return () if is_new and parcel.target in silent else (parcel,)
 
-    cluster, record = founded(5, 9)
+    cluster, record = bootstrapped(5, 9)
     renew(cluster, record, ROLE, 3600)
     cluster.faults = (Only(Way.ASK, ignore),)
     told = leases_of(cluster, alter(cluster, record, voter_set(6, 7, 8, 9)).voter_list)
@@ -90,7 +90,7 @@ def test_voters_of_an_earlier_version_cause_one_lease_bound_to_cover_all_roles(s
 
 @pytest.mark.parametrize(("message_bytes", "named"), [(codec.QUERY_BYTES, 20), (1 << 20, 500)])
 def test_the_shortest_leases_that_do_not_fit_share_one_expiry_bound(message_bytes: int, named: int) -> None:
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
     cluster.message_bytes = message_bytes
     for node in ("n1", "n2", "n3"):
         for number in range(1, 600):
@@ -104,7 +104,7 @@ def test_the_shortest_leases_that_do_not_fit_share_one_expiry_bound(message_byte
 
 
 def test_the_new_voters_know_the_waiters() -> None:
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
     place = Place("n1", 0, 1, 0)
     renew(cluster, record, ROLE, 10)
     renew(cluster, record, place.name(ROLE), 30)
@@ -113,13 +113,13 @@ def test_the_new_voters_know_the_waiters() -> None:
 
 
 def test_no_lease_is_sent_if_all_have_ended() -> None:
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
     alter(cluster, record, voter_set(4, 5, 6))
     assert not {"ListLeases", "RenewMany", "Renew"} & set(kinds(cluster))
 
 
 def test_the_old_voters_alone_cannot_decide_any_more() -> None:
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
     alter(cluster, record, voter_set(4, 5, 6))
     cluster.kill("n4", "n5", "n6")
     order = Order(Purpose.ELECT, ROLE, "n1", cluster.rng.id())
@@ -129,7 +129,7 @@ def test_the_old_voters_alone_cannot_decide_any_more() -> None:
 
 
 def test_another_quorum_rule_is_a_change_too() -> None:
-    cluster, record = founded(5)
+    cluster, record = bootstrapped(5)
     stricter = QuorumPercentage(0.7, 4)
     outcome = alter(cluster, record, voter_set(1, 2, 3, 4, 5, rule=stricter))
     assert outcome.voter_list.current == voter_set(1, 2, 3, 4, 5, rule=stricter)
@@ -137,7 +137,7 @@ def test_another_quorum_rule_is_a_change_too() -> None:
 
 
 def test_a_change_is_unfinished_until_a_voter_has_adopted_the_final_voter_list() -> None:
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
 
     def cut(message: m.Query) -> None:
         if isinstance(message, m.Accept) and message.epoch == 2 and message.role == "":
@@ -156,7 +156,7 @@ def test_a_change_is_unfinished_until_a_voter_has_adopted_the_final_voter_list()
 
 
 def test_a_late_copy_of_an_acceptance_does_not_end_a_change() -> None:
-    cluster, record = founded(3, 4)
+    cluster, record = bootstrapped(3, 4)
     accepts: list[m.Accept] = []
 
     def on_ask(message: m.Query) -> None:
@@ -172,7 +172,7 @@ def test_a_late_copy_of_an_acceptance_does_not_end_a_change() -> None:
 
 
 def test_a_refusal_can_show_that_a_voter_has_adopted_the_voter_list() -> None:
-    cluster, record = founded(3)
+    cluster, record = bootstrapped(3)
     stricter = voter_set(1, 2, 3, rule=QuorumPercentage(0.6, 3))
     cluster.tamper = lambda node, data: (
         [(node, data)] if not isinstance(codec.decode_reply(data), m.Holding) or offered else []
@@ -202,7 +202,7 @@ def test_a_refusal_can_show_that_a_voter_has_adopted_the_voter_list() -> None:
 def test_a_failing_agent_makes_a_change_unknown_only_after_a_proposal(
     asked: type[m.Message], error: type[Exception]
 ) -> None:
-    cluster, record = founded(3, 4)
+    cluster, record = bootstrapped(3, 4)
 
     def on_ask(message: m.Query) -> None:
         if isinstance(message, asked) and (not isinstance(message, m.Offer) or message.chosen):
@@ -220,7 +220,7 @@ def test_a_node_can_finish_a_change_that_was_interrupted_at_any_step(
 ) -> None:
     ends = set()
     for messages in range(60):
-        cluster, record = founded(before, 6)
+        cluster, record = bootstrapped(before, 6)
         ask(cluster, record, Purpose.ELECT, "n1")
         die_after(cluster, messages)
         try:
@@ -253,7 +253,7 @@ def test_a_node_can_finish_a_change_that_was_interrupted_at_any_step(
 
 
 def test_without_a_quorum_of_the_new_voters_a_change_stays_joint_and_elections_stop() -> None:
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
     cluster.down.update({"n5", "n6"})
     outcome = alter(cluster, record, voter_set(4, 5, 6), timeout_s=10.0)
     assert (outcome.verdict, outcome.voter_list.is_joint) == (Verdict.UNFINISHED, True)
@@ -274,7 +274,7 @@ def test_without_a_quorum_of_the_new_voters_a_change_stays_joint_and_elections_s
 def test_a_change_that_loses_its_quorum_says_whether_it_may_take_effect(
     asked: type[m.Message], verdict: Verdict
 ) -> None:
-    cluster, record = founded(3, 4)
+    cluster, record = bootstrapped(3, 4)
 
     def on_ask(message: m.Query) -> None:
         if isinstance(message, asked):
@@ -285,7 +285,7 @@ def test_a_change_that_loses_its_quorum_says_whether_it_may_take_effect(
 
 
 def test_without_retry_a_change_ends_when_serf_shows_too_few_live_voters() -> None:
-    cluster, record = founded(3, 4)
+    cluster, record = bootstrapped(3, 4)
     cluster.kill("n2", "n3")
     outcome = change_voter_list(
         cluster.broadcaster(),
@@ -299,14 +299,14 @@ def test_without_retry_a_change_ends_when_serf_shows_too_few_live_voters() -> No
 
 
 def test_a_voter_of_another_cluster_stops_a_change() -> None:
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
     cluster.enter(cluster.record_of(["n4", "n5", "n6"], polity=b"polity-2"), "n4", "n5", "n6")
     with pytest.raises(TwoPolities):
         alter(cluster, record, voter_set(1, 2, 3, 4))
 
 
 def test_a_change_reports_its_result_even_if_another_cluster_has_answered() -> None:
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
     others = {"n4", "n5", "n6"}
     cluster.enter(cluster.record_of(sorted(others), polity=b"polity-2"), *others)
     cluster.down = set(others)

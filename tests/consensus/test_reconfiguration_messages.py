@@ -54,7 +54,7 @@ def test_a_refusal_that_names_no_newer_epoch_does_not_end_a_change():
 
 def test_nothing_is_proposed_if_the_voters_are_as_wanted_and_no_promise_shows_a_change():
     cluster = Cluster(6)
-    record = cluster.found(3, MAJORITY)
+    record = cluster.bootstrap(3, MAJORITY)
     Coordinator(cluster, OTHERS).run_until(Phase.ACCEPT, 1).hear(1)
     coordinator = Coordinator(cluster, record.current)
     assert coordinator.hear(1, 2) is Phase.PREPARE
@@ -77,7 +77,7 @@ def test_no_request_is_repeated_while_replies_to_it_keep_arriving():
 
 def test_agents_wait_for_the_lists_of_all_live_voters():
     cluster = Cluster(6)
-    cluster.found(3, MAJORITY)
+    cluster.bootstrap(3, MAJORITY)
     coordinator = Coordinator(cluster, OTHERS, message_bytes=DIRECT_BYTES).run_until(Phase.LIST, 2)
     assert coordinator.hear(1, 2, 4, 5, 6) is Phase.LIST
     assert coordinator.hear(3) is Phase.PREPARE
@@ -102,7 +102,7 @@ def test_a_role_that_an_election_has_outbid_is_retried_alone_and_then_only_after
 
 def test_a_voter_that_is_still_in_the_old_epoch_can_help_to_carry_roles_over():
     cluster = Cluster(6)
-    cluster.found(3, MAJORITY)
+    cluster.bootstrap(3, MAJORITY)
     cluster.send_query("n1", m.Prepare(b"attempt2", POLITY, 1, "job", HIGH))
     coordinator = Coordinator(cluster, OTHERS).run_until(Phase.CARRY, 2, (1, 2, 4, 5, 6))
     coordinator.hear(1, 4, 5, 6, 3)
@@ -112,7 +112,7 @@ def test_a_voter_that_is_still_in_the_old_epoch_can_help_to_carry_roles_over():
 
 def test_a_long_record_is_sent_as_a_delta_and_in_full_only_when_that_fails():
     cluster = Cluster(61)
-    cluster.found(60)
+    cluster.bootstrap(60)
     coordinator = Coordinator(cluster, voter_set(*range(1, 62))).run_until(Phase.OFFER, 1, range(1, 32))
     assert isinstance(coordinator.sent[0], m.Delta)
     coordinator.wake()
@@ -151,7 +151,7 @@ def test_a_horizon_does_not_replace_a_tenure_that_was_decided_at_its_own_ballot(
 
 def test_the_first_change_does_not_wait_for_horizons_because_no_role_was_deleted_before_it():
     cluster = Cluster(6)
-    cluster.found(3, MAJORITY)
+    cluster.bootstrap(3, MAJORITY)
     assert Coordinator(cluster, OTHERS).run_until(Phase.PREPARE, 2).hear(2, 3, 4, 5, 6) is Phase.OFFER
 
 

@@ -38,7 +38,7 @@ STEPS = [
 def cluster():
     """n1 to n3 vote, and n1 holds a role with a lease."""
     made = Cluster(6)
-    made.found(3, MAJORITY)
+    made.bootstrap(3, MAJORITY)
     send(made, m.Accept(*HEAD, "job", LOW, HELD), 1, 2, 3)
     send(made, m.Renew(*HEAD, "job", "n1", 1, 60), 1, 2, 3)
     return made

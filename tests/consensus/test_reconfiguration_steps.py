@@ -15,12 +15,12 @@ from polity_cli.consensus.reconfiguration_steps import back_off, finish
 from polity_cli.wire import voter_list_codec
 from tests.consensus.changes import GROWING, kinds
 from tests.simulator.calls import alter, ask, holds
-from tests.simulator.cluster import founded, voter_set
+from tests.simulator.cluster import bootstrapped, voter_set
 
 
 @pytest.mark.slow
 def test_a_change_of_a_hundred_voters_takes_two_messages_for_each_voter_list() -> None:
-    cluster, record = founded(100)
+    cluster, record = bootstrapped(100)
     assert ask(cluster, record, Purpose.ELECT, "n1").verdict is Ended.WON
     cluster.sent.clear()
     outcome = alter(cluster, record, voter_set(*range(1, 100)))
@@ -30,7 +30,7 @@ def test_a_change_of_a_hundred_voters_takes_two_messages_for_each_voter_list() -
 
 
 def test_voters_that_cannot_use_a_delta_get_the_pages_once() -> None:
-    cluster, record = founded(60, 64)
+    cluster, record = bootstrapped(60, 64)
     outcome = alter(cluster, record, voter_set(*range(1, 65)))
     assert (outcome.verdict, outcome.voter_list.current.n) == (Verdict.CHANGED, 64)
     assert all(cluster.ledger(f"n{n}").me().epoch == 3 for n in range(1, 65))

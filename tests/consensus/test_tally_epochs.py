@@ -6,9 +6,9 @@ from polity_cli.consensus import horizon, tally
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import RoleList
 from tests.consensus.candidates import B1, B2, B4, EMPTIED, FRESH, OTHERS, POLITY, THIRD, accepted
-from tests.simulator.voter_lists import THREE, founding_record, majority_of, voter_id
+from tests.simulator.voter_lists import THREE, first_voter_list, majority_of, voter_id
 
-RECORD = founding_record(THREE)
+RECORD = first_voter_list(THREE)
 JOINT = RECORD.joint_with(majority_of(3, 4, 5).voter_set)
 
 

@@ -48,8 +48,8 @@ def cluster(python: Path) -> Iterator[DevCluster]:
                 20,
                 f"{node.name} to vote",
             )
-        founded = made["n1"].polity("found")
-        assert founded.returncode == 0, founded.stderr
+        bootstrapped = made["n1"].polity("found")
+        assert bootstrapped.returncode == 0, bootstrapped.stderr
         yield made
 
 

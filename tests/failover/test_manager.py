@@ -161,22 +161,22 @@ def test_each_agent_queries_the_quorum_less_often_in_a_larger_cluster(with_job, 
 
 
 def test_terms_of_another_cluster_are_not_compared(with_job):
-    def found_again():
+    def bootstrap_again():
         for number, node in enumerate(cluster.voters(), 1):
             cluster.add(node, MemoryLedger(voter_id(10 + number)))
-        cluster.record = cluster.found_another(*cluster.voters())
+        cluster.record = cluster.bootstrap_another(*cluster.voters())
         give(cluster, "n3")
 
     cluster = with_job()
     give(cluster, None, "n1", None, "n1")
-    cluster.at(30.0, found_again)
+    cluster.at(30.0, bootstrap_again)
     cluster.at(45.0, cluster.kill, "n3")
     assert manage(cluster, takeover_delay=0).actions == ["take from n3 1"]
 
 
 def test_voters_of_another_cluster_do_not_prevent_a_failover(with_job):
     cluster = with_job(20.0, nodes=4)
-    cluster.found_another("n4")
+    cluster.bootstrap_another("n4")
     assert manage(cluster, takeover_delay=0).actions == ["take from n1 1"]
 
 

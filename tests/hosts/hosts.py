@@ -71,7 +71,7 @@ def install_unit(site: Site) -> None:
 
 
 def set_up(site: Site, *options: str) -> None:
-    """Makes the hosts a founded polity, by `polity init` and `polity join` with these options."""
+    """Makes the hosts a bootstrapped polity, by `polity init` and `polity join` with these options."""
     install_unit(site)
     first, *others = site.hosts
     words = " ".join(options)

@@ -80,7 +80,7 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
         assert host.run("systemctl is-active serf polity").stdout == "inactive\ninactive\n"
     check_serfs_own_error(db1)
     type_in(debian, steps("README.md", "Set up a cluster"))
-    # The tutorial repeats the commands of the README, and its `init` then finds a founded polity.
+    # The tutorial repeats the commands of the README, and its `init` then finds a bootstrapped polity.
     (host, command, _), *joins = steps("docs/getting-started/tutorial.md", "1. Set up the nodes")
     type_in(debian, [(host, command, []), *joins])
     follow_tutorial(debian)

@@ -139,7 +139,7 @@ def test_without_systemd_the_commands_say_what_to_start_and_the_agents_bootstrap
             host.do(f"systemd-run {line}")
         wait_for(lambda: host.run("serf members").returncode == 0, 20, "Serf")  # noqa: B023
         host.do("cp /var/lib/serf/keyring /run/shared/key")
-    wait_for(lambda: site["db1"].run("polity voters").returncode == 0, 30, "the founding")
+    wait_for(lambda: site["db1"].run("polity voters").returncode == 0, 30, "the bootstrap")
     wait_for(lambda: quorum(site["db1"]) == (2, ["db1", "db2", "db3"]), 10, "all voters")
 
 

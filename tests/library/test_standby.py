@@ -20,7 +20,7 @@ from polity_cli.errors import BadInput, LedgerError
 from polity_cli.library import standby as standby_module
 from polity_cli.run.lifecycle import Run
 from polity_cli.testing import FakeCluster
-from tests.cluster.commands import founded
+from tests.cluster.commands import bootstrapped
 
 LIMIT_S = 60
 FORMS = ["function", "start", "coroutine", "async start"]
@@ -28,7 +28,7 @@ FORMS = ["function", "start", "coroutine", "async start"]
 
 @pytest.fixture
 def nodes(shared_cluster):
-    return founded(shared_cluster(3, voters="agent"), "--min-votes", "2")
+    return bootstrapped(shared_cluster(3, voters="agent"), "--min-votes", "2")
 
 
 @pytest.fixture

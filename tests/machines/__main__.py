@@ -71,7 +71,7 @@ def main() -> int:
 
 def try_events(runner: Runner, words: list[str]) -> None:
     try:
-        runner.found()
+        runner.bootstrap()
         runner.run(*words)
         runner.finish()
     except (AssertionError, OSError):

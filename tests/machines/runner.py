@@ -18,8 +18,8 @@ class Runner:
         self.trial: MachineScenario | None = None
         self._built = built
 
-    def found(self) -> None:
-        self.site.found(package.with_current_code(self._built, self.site.folder))
+    def bootstrap(self) -> None:
+        self.site.bootstrap(package.with_current_code(self._built, self.site.folder))
 
     def push(self) -> None:
         """Upgrades the machines to the code that the checkout has now."""

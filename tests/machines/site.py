@@ -203,10 +203,10 @@ class Site:
         self.machines = (Machine(self, 1), Machine(self, 2))
         self.storage_server = Machine(self, image.STORAGE_SERVER)
 
-    def found(self, package: Path) -> None:
+    def bootstrap(self, package: Path) -> None:
         self._start_serf()
         self.start_voter()
-        until(lambda: self.try_polity("found --expect 1 --min-votes 1").returncode == 0, "the founding")
+        until(lambda: self.try_polity("found --expect 1 --min-votes 1").returncode == 0, "the bootstrap")
 
         def join(machine: Machine) -> None:
             machine.switch_on()

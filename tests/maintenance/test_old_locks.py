@@ -25,7 +25,7 @@ from polity_cli.voter.ledger import Ledger
 from polity_cli.wire.frames import REPLY_BYTES
 from tests.consensus.changes import die_after
 from tests.simulator.calls import Died, alter
-from tests.simulator.cluster import founded, voter_set
+from tests.simulator.cluster import bootstrapped, voter_set
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.source import replace_source
 from tests.simulator.voter_lists import MAJORITY, POLITY, enter, voter_id
@@ -64,7 +64,7 @@ def aged(simulated):
 def ledger(request, tmp_path):
     is_real = request.param == "sqlite"
     ledger = Ledger.open(str(tmp_path / "ledger"), "n1") if is_real else MemoryLedger(voter_id(1))
-    enter(ledger, founded(3)[1])
+    enter(ledger, bootstrapped(3)[1])
     yield ledger
     ledger.close()
 

@@ -12,11 +12,11 @@ from polity_cli.errors import BadInput, FoundingRefused, OutcomeUnknown
 from polity_cli.membership.auto_bootstrap import (
     SecondClusterRefused,
     are_expected_agents_up,
-    found_if_planned,
-    found_or_join,
+    bootstrap_if_planned,
+    bootstrap_or_join,
 )
-from polity_cli.membership.founding import TAG_SPREAD_S, found
-from polity_cli.operations.founding import found_with
+from polity_cli.membership.bootstrap import TAG_SPREAD_S, bootstrap_cluster
+from polity_cli.operations.bootstrap import bootstrap_with
 from polity_cli.operations.unfinished_bootstrap import predict_failure
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -42,13 +42,13 @@ def tagged(scripted_group):
     return make
 
 
-def run(group, function=found_or_join, timeout_s=15, **options):
+def run(group, function=bootstrap_or_join, timeout_s=15, **options):
     return function(group.session("n1"), deadline=Deadline(timeout_s), **options)
 
 
 def test_replaceable_voters_join_the_cluster_that_a_non_voter_knows(tagged):
     group = tagged(*[REPLACEABLE] * 3, NON_VOTER)
-    old = group.found_another("n4")
+    old = group.bootstrap_another("n4")
     assert run(group) == (old, False)
     assert entered_record(group.ledger("n1")) == old
 
@@ -56,7 +56,7 @@ def test_replaceable_voters_join_the_cluster_that_a_non_voter_knows(tagged):
 @pytest.mark.parametrize("obstacle", ["a permanent voter", "two clusters"])
 def test_a_cluster_that_cannot_be_joined_still_prevents_a_second_one(tagged, obstacle):
     group = tagged(*[REPLACEABLE] * 3, NON_VOTER, NON_VOTER)
-    group.found_another("n4")
+    group.bootstrap_another("n4")
     if obstacle == "two clusters":
         group.enter(group.record_of(["n5"], rule=MAJORITY), "n5")
     else:
@@ -71,16 +71,16 @@ def test_a_cluster_that_a_voter_knows_is_not_reported_as_new(tagged, member):
     group = tagged(*[PLANNED] * 3)
     record = group.enter(group.record_of(), member)
     assert run(group) == (record, False)
-    assert run(group, found_if_planned) is None
+    assert run(group, bootstrap_if_planned) is None
 
 
 @pytest.mark.parametrize(
     ("tags", "function", "may_be_trimmed"),
     [
-        ([{"expects": 3}, REPLACEABLE, PERMANENT], found_or_join, True),
-        ([REPLACEABLE, REPLACEABLE, PLANNED], found_or_join, False),
-        ([PERMANENT] * 3, found_or_join, False),
-        ([REPLACEABLE] * 3, found, False),
+        ([{"expects": 3}, REPLACEABLE, PERMANENT], bootstrap_or_join, True),
+        ([REPLACEABLE, REPLACEABLE, PLANNED], bootstrap_or_join, False),
+        ([PERMANENT] * 3, bootstrap_or_join, False),
+        ([REPLACEABLE] * 3, bootstrap_cluster, False),
     ],
 )
 def test_a_voter_list_that_an_operator_has_chosen_is_never_marked_for_trimming(
@@ -101,7 +101,7 @@ def test_a_voter_list_that_an_operator_has_chosen_is_never_marked_for_trimming(
     ],
 )
 def test_a_plan_is_carried_out_once_its_voters_and_at_least_three_have_joined(tagged, tags, bootstraps):
-    assert (run(tagged(*tags), found_if_planned) is not None) is bootstraps
+    assert (run(tagged(*tags), bootstrap_if_planned) is not None) is bootstraps
 
 
 @pytest.mark.parametrize(
@@ -122,16 +122,16 @@ def test_agents_bootstrap_only_if_the_highest_expected_number_is_alive(tagged, t
 )
 def test_three_voters_are_too_few_if_four_were_asked_for(tagged, tags, options):
     with pytest.raises(FoundingRefused):
-        run(tagged(*[tags] * 3), found, **options)
+        run(tagged(*[tags] * 3), bootstrap_cluster, **options)
 
 
 @pytest.mark.parametrize(
     ("tags", "function", "options", "quorum"),
     [
-        (PLANNED, found, {"rule": SimpleMajority}, 3),
-        (PLANNED, found_or_join, {"default_rule": SimpleMajority}, 2),
-        (PERMANENT, found_or_join, {"default_rule": SimpleMajority}, 3),
-        (PERMANENT, found_or_join, {}, 2),
+        (PLANNED, bootstrap_cluster, {"rule": SimpleMajority}, 3),
+        (PLANNED, bootstrap_or_join, {"default_rule": SimpleMajority}, 2),
+        (PERMANENT, bootstrap_or_join, {"default_rule": SimpleMajority}, 3),
+        (PERMANENT, bootstrap_or_join, {}, 2),
     ],
 )
 def test_an_explicit_rule_overrides_the_plan_which_overrides_a_default(
@@ -196,7 +196,7 @@ def test_a_rival_is_blamed_only_if_no_node_is_missing_that_both_need(
             group.send_query("n2", message._replace(attempt=rival.proposer, ballot=rival))
 
     group.on_ask = outbid
-    outcome = run(group, found_with, timeout_s, nodes=group.voters(), rule=MAJORITY)
+    outcome = run(group, bootstrap_with, timeout_s, nodes=group.voters(), rule=MAJORITY)
     assert outcome.missing == missing
     assert outcome.verdict is (BootstrapVerdict.MISSING if missing else BootstrapVerdict.CLASH)
     with pytest.raises(FoundingRefused):
@@ -221,7 +221,7 @@ def test_a_cluster_may_have_exactly_the_maximum_of_voters(tagged, monkeypatch):
 
 
 def test_the_protocol_alone_marks_no_list_for_trimming(tagged):
-    assert not is_automatic(run(tagged(PERMANENT), found_with, nodes=["n1"], rule=MAJORITY).polity)
+    assert not is_automatic(run(tagged(PERMANENT), bootstrap_with, nodes=["n1"], rule=MAJORITY).polity)
 
 
 def test_no_bootstrap_starts_if_the_cluster_appeared_while_this_node_gave_way(tagged):

@@ -19,7 +19,7 @@ from polity_cli.operations.departures import has_left
 from polity_cli.serf.types import Response
 from polity_cli.transport.port import Node
 from polity_cli.voter.departures import NO, YES
-from tests.cluster.commands import OK, ask, founded
+from tests.cluster.commands import OK, ask, bootstrapped
 from tests.membership.on_nodes import TIMEOUT_S, identity, listed_voters
 from tests.simulator.cluster import voter_set
 from tests.simulator.voter_lists import POLITY
@@ -70,7 +70,7 @@ def test_agents_remove_a_node_that_left_but_not_a_failed_one_though_serf_forgets
     # Serf checks every 15 s for nodes that it can forget.
     forgets = {"tombstone_timeout": "4s", "reconnect_timeout": "4s"}
     env = {"POLITY_TEND": "1", "POLITY_CONFIG": str(config)}
-    nodes = founded(cluster(6, voters="agent", env=env, serf_config=forgets))
+    nodes = bootstrapped(cluster(6, voters="agent", env=env, serf_config=forgets))
     n1, _, _, n4, n5, _ = nodes.nodes
     n4.kill()
     n5.leave()
@@ -110,7 +110,7 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
         printed = json.loads(node.polity("serf-config").stdout)
         file.write_text(json.dumps(json.loads(file.read_text()) | printed))
     restart(*nodes.nodes)
-    founded(nodes)
+    bootstrapped(nodes)
     n4.leave()
     wait_for_marks(1, n1)
     assert ask(n1, "voters", "sync", "--dry-run").code == OK  # so a check has recorded that too
@@ -131,7 +131,7 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
         if time.monotonic() >= ask_at_s:
             assert ask(n2, "elect", "leader", "--wait", "--timeout", "60").code == OK
             ask_at_s = time.monotonic() + 65
-        return identity(n1).epoch >= 3  # after the founding and the joint epoch
+        return identity(n1).epoch >= 3  # after the bootstrap and the joint epoch
 
     wait_for(is_removed, 2 * TIMEOUT_S, "n5 to be removed", seen=log.read_text)
     assert listed_voters(n1).keys() == {"n1", "n2", "n3", "n4", "n6"}
@@ -141,7 +141,7 @@ def test_hooks_remember_who_left_when_every_serf_has_forgotten(
 def test_an_agent_that_missed_the_return_of_a_node_does_not_remove_it(cluster, tmp_path):
     config = tmp_path / "polity.toml"
     config.write_text("[voters]\nleave_grace_s = 15\n")
-    nodes = founded(cluster(6, voters="agent", env={"POLITY_TEND": "0.5", "POLITY_CONFIG": str(config)}))
+    nodes = bootstrapped(cluster(6, voters="agent", env={"POLITY_TEND": "0.5", "POLITY_CONFIG": str(config)}))
     n1, n2, n3, n4, n5, _ = nodes.nodes
     n4.leave()
     absences = n1.state_dir / "polity@n1.absences"

@@ -70,7 +70,7 @@ def drain(group, node, *, missed_by=("n1",), reason=""):
 
 
 def make_stale(group, node):
-    other = group.found_another(node)
+    other = group.bootstrap_another(node)
     group.answers[node, AFFILIATION] = Affiliation(other.polity, 1, True, False, False, False).data()
 
 

@@ -18,7 +18,7 @@ from polity_cli.membership.observation import assumed_facts
 from polity_cli.membership.policy import Absence, next_change
 from polity_cli.membership.reconcile import is_due, reconcile
 from polity_cli.transport.port import Node
-from tests.cluster.commands import OK, ask, founded, ledger_files
+from tests.cluster.commands import OK, ask, bootstrapped, ledger_files
 from tests.membership.on_nodes import TIMEOUT_S, identity, listed_voters
 from tests.simulator.cluster import voter_set
 from tests.simulator.voter_lists import MAJORITY, POLITY, voter_id
@@ -123,7 +123,7 @@ def test_a_grace_period_restarts_after_a_long_time_without_a_check():
 
 @pytest.mark.slow
 def test_agents_add_new_voters_and_replace_one_that_lost_its_ledger(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(3, voters="agent", env={"POLITY_TEND": "1"}))
+    nodes = bootstrapped(cluster(3, voters="agent", env={"POLITY_TEND": "1"}))
     n1 = nodes.nodes[0]
     n4 = nodes.add_node()
     wait_for(lambda: set(listed_voters(n1)) == {"n1", "n2", "n3", "n4"}, TIMEOUT_S, "n4 to be enrolled")
@@ -163,7 +163,7 @@ def test_an_absent_voter_of_three_stays_until_another_node_has_joined(cluster, t
 
 @pytest.mark.release
 def test_reconciliation_adds_no_drained_node_and_gives_up_without_a_quorum(cluster):
-    nodes = founded(cluster(4, voters="agent"), "--min-votes", "2")
+    nodes = bootstrapped(cluster(4, voters="agent"), "--min-votes", "2")
     n1, _, n3, n4 = nodes.nodes
     n5 = nodes.add_node()
     wait_until_voting([n5])
@@ -189,7 +189,7 @@ def test_reconciliation_adds_no_drained_node_and_gives_up_without_a_quorum(clust
 
 @pytest.mark.slow
 def test_restarting_a_node_does_not_change_the_voter_set(cluster: ClusterFactory) -> None:
-    nodes = founded(cluster(4, voters="agent", env={"POLITY_TEND": "0.5"}))
+    nodes = bootstrapped(cluster(4, voters="agent", env={"POLITY_TEND": "0.5"}))
     n1, *_, n4 = nodes.nodes
     before = listed_voters(n1)
     n4.leave()
@@ -209,7 +209,7 @@ def test_without_agents_commands_keep_the_voters_in_line_with_the_cluster(
 ) -> None:
     config = tmp_path / "polity.toml"
     config.write_text("[voters]\nleave_grace_s = 5\n")
-    nodes = founded(cluster(6, voters="hook", env={"POLITY_TEND": "1", "POLITY_CONFIG": str(config)}))
+    nodes = bootstrapped(cluster(6, voters="hook", env={"POLITY_TEND": "1", "POLITY_CONFIG": str(config)}))
     n1, n2, _, n4, n5, _ = nodes.nodes
     before = identity(n4).voter.hex()  # a command would start a check, and put off the next by a minute
     n5.leave()

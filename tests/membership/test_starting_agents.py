@@ -51,7 +51,7 @@ def test_the_wait_ends_at_the_timeout_or_at_once_if_serf_has_too_few_nodes(simul
 def test_a_bootstrap_waits_for_tags_that_could_form_a_second_cluster(simulated):
     session = starting(simulated, 0, 0, 0, 1, 1, 1).session("n1")
     elect(session)
-    assert session.founded.current.n == 6
+    assert session.bootstrapped.current.n == 6
 
 
 @pytest.mark.slow

@@ -5,8 +5,8 @@ import pytest
 from polity_cli.doctor.finding import FAIL, WARN
 from polity_cli.doctor.voter_list import check_voter_list
 from polity_cli.errors import FoundingRefused
+from polity_cli.membership.bootstrap import bootstrap_cluster
 from polity_cli.membership.dissolve import take_inventory
-from polity_cli.membership.founding import found
 from polity_cli.system.clock import Deadline
 from tests.simulator.bootstraps import accept
 from tests.simulator.memory_ledger import MemoryLedger
@@ -32,7 +32,7 @@ def may_dissolve(group, node):
 
 
 def bootstrap(group):
-    return found(group.session("n4"), deadline=Deadline(15))[0]
+    return bootstrap_cluster(group.session("n4"), deadline=Deadline(15))[0]
 
 
 def replace_ledger(group, node):

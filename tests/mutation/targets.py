@@ -21,7 +21,7 @@ _MODULES = {
         election/steps election/proposals
     """,
     "the bootstrap": """
-        consensus/bootstrap operations/founding operations/unfinished_bootstrap membership/founding
+        consensus/bootstrap operations/bootstrap operations/unfinished_bootstrap membership/bootstrap
     """,
 }
 FILES = [f"polity_cli/{module}.py" for modules in _MODULES.values() for module in modules.split()]

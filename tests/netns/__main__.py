@@ -48,8 +48,8 @@ def main() -> int:
         title = f"seed {seed}, {size} nodes, {voters}"
         with RecordedCluster.started(size, voters, title) as field:
             try:
-                founded = field.cluster["n1"].polity("found", "--expect", str(size), "--wait")
-                assert founded.returncode == 0, founded
+                bootstrapped = field.cluster["n1"].polity("found", "--expect", str(size), "--wait")
+                assert bootstrapped.returncode == 0, bootstrapped
                 storm(field, seed=seed, attacks=given.attacks, longest_s=2.5 if seed % 3 else 12.0)
             except (AssertionError, RuntimeError, PolityError, TimeoutError) as error:
                 print(field.record.summary(), flush=True)

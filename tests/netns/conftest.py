@@ -49,7 +49,7 @@ def _clusters(networks: None) -> Iterator[Callable[[int, str], RecordedCluster]]
 def field(
     request: pytest.FixtureRequest, _clusters: Callable[[int, str], RecordedCluster]
 ) -> RecordedClusters:
-    """Returns the shared cluster of `size` nodes, healed and founded, with a new record."""
+    """Returns the shared cluster of `size` nodes, healed and bootstrapped, with a new record."""
 
     def get(size: int, voters: str = "agent") -> RecordedCluster:
         mine = _clusters(size, voters).for_test(request.node.name.removeprefix("test_"))
@@ -62,7 +62,7 @@ def field(
 
 @pytest.fixture
 def young_field(request: pytest.FixtureRequest, networks: None) -> Iterator[RecordedClusters]:
-    """Starts a new cluster of `size` nodes, of which only the first ones run. It is not founded."""
+    """Starts a new cluster of `size` nodes, of which only the first ones run. It is not bootstrapped."""
     with ExitStack() as stack:
 
         def get(size: int, *, first: int, voters: str = "agent") -> RecordedCluster:

@@ -7,7 +7,7 @@ import pytest
 
 from polity_cli.config.direct import DEFAULT_PORT
 from polity_cli.devcluster import wait_for
-from tests.cluster.commands import NO, OK, SERF, UNKNOWN, describe, founded
+from tests.cluster.commands import NO, OK, SERF, UNKNOWN, bootstrapped, describe
 from tests.netns.cluster import NetCluster
 from tests.support.clusters import wait_until_voting
 
@@ -100,7 +100,7 @@ def test_connections_survive_a_firewall_that_forgets_idle_ones(networks):
     settings = [f"net.netfilter.nf_conntrack_tcp_{name}" for name in ("loose=0", "timeout_established=90")]
     with NetCluster(3, voters="agent") as nodes:
         wait_until_voting(nodes.nodes)
-        n1 = founded(nodes, "--min-votes", "2")["n1"]
+        n1 = bootstrapped(nodes, "--min-votes", "2")["n1"]
         n1.kill_voter()
         nodes.spaces["n1"].run("nft", "-f", "-", text=rules)
         nodes.spaces["n1"].run("sysctl", *settings)

@@ -39,7 +39,7 @@ def test_the_newest_voter_list_is_returned(group):
 
 def test_no_voter_list_is_returned_if_the_non_voters_know_two_clusters(group):
     group.enter(group.record_of(["n1", "n2", "n3"]), "n4")
-    group.found_another("n5")
+    group.bootstrap_another("n5")
     assert find(group) == ExistingCluster(("n4", "n5"), None)
 
 
@@ -47,7 +47,7 @@ def test_no_voter_list_is_returned_if_the_non_voters_know_two_clusters(group):
 def test_a_node_behind_a_firewall_is_asked_through_serf(group, loses_a_query):
     group.closed_ports = {"n4", "n5"}
     assert find(group) is None
-    group.found_another("n5")
+    group.bootstrap_another("n5")
     if loses_a_query:
         group.down.add("n5")
         group.at(group.now_s + 0.1, group.revive, "n5")

@@ -52,14 +52,16 @@ def a_majority_is_enough(patch):
 
 
 def a_node_enters_a_later_list_of_any_cluster(patch):
-    def may_enter(identity, founding, record, shipped=acceptor.may_enter):
-        return record.epoch > 1 or shipped(identity, founding, record)
+    def may_enter(identity, bootstrapping, record, shipped=acceptor.may_enter):
+        return record.epoch > 1 or shipped(identity, bootstrapping, record)
 
     patch.setattr(acceptor, "may_enter", may_enter)
 
 
 def a_trimmed_node_stays_outside(patch):
-    def may_enter(identity, founding, record, shipped=acceptor.may_enter):
-        return shipped(identity, founding._replace(tenure=founding.tenure._replace(claim=b"")), record)
+    def may_enter(identity, bootstrapping, record, shipped=acceptor.may_enter):
+        return shipped(
+            identity, bootstrapping._replace(tenure=bootstrapping.tenure._replace(claim=b"")), record
+        )
 
     patch.setattr(acceptor, "may_enter", may_enter)

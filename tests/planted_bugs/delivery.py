@@ -35,7 +35,7 @@ from tests.simulation.monitors import RoleMonitor, VoterListMonitor
 from tests.simulator.memory_ledger import MemoryLedger, MemoryTransaction
 from tests.simulator.network import Seeded, SimNet
 from tests.simulator.source import replace_source
-from tests.simulator.voter_lists import POLITY, ROLE, THREE, enter, founding_record, voter_id
+from tests.simulator.voter_lists import POLITY, ROLE, THREE, enter, first_voter_list, voter_id
 
 Patch = pytest.MonkeyPatch
 
@@ -54,7 +54,7 @@ def _prepare(round: int) -> m.Prepare:
 def _two_processes_answer_at_once(folder: Path) -> None:
     """An agent has read the ledger when a hook handles a higher ballot; then the agent saves."""
     agent = _open(folder)
-    enter(agent, founding_record(THREE))
+    enter(agent, first_voter_list(THREE))
     hook = _open(folder)
     monitor = RoleMonitor(VoterListMonitor.of(THREE))
     with agent.transaction(ROLE) as turn:
@@ -76,7 +76,7 @@ def _a_node_loses_its_ledger(folder: Path) -> None:
     monitors: dict[bytes, RoleMonitor] = {}
     for life in (1, 2):
         ledger = _open(folder)
-        enter(ledger, founding_record(THREE))
+        enter(ledger, first_voter_list(THREE))
         me = ledger.me().voter
         register = ledger.view(ROLE)[1]
         print(f"ledger {life}: voter {me.hex()}, promised {register.promised}")
@@ -91,7 +91,7 @@ def _a_node_loses_its_ledger(folder: Path) -> None:
 
 def _elect_beside_a_voter_that_refuses(_: Path) -> None:
     """n1 is down and n2 has entered no voter list: only n0's own voter can take part."""
-    first = founding_record(THREE)
+    first = first_voter_list(THREE)
     checker = Checker(first, [THREE])
     checker.transcript = []
     monitor = checker.monitor(ROLE)

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from polity_cli.client import cluster_choice, records, stale_nodes
-from polity_cli.membership import auto_bootstrap, bootstrapper, founding, quorum_probe
+from polity_cli.membership import auto_bootstrap, bootstrap, bootstrapper, quorum_probe
+from polity_cli.operations import bootstrap as client_bootstrap
 from polity_cli.operations import existing_cluster
-from polity_cli.operations import founding as client_founding
 from polity_cli.run.running_work import RunningWork
 from tests.checkers.operation import Violation
 from tests.planted_bugs.checks import Finding
@@ -34,12 +34,12 @@ class OtherClusters:
 
 @bug(OtherClusters("Y1", simulation.expected_agents))
 def an_election_ignores_the_expected_number(patch):
-    patch.setattr(founding, "expected_voters", lambda members: 0)
+    patch.setattr(bootstrap, "expected_voters", lambda members: 0)
 
 
 @bug(OtherClusters("Y2", simulation.expected_agents))
 def expect_counts_as_a_plan_of_init(patch):
-    patch.setattr(founding, "has_plan", founding.expected_voters)
+    patch.setattr(bootstrap, "has_plan", bootstrap.expected_voters)
 
 
 @bug(OtherClusters("Y3", simulation.replacements))
@@ -64,7 +64,7 @@ def a_silent_agent_counts_as_knowing_a_cluster(patch):
 
 @bug(OtherClusters("Y5", simulation.dead_node))
 def candidates_blame_each_other_for_a_dead_node(patch):
-    patch.setattr(client_founding, "_missing_nodes", lambda *_: ())
+    patch.setattr(client_bootstrap, "_missing_nodes", lambda *_: ())
 
 
 @bug(OtherClusters("Y6", simulation.stale_nodes))

@@ -48,7 +48,7 @@ def test_a_leftover_role_is_released_even_if_a_foreign_cluster_has_joined(simula
         session.elect(role)
         with closing(run_locks.lock_run(*place, role, agent=cluster.folder)) as lock:
             lock.write(role, term)
-    cluster.found_another("n4")
+    cluster.bootstrap_another("n4")
     release_abandoned(session, cluster.settings("n1"))
     recalls = {done.order.role: done.order for done in cluster.done[2:]}
     assert {role: order.term for role, order in recalls.items()} == {"known": 1, "not known yet": None}

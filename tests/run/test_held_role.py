@@ -74,7 +74,7 @@ def test_the_lease_is_renewed_before_the_holder_is_queried(simulated, tmp_path):
 
 def test_a_job_queries_only_its_own_cluster(simulated, tmp_path):
     cluster = simulated(3, 4)
-    cluster.found_another("n4")
+    cluster.bootstrap_another("n4")
     held = held_role(tmp_path)._replace(client=cluster.client("n1"), voter_list=cluster.record)
     with held.session(1.0, Stop()) as session:
         assert held.confirm(session, Deadline(1.0)) == VACANT

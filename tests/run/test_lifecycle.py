@@ -149,7 +149,7 @@ def test_while_the_outcome_is_unknown_the_run_file_records_the_role(cluster, err
         if isinstance(message, m.Stand | m.Accept):
             lose_the_quorum(cluster)
             if error is TwoPolities:
-                cluster.found_another("n4")
+                cluster.bootstrap_another("n4")
 
     if method == "transfer":
         cluster.session("n1").elect("job")

@@ -52,7 +52,7 @@ def without_cron(host: Host) -> Iterator[None]:
 
 @pytest.fixture
 def site(site_of: Callable[[int], Site]) -> Site:
-    """Three hosts whose voters are hooks, with a founded polity."""
+    """Three hosts whose voters are hooks, with a bootstrapped polity."""
     made = site_of(3)
     files, _, restart = installation("Serf hook").rpartition("\n")
     for host in made.hosts:

@@ -110,7 +110,7 @@ def simulate(seed):
     has_older_version = seed % 3 == 2
     with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
         cluster = SessionCluster(6, patch, folder)
-        cluster.found(3, MAJORITY)
+        cluster.bootstrap(3, MAJORITY)
         patch.setattr(log_store, "PAGE_ENTRIES", rng.choice([1, 30]))
         refresh = _Refresh(cluster, patch, rng, has_older_version=has_older_version)
         refresh.make_history()

@@ -26,7 +26,7 @@ from polity_cli.consensus.voter_list import VoterList
 from polity_cli.wire import voter_list_codec
 from tests.checkers.invariants import check_parity, check_register, conflict, is_use, without_fast_vote
 from tests.checkers.operation import Violation
-from tests.simulator.voter_lists import Voters, founding_record, name_of
+from tests.simulator.voter_lists import Voters, first_voter_list, name_of
 
 
 class _Quorums(NamedTuple):
@@ -57,7 +57,7 @@ class VoterListMonitor:
     @classmethod
     def of(cls, voters: Voters) -> VoterListMonitor:
         """The monitor of a voter list that does not change, and that all its voters have entered."""
-        monitor = cls(founding_record(voters), [voters])
+        monitor = cls(first_voter_list(voters), [voters])
         monitor._epochs = {name_of(number): 1 for number in voters.numbers}
         return monitor
 

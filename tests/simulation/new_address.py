@@ -206,7 +206,7 @@ def simulate(seed):
     rng = random.Random(seed)
     with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
         cluster = SessionCluster(len(NODES), patch, folder)
-        cluster.enter(cluster.found(len(VOTERS), MAJORITY), "n4")
+        cluster.enter(cluster.bootstrap(len(VOTERS), MAJORITY), "n4")
         pods = _Pods(cluster, rng)
         patch.setattr(Client.dialer, "network", lambda _, serf, agent: _Port(pods, serf.node))
         patch.setattr(Client.dialer, "ask_agents", pods.ask_agents)

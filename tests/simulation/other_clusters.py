@@ -30,7 +30,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError, TwoPolities
 from polity_cli.membership.bootstrapper import Bootstrapper
 from polity_cli.membership.voters import answering_voters
-from polity_cli.operations.founding import is_automatic
+from polity_cli.operations.bootstrap import is_automatic
 from polity_cli.operations.voter_list import fetch_voter_list
 from polity_cli.reports.affiliation import AffiliationReporter
 from polity_cli.reports.store import ReportStore

@@ -14,7 +14,7 @@ from polity_cli.consensus import reconfiguration_state
 from polity_cli.consensus.operation import Outcome, Purpose, RetryTiming, Verdict
 from tests.checkers.operation import Violation
 from tests.simulation.plan import PlannedChange, PlannedOperation, QuietPhase
-from tests.simulator.voter_lists import ROLE, enter, founding_record
+from tests.simulator.voter_lists import ROLE, enter, first_voter_list
 
 if TYPE_CHECKING:  # that module imports this one
     from tests.simulation.random_schedule import RandomSchedule
@@ -64,7 +64,7 @@ def _check_with_quorum(schedule: RandomSchedule, quiet: QuietPhase) -> None:
     net = schedule.net
     alive = [i for i in quiet.order if i not in schedule.lost][: quiet.size]
     for i in range(schedule.node_count):
-        enter(net.ledger(f"n{i}"), founding_record(schedule.voter_lists[0]))
+        enter(net.ledger(f"n{i}"), first_voter_list(schedule.voter_lists[0]))
         schedule.checker.check_all(f"n{i}")
         if i not in alive:
             net.crash(f"n{i}")

@@ -37,7 +37,7 @@ from tests.simulator.voter_lists import (
     CHANGING,
     enter,
     entered_record,
-    founding_record,
+    first_voter_list,
     node_count,
     replacement_id,
     voter_id,
@@ -86,7 +86,7 @@ class RandomSchedule:
         self.quiet_numbers: list[int] = []
         """The numbers of the operations in the quiet phase."""
         self._ahead_s: dict[int, float] = {}
-        self._first = founding_record(self.voter_lists[0])
+        self._first = first_voter_list(self.voter_lists[0])
         self.checker = Checker(self._first, self.voter_lists)
         self.net = self.checker.net = SimNet(answer or handler.answer, seed=seed, observer=self.checker)
         self.checker.clock = lambda: f"{self.net.now_s:7.3f}  "

@@ -100,7 +100,7 @@ class _Group(SessionCluster):
         patch.setattr(Client.dialer, "ask_agents", self._ask_agents)
         patch.setattr(coordinator, "carry_out", partial(self._checked_commit, coordinator.carry_out))
         patch.setattr(log_store, "PAGE_ENTRIES", 3)
-        self.enter(self.found(len(VOTERS), RULE))
+        self.enter(self.bootstrap(len(VOTERS), RULE))
 
     def add(self, node, ledger=None):
         path = ledger_path(self.folder, "polity", node)

@@ -38,7 +38,7 @@ from tests.simulator.voter_lists import (
     ROLE,
     enter,
     entered_record,
-    founding_record,
+    first_voter_list,
     node_count,
     voter_id,
     voter_lists_of,
@@ -96,7 +96,7 @@ class Script:
 
     def __init__(self, shape: str, ledgers: Ledgers | None = None, answer: Answer | None = None) -> None:
         self.voter_lists = voter_lists_of(shape)
-        self.first = founding_record(self.voter_lists[0])
+        self.first = first_voter_list(self.voter_lists[0])
         self.checker = Checker(self.first, self.voter_lists)
         self.net = self.checker.net = SimNet(
             answer or handler.answer, faults=[self._hold], observer=self.checker

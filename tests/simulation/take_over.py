@@ -196,7 +196,7 @@ def simulate(seed):
     rng = random.Random(seed)
     with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
         cluster = SessionCluster(5, patch, folder)
-        cluster.found(5, MAJORITY)
+        cluster.bootstrap(5, MAJORITY)
         patch.setattr(Client.dialer, "network", lambda _, serf, agent: ProcessPort(cluster, serf.node))
         race = TakeOverRace(cluster, rng)
         race.run_together(("n1", 0, lambda session: session.elect(ROLE)))

@@ -23,7 +23,7 @@ from tests.simulator.voter_lists import (
     THREE,
     enter,
     entered_record,
-    founding_record,
+    first_voter_list,
     majority_of,
     voter_id,
 )
@@ -108,7 +108,7 @@ def test_invariants_hold_under_random_voter_changes_during_an_upgrade():
 
 def test_a_ledger_deletes_what_is_below_a_kept_horizon_when_it_adopts_the_next_voter_list(tmp_path):
     ledgers = SqliteLedgers(tmp_path)
-    ledger, first = ledgers.new(voter_id(0)), founding_record(THREE)
+    ledger, first = ledgers.new(voter_id(0)), first_voter_list(THREE)
     enter(ledger, first)
     handler.handle(ledger, m.Prepare(b"attempt1", POLITY, 1, ROLE, Ballot(1, b"attempt1")))
     above = horizon.at(4, 6)

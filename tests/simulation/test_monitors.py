@@ -11,7 +11,7 @@ from polity_cli.consensus.voter_list import VoterList
 from polity_cli.wire import voter_list_codec
 from tests.checkers.operation import Violation
 from tests.simulation.monitors import RoleMonitor, VoterListMonitor
-from tests.simulator.voter_lists import FIVE, THREE, founding_record, majority_of
+from tests.simulator.voter_lists import FIVE, THREE, first_voter_list, majority_of
 
 B, C, D = Ballot(1, b"b"), Ballot(2, b"c"), Ballot(3, b"d")
 T1 = Tenure(1, "n0", b"E0", b"")
@@ -85,7 +85,7 @@ def test_a_filled_tenure_names_the_vacancy_before_it():
 
 # Electorates that change.
 
-FIRST = founding_record(THREE)
+FIRST = first_voter_list(THREE)
 OTHERS = majority_of(3, 4, 5)
 JOINT = FIRST.joint_with(OTHERS.voter_set)
 

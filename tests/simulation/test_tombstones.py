@@ -125,8 +125,8 @@ def test_ledgers_that_an_old_version_wrote_with_a_horizon_open_and_repeat_no_ter
 
     script = Script("among-6", answer=answer)
     for voter in (0, 1, 2):
-        founding = epochs.offers(b"founding", script.first, voter_list_codec, chosen=True)
-        received[voter_id(voter)] += map(codec.encode, founding)
+        bootstrapping = epochs.offers(b"founding", script.first, voter_list_codec, chosen=True)
+        received[voter_id(voter)] += map(codec.encode, bootstrapping)
     record = raise_a_horizon(script, HALF_DONE[state])
     messages = pickle.dumps({f"n{i}": (voter_id(i), received[voter_id(i)]) for i in EVERYBODY})
     env = {**os.environ, "PYTHONPATH": str(old_source)}

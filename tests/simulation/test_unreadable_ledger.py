@@ -14,7 +14,7 @@ from polity_cli.election import eligibility
 from polity_cli.errors import Drained, Pinned
 from polity_cli.failover.manager import FailoverManager
 from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.membership.founding import found
+from polity_cli.membership.bootstrap import bootstrap_cluster
 from polity_cli.operations import drains, own_voter
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
@@ -99,7 +99,7 @@ def no_cluster_is_bootstrapped(simulated):
     for _ in range(3):  # the third use is the one that shows whether there is a cluster
         session = next(sessions)
         with pytest.raises(UnreadableLedger):
-            found(session, deadline=Deadline(10))
+            bootstrap_cluster(session, deadline=Deadline(10))
         with pytest.raises(UnreadableLedger):
             elect_role(session, "job", deadline=Deadline(10))
         with pytest.raises(UnreadableLedger):

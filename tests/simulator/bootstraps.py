@@ -12,7 +12,7 @@ from tests.simulator.cluster import Cluster
 
 
 def accept(cluster: Cluster, record: VoterList, nodes: Iterable[str], *, round_: int = 1) -> bytes:
-    """Make voters accept a record without entering it, as an unfinished founding does. Returns its digest."""
+    """Make voters accept a record without entering it, as an unfinished bootstrap does; return its digest."""
     data = voter_list_codec.encode_record(record)
     digest = voter_list_codec.digest(data)
     attempt = b"earlier!"

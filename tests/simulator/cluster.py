@@ -1,6 +1,6 @@
 """A cluster on the simulated network, for tests that arrange a situation and then call the shipped code.
 
-    cluster, record = founded(3)                three voters n1 to n3 that have entered one record
+    cluster, record = bootstrapped(3)                three voters n1 to n3 that have entered one record
     cluster.kill("n3")
     queries.list_roles(cluster.broadcaster(), record, deadline=Deadline(15))
 
@@ -71,13 +71,13 @@ class Cluster(SimNet):
         yield
         self.down = before
 
-    def found(self, voters, rule=SimpleMajority):
+    def bootstrap(self, voters, rule=SimpleMajority):
         """Make the first nodes the voters of a polity. Returns its `record`."""
         names = node_names(voters)
         self.record = self.enter(self.record_of(names, rule=rule), *names)
         return self.record
 
-    def found_another(self, *nodes):
+    def bootstrap_another(self, *nodes):
         """Make these nodes the voters of a second polity. Returns its record."""
         return self.enter(self.record_of(nodes, b"polity-2", MAJORITY), *nodes)
 
@@ -155,10 +155,10 @@ class ClusterPort(SimPort):
         self._net.run(self._net.now_s)
 
 
-def founded(voters, nodes=0, *, seed=1):
+def bootstrapped(voters, nodes=0, *, seed=1):
     """A cluster whose first nodes are the voters of a polity, and its record. It may have more `nodes`."""
     cluster = Cluster(nodes or voters, seed=seed)
-    return cluster, cluster.found(voters)
+    return cluster, cluster.bootstrap(voters)
 
 
 def node_names(count):

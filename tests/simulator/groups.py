@@ -18,7 +18,7 @@ def scripted_group(monkeypatch, tmp_path):
     def make(voters, nodes=0):
         group = ScriptedGroup(nodes or voters, monkeypatch, str(tmp_path))
         if voters:
-            group.found(voters, MAJORITY)
+            group.bootstrap(voters, MAJORITY)
         return group
 
     return make

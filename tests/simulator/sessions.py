@@ -1,7 +1,7 @@
 """A simulated cluster that the shipped code reaches as it reaches a real one: by settings and sessions.
 
     def test_something(simulated):
-        cluster = simulated(3)                  n1 to n3 have founded a polity, and two are a quorum
+        cluster = simulated(3)                  n1 to n3 have bootstrapped a polity, and two are a quorum
         cluster.session("n1").elect("job")
         cluster.at(20.0, cluster.kill, "n1")
 
@@ -43,7 +43,7 @@ def simulated(monkeypatch, tmp_path):
     def make(voters, nodes=0, *, rule=MAJORITY):
         cluster = SessionCluster(nodes or voters, monkeypatch, str(tmp_path))
         if voters:
-            cluster.found(voters, rule)
+            cluster.bootstrap(voters, rule)
         return cluster
 
     return make

@@ -13,7 +13,7 @@ from polity_cli.consensus.bootstrap import BootstrapVerdict
 from polity_cli.consensus.operation import Order, Purpose, Verdict
 from polity_cli.consensus.quorum import SimpleMajority
 from polity_cli.errors import NoQuorum
-from polity_cli.operations.founding import run_founding
+from polity_cli.operations.bootstrap import run_bootstrap
 from polity_cli.system.clock import Deadline
 from polity_cli.voter import handler
 from tests.simulator.crashes import Point
@@ -55,10 +55,10 @@ def test_a_simulated_cluster_is_bootstrapped_and_its_voter_set_is_fetched():
     for number in range(4):
         net.add(f"n{number}", MemoryLedger(voter_id(number)))
     nodes = [f"n{number}" for number in range(4)]
-    founded = run_founding(operations(net, "n0"), nodes, POLITY, SimpleMajority, deadline=Deadline(30))
-    assert founded.verdict is BootstrapVerdict.FOUNDED
+    bootstrapped = run_bootstrap(operations(net, "n0"), nodes, POLITY, SimpleMajority, deadline=Deadline(30))
+    assert bootstrapped.verdict is BootstrapVerdict.BOOTSTRAPPED
     learnt = queries.learn_voter_list(operations(net, "n3"), deadline=Deadline(10))
-    assert learnt == founded.record
+    assert learnt == bootstrapped.record
 
 
 def test_simulated_time_advances_only_during_waits():

@@ -12,7 +12,7 @@ from tests.simulator.faults import Fault, Parcel
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.network import Observer, Seeded, SimNet
 from tests.simulator.operations import SimOperation
-from tests.simulator.voter_lists import ROLE, THREE, enter, founding_record, voter_id
+from tests.simulator.voter_lists import ROLE, THREE, enter, first_voter_list, voter_id
 
 
 class Log(Observer):
@@ -33,7 +33,7 @@ class Log(Observer):
 
 def network(*faults: Fault, seed: int = 1, observer: Observer | None = None) -> tuple[SimNet, VoterList]:
     """Three voters on n0 to n2 that have entered a voter list, and n3 without a voter."""
-    voter_list = founding_record(THREE)
+    voter_list = first_voter_list(THREE)
     net = SimNet(handler.answer, seed=seed, faults=faults, observer=observer)
     for number in range(3):
         ledger = MemoryLedger(voter_id(number))

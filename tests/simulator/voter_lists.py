@@ -111,12 +111,12 @@ def node_count(shape: str) -> int:
 
 
 @cache
-def founding_record(voters: Voters) -> VoterList:
+def first_voter_list(voters: Voters) -> VoterList:
     return first_record(POLITY, voters.voter_set.voters, voters.rule)
 
 
 def enter(ledger: Ledger, record: VoterList) -> None:
-    """Have a voter enter this voter list, as if it had just been founded."""
+    """Have a voter enter this voter list, as if it had just been bootstrapped."""
     for offer in _offers(record):
         handler.handle(ledger, offer)
 

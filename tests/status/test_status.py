@@ -56,7 +56,7 @@ def test_a_row_shows_live_waiters_and_an_expired_lease(cluster, node):
 
 
 def test_two_clusters_are_reported_even_without_a_quorum(cluster):
-    cluster.found_another("n4")
+    cluster.bootstrap_another("n4")
     cluster.kill("n2", "n3")
     cluster.before("holders", cluster.kill, "n4")
     assert (

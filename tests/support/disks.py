@@ -31,7 +31,7 @@ def mounted(folder: Path, *options: str) -> Iterator[str]:
 
 @contextlib.contextmanager
 def small_disk(node: DevNode) -> Iterator[None]:
-    """Moves the state of a node to a small disk during the block. The polity must not be founded yet."""
+    """Moves the state of a node to a small disk during the block. The polity must not be bootstrapped yet."""
     node.kill_voter()
     with mounted(node.state_dir, *_OF_A_NODE):
         node.start_voter()

@@ -65,6 +65,8 @@ _RENAMED = {
     "electorate": "voter_list",
     "Electorate": "VoterList",
     "ELECTORATE": "VOTER_LIST",
+    "FOUNDED": "BOOTSTRAPPED",
+    "UNFOUNDED": "NOT_BOOTSTRAPPED",
 }
 """Today's spelling of the names in the parts of a release that tests run next to today's modules."""
 

@@ -23,7 +23,7 @@ RECORD = voter_list_codec.encode_record(
 )
 
 
-def founded(path):
+def bootstrapped(path):
     ledger = open_ledger(path)
     handler.handle(ledger, m.Offer(b"founding", voter_list_codec.digest(RECORD), 0, 1, RECORD, True))
     promise(ledger, "leader", 7)
@@ -32,7 +32,7 @@ def founded(path):
 
 
 def test_replace_voter_keeps_a_copy_and_starts_a_new_voter(path):
-    ledger = founded(path)
+    ledger = bootstrapped(path)
     before = (ledger.me(), ledger.register("leader"), ledger.roles(), ledger.record(ledger.me().digest))
     replace_voter(ledger, f"{path}.backup", polity=b"polity-1")
     # This connection was open all the time.
@@ -56,7 +56,7 @@ def test_replace_voter_keeps_a_copy_and_starts_a_new_voter(path):
 
 def test_a_process_that_has_the_ledger_open_answers_as_the_new_voter(path):
     """For example a hook that Serf started a moment before."""
-    founded(path).close()
+    bootstrapped(path).close()
 
     def vote(pipe):
         ledger = open_ledger(path)
@@ -75,12 +75,12 @@ def test_a_process_that_has_the_ledger_open_answers_as_the_new_voter(path):
         child.resume()
         reply = child.receive()
     assert isinstance(reply, m.Refusal)
-    assert reply.reason == m.UNFOUNDED
+    assert reply.reason == m.NOT_BOOTSTRAPPED
     assert reply.voter != old
 
 
 def test_without_a_copy_the_voter_is_not_replaced(path):
-    ledger = founded(path)
+    ledger = bootstrapped(path)
     before = ledger.me()
     Path(f"{path}.backup").write_text("another file")
     with pytest.raises(LedgerError):
@@ -91,7 +91,7 @@ def test_without_a_copy_the_voter_is_not_replaced(path):
 
 
 def test_a_voter_that_has_changed_its_cluster_is_not_replaced(path):
-    ledger = founded(path)
+    ledger = bootstrapped(path)
     before = ledger.me()
     with refused("has joined a different cluster"):
         replace_voter(ledger, f"{path}.backup", polity=b"polity-2")
@@ -101,7 +101,7 @@ def test_a_voter_that_has_changed_its_cluster_is_not_replaced(path):
 
 
 def test_the_copy_is_durable_before_the_voter_is_replaced(path, monkeypatch):
-    ledger = founded(path)
+    ledger = bootstrapped(path)
     before = ledger.me()
 
     def fails(name):

@@ -85,7 +85,7 @@ def voter_that_halts(path, data, stop_at, pipe):
     os._exit(0)
 
 
-def found_polity(path):
+def bootstrap_cluster(path):
     """Create a ledger that has entered a voter list, and where `leader` is vacant at a classic ballot."""
     ledger = open_ledger(path)
     with ledger.transaction(VOTER_LIST) as transaction:
@@ -110,7 +110,7 @@ AFTER = {
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("stop_at", ["received", "saved", "committed"])
 def test_a_voter_killed_at_any_point_has_exactly_its_committed_state(path, change, stop_at):
-    found_polity(path)
+    bootstrap_cluster(path)
     before = Register(ballot(1), ballot(1), VACANCY)
     data = codec.encode(CHANGES[change])
     with Child(lambda pipe: voter_that_halts(path, data, stop_at, pipe)) as child:
@@ -131,7 +131,7 @@ def test_a_voter_killed_at_any_point_has_exactly_its_committed_state(path, chang
 
 
 def test_a_voter_may_exit_without_closing_its_ledger(path):
-    found_polity(path)
+    bootstrap_cluster(path)
     data = codec.encode(CHANGES["stand"])
     with Child(lambda pipe: voter_that_halts(path, data, "never", pipe)) as child:
         results = child.receive_rest()
@@ -331,7 +331,7 @@ def test_no_transaction_of_four_processes_is_lost(path):
 @pytest.mark.slow
 def test_promises_of_four_processes_only_increase(path):
     """Compares replies that did not overlap in time, by a clock that all processes share."""
-    found_polity(path)
+    bootstrap_cluster(path)
     highest = multiprocessing.get_context("fork").Value("L", 1)
 
     def prepare_on(seed, pipe):

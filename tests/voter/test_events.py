@@ -14,7 +14,7 @@ from polity_cli.voter import handler
 from polity_cli.voter.events import Voter
 from polity_cli.wire import codec
 from tests.support.ledgers import ballot, open_ledger
-from tests.voter.voters import ATTEMPT, POLITY, found
+from tests.voter.voters import ATTEMPT, POLITY, bootstrap_cluster
 
 PREPARE = codec.encode(m.Prepare(ATTEMPT, POLITY, 1, "leader", ballot(5)))
 QUERY = QueryEvent(7, "polity", 1, PREPARE)
@@ -23,7 +23,7 @@ QUERY = QueryEvent(7, "polity", 1, PREPARE)
 @pytest.fixture
 def ledger(path):
     made = open_ledger(path)
-    found(made)
+    bootstrap_cluster(made)
     yield made
     made.close()
 

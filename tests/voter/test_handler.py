@@ -32,7 +32,7 @@ from tests.voter.voters import (
     Untouchable,
     accept,
     ask,
-    found,
+    bootstrap_cluster,
     history_of,
     offer_all,
     offers,
@@ -86,7 +86,7 @@ class RecordingTransaction(MemoryTransaction):
 def noted(monkeypatch):
     notes = []
     made = RecordingLedger(notes)
-    found(made)
+    bootstrap_cluster(made)
     real = codec.encode
 
     def encode(message, **limits):
@@ -149,7 +149,7 @@ def test_a_read_takes_no_lock_and_reads_the_ledger_once(noted):
 
 
 def test_a_reply_has_the_state_of_the_ledger_after_the_change(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     me = ledger.me()
     for message in CHANGES[:3]:
         reply = ask(ledger, message)
@@ -162,7 +162,7 @@ def test_a_reply_has_the_state_of_the_ledger_after_the_change(ledger):
 
 
 def test_a_read_of_an_unknown_role_does_not_add_the_role(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     reply = ask(ledger, m.Read(ATTEMPT, POLITY, 1, "leader"))
     assert isinstance(reply, m.State)
     assert reply[4:-1] == tuple(Register())
@@ -170,14 +170,14 @@ def test_a_read_of_an_unknown_role_does_not_add_the_role(ledger):
 
 
 def test_an_announcement_is_saved_without_a_reply(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     news = m.Announce(POLITY, 1, "leader", ballot(5), FILLED)
     assert handler.answer(ledger, codec.encode(news)) is None
     assert ledger.register("leader") == Register(ballot(5), ballot(5), FILLED, ballot(5), FILLED)
 
 
 def test_an_announcement_from_another_cluster_is_ignored(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     news = m.Announce(b"polity-2", 1, "leader", ballot(5), FILLED)
     assert handler.answer(ledger, codec.encode(news)) is None
     assert ledger.roles() == []
@@ -189,13 +189,13 @@ def test_an_announcement_from_another_cluster_is_ignored(ledger):
         (m.Prepare(ATTEMPT, b"polity-2", 1, "leader", ballot(1)), m.OTHER_POLITY),
         (m.Prepare(ATTEMPT, POLITY, 0, "leader", ballot(1)), m.OLD_EPOCH),
         (m.Read(ATTEMPT, POLITY, 2, "leader"), m.BEHIND),
-        (m.Prepare(ATTEMPT, NO_POLITY, 0, VOTER_LIST, ballot(1)), m.FOUNDED),
+        (m.Prepare(ATTEMPT, NO_POLITY, 0, VOTER_LIST, ballot(1)), m.BOOTSTRAPPED),
         (m.Prepare(ATTEMPT, POLITY, 1, "leader", Ballot(2**60, b"proposer")), m.UNUSABLE),
     ],
     ids=["another polity", "an older epoch", "a newer epoch", "a bootstrap", "an absurd round"],
 )
 def test_a_refusal_includes_the_reason_and_the_current_voter_set(ledger, message, reason):
-    digest = voter_list_codec.digest(found(ledger))
+    digest = voter_list_codec.digest(bootstrap_cluster(ledger))
     me = ledger.me()
     refusal = m.Refusal(ATTEMPT, me.voter, POLITY, 1, digest, reason, me.serial)
     assert ask(ledger, message) == refusal
@@ -214,7 +214,7 @@ def prepare_and_accept(roles):
 
 
 def test_several_roles_are_handled_as_if_each_had_its_own_message(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     twin = MemoryLedger(ledger.me().voter)
     offer_all(twin, offers(ledger.record(ledger.me().digest), chosen=True))
     before = [
@@ -247,7 +247,7 @@ def test_of_several_roles_none_changes_if_the_commit_fails(noted):
 
 
 def test_registers_that_do_not_fit_into_the_answer_are_saved_nevertheless(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     roles = tuple(f"{'long name ' * 8}{number}" for number in range(6))
     reply = ask(ledger, m.PrepareMany(ATTEMPT, POLITY, 1, ballot(5), roles))
     assert 1 < len(reply.registers) < 6
@@ -256,7 +256,7 @@ def test_registers_that_do_not_fit_into_the_answer_are_saved_nevertheless(ledger
 
 
 def test_a_message_about_several_roles_is_refused_in_another_epoch(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     for message in prepare_and_accept(("a", "b")):
         reply = ask(ledger, message._replace(epoch=2))
         assert (type(reply), reply.reason) == (m.Refusal, m.BEHIND)
@@ -264,7 +264,7 @@ def test_a_message_about_several_roles_is_refused_in_another_epoch(ledger):
 
 
 def test_a_batch_message_has_at_least_one_role_and_never_the_voter_list(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     for roles in ((), (VOTER_LIST,), ("a", VOTER_LIST)):
         for message in prepare_and_accept(roles):
             with pytest.raises(codec.Garbled):
@@ -290,7 +290,7 @@ def test_replies_do_not_reach_the_ledger(reply):
 @given(some.messages)
 def test_any_message_gets_a_reply_for_its_attempt_or_is_rejected_as_garbled(message):
     twin = MemoryLedger(b"voter--1")
-    found(twin)
+    bootstrap_cluster(twin)
     try:
         data = handler.answer(twin, codec.encode(message))
     except codec.Garbled:
@@ -306,7 +306,7 @@ def test_any_message_gets_a_reply_for_its_attempt_or_is_rejected_as_garbled(mess
 
 
 def test_messages_of_an_older_epoch_are_refused(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     assert isinstance(ask(ledger, m.Read(ATTEMPT, POLITY, 1, "leader")), m.State)
     offer_all(ledger, offers(record(epoch=3), chosen=True))
     for message in CHANGES[:3]:
@@ -340,7 +340,7 @@ def all_roles(ledger):
 @pytest.mark.parametrize("size", [4, 32, 128])
 @pytest.mark.parametrize("count", [0, 1, 64, 65, 200])
 def test_roles_are_listed_in_order_over_several_replies(ledger, count, size):
-    found(ledger)
+    bootstrap_cluster(ledger)
     promise(ledger, VOTER_LIST, 1)
     roles = [f"{number:04d}".ljust(size, "x") for number in range(count)]
     for role in random.Random(1).sample(roles, count):
@@ -352,7 +352,7 @@ def test_roles_are_listed_in_order_over_several_replies(ledger, count, size):
 
 
 def test_roles_outside_ascii_are_listed_in_byte_order(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     roles = ["é" * 64, "z", "𝄞" * 32, "\ue000", "é", *(f"{number}{'漢' * 42}" for number in range(10))]
     for role in roles:
         promise(ledger, role, 1)
@@ -366,12 +366,12 @@ def test_roles_outside_ascii_are_listed_in_byte_order(ledger):
         (b"polity-2", 1, m.OTHER_POLITY),
         (POLITY, 0, m.OLD_EPOCH),
         (POLITY, 2, m.BEHIND),
-        (NO_POLITY, 0, m.FOUNDED),
+        (NO_POLITY, 0, m.BOOTSTRAPPED),
     ],
 )
 def test_roles_are_listed_only_for_the_voters_own_epoch(ledger, polity, epoch, reason, kind):
     """A reconfiguration needs the lists of voters that have entered the joint epoch."""
-    found(ledger)
+    bootstrap_cluster(ledger)
     promise(ledger, "leader", 1)
     refusal = ask(ledger, kind(ATTEMPT, polity, epoch, ""))
     assert isinstance(refusal, m.Refusal)
@@ -379,7 +379,7 @@ def test_roles_are_listed_only_for_the_voters_own_epoch(ledger, polity, epoch, r
 
 
 def test_ballots_are_listed_with_leases_and_the_promise_for_the_voter_list(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     promise(ledger, VOTER_LIST, 9)
     ask(ledger, m.Renew(ATTEMPT, POLITY, 1, "r05", "n1", 1, 60))
     roles = [f"r{number:02}" for number in range(30)]
@@ -403,7 +403,7 @@ def test_before_the_bootstrap_a_voter_refuses_to_vote(ledger):
     for message in (CHANGES[0], CHANGES[2], m.ListRoles(ATTEMPT, POLITY, 1, "")):
         refusal = ask(ledger, message)
         assert isinstance(refusal, m.Refusal)
-        assert refusal.reason == m.UNFOUNDED
+        assert refusal.reason == m.NOT_BOOTSTRAPPED
     assert ask(ledger, m.ListRoles(ATTEMPT, NO_POLITY, 0, ""))[4:-1] == ((), False, 0)
     assert ledger.roles() == []
 
@@ -412,7 +412,7 @@ def test_before_the_bootstrap_a_voter_refuses_to_vote(ledger):
 
 
 def test_the_reason_in_a_stand_message_belongs_to_the_vote_and_not_to_the_vacancy(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     vacancy = VACANT.filled_by("n1", b"claim--1").emptied(b"claim--2")
     tenure = vacancy.filled_by("n2", b"claim--3")
     head = (ATTEMPT, POLITY, 1)
@@ -425,7 +425,7 @@ def test_the_reason_in_a_stand_message_belongs_to_the_vote_and_not_to_the_vacanc
 
 
 def test_the_history_is_sent_over_several_replies(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     tenure = VACANT
     for number in range(1, 90):
         claim = b"%08d" % number
@@ -438,14 +438,14 @@ def test_the_history_is_sent_over_several_replies(ledger):
 
 
 def test_the_history_is_sent_only_for_the_voters_own_cluster(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     refusal = ask(ledger, m.ListTenures(ATTEMPT, b"polity-2", 1, "leader", 9))
     assert isinstance(refusal, m.Refusal)
     assert refusal.reason == m.OTHER_POLITY
 
 
 def test_a_lease_of_another_epoch_is_refused(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     offer_all(ledger, offers(record(epoch=3, me=ledger.me().voter), chosen=True))
     for polity, epoch, reason in (
         (POLITY, 1, m.OLD_EPOCH),
@@ -459,7 +459,7 @@ def test_a_lease_of_another_epoch_is_refused(ledger):
 
 
 def test_a_lease_is_refused_if_the_voter_leaves_its_epoch_meanwhile(ledger, monkeypatch):
-    found(ledger)
+    bootstrap_cluster(ledger)
     shipped = ledger.lease
 
     def enter_first(role):
@@ -471,7 +471,7 @@ def test_a_lease_is_refused_if_the_voter_leaves_its_epoch_meanwhile(ledger, monk
 
 
 def test_a_lease_is_refused_if_the_voter_enters_its_epoch_meanwhile(ledger, monkeypatch):
-    found(ledger)
+    bootstrap_cluster(ledger)
     shipped = ledger.give_lease
 
     def give_and_enter(query):
@@ -485,7 +485,7 @@ def test_a_lease_is_refused_if_the_voter_enters_its_epoch_meanwhile(ledger, monk
 
 def test_a_list_of_registers_is_read_again_only_if_a_process_has_changed_one(tmp_path, monkeypatch):
     ledger, other = open_ledger(tmp_path / "x"), open_ledger(tmp_path / "x")
-    found(ledger)
+    bootstrap_cluster(ledger)
     promise(other, "a", 1)
     query = m.ListRegisters(ATTEMPT, POLITY, 1, "")
     first = ask(ledger, query)

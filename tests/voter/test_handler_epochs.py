@@ -10,7 +10,17 @@ from polity_cli.voter import handler
 from polity_cli.wire import codec
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.support.ledgers import ballot
-from tests.voter.voters import ATTEMPT, POLITY, accept, ask, found, history_of, offer_all, offers, record
+from tests.voter.voters import (
+    ATTEMPT,
+    POLITY,
+    accept,
+    ask,
+    bootstrap_cluster,
+    history_of,
+    offer_all,
+    offers,
+    record,
+)
 
 HELD = VACANT.filled_by("n1", b"claim--1")
 FIRST = ATTEMPT, POLITY, 1
@@ -62,7 +72,7 @@ def test_a_request_is_refused_if_another_process_enters_a_new_epoch_meanwhile(
         enter_third_epoch(ledger)
         return getattr(type(ledger), step)(*arguments)
 
-    found(ledger)
+    bootstrap_cluster(ledger)
     monkeypatch.setattr(type(ledger), step, after_entering)
     assert ask(ledger, message).reason == m.OLD_EPOCH
 
@@ -86,12 +96,12 @@ def test_a_request_is_refused_if_another_process_enters_a_new_epoch_meanwhile(
     ids=kind,
 )
 def test_every_reply_has_the_serial_number_by_which_a_restored_backup_is_detected(ledger, message):
-    found(ledger)
+    bootstrap_cluster(ledger)
     assert ask(ledger, message).serial == ledger.me().serial > 0
 
 
 def test_the_lists_for_a_membership_change_show_the_leases_and_the_membership_promise(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     ask(ledger, m.Renew(*FIRST, "job", "n1", 1, 3600))
     ask(ledger, m.Prepare(*FIRST, VOTER_LIST, ballot(9)))
     ballots = ask(ledger, m.ListBallots(*FIRST, ""))
@@ -100,7 +110,7 @@ def test_the_lists_for_a_membership_change_show_the_leases_and_the_membership_pr
 
 
 def test_a_list_of_active_roles_is_complete_or_says_that_it_is_not(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     for count in range(1, 25):
         accept(ledger, 1, HELD, role=f"job {count}")
         reply = ask(ledger, LIST_ACTIVE)
@@ -110,7 +120,7 @@ def test_a_list_of_active_roles_is_complete_or_says_that_it_is_not(ledger):
 
 def test_an_active_role_is_listed_after_a_thousand_idle_ones():
     ledger = MemoryLedger(b"voter--1")
-    found(ledger)
+    bootstrap_cluster(ledger)
     for number in range(1000):
         handler.handle(
             ledger,
@@ -123,14 +133,14 @@ def test_an_active_role_is_listed_after_a_thousand_idle_ones():
 @pytest.mark.parametrize("query", [m.ListBallots, m.ListRegisters])
 def test_a_list_that_lacks_roles_says_that_there_are_more(query):
     ledger = MemoryLedger(b"voter--1")
-    found(ledger)
+    bootstrap_cluster(ledger)
     handler.handle(ledger, m.PrepareMany(*FIRST, ballot(1), tuple(map(str, range(1001)))))
     reply = codec.decode_reply(handler.respond(ledger, query(*FIRST, ""), b"", 200_000), 200_000)
     assert reply.more or len(reply.roles if query is m.ListBallots else reply.registers) == 1001
 
 
 def test_all_leases_are_listed_over_a_direct_connection(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     leases = tuple(m.RunningLease(f"job {number}", "n1", 1, 3_600_000) for number in range(100))
     handler.handle(ledger, m.RenewMany(*FIRST, leases))
     reply = codec.decode_reply(handler.respond(ledger, m.ListLeases(*FIRST), b"", 60_000), 60_000)
@@ -138,12 +148,12 @@ def test_all_leases_are_listed_over_a_direct_connection(ledger):
 
 
 def test_a_voter_without_an_agent_does_not_confirm_a_heartbeat(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     assert handler.handle(ledger, m.Beat(*FIRST, (m.RunningLease("job", "n1", 1, 5000),))) is None
 
 
 def test_a_log_of_short_entries_is_listed_to_its_beginning(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     terms = range(2, 80, 2)
     for term in terms:
         accept(ledger, term, VACANT._replace(term=term, claim=b"claim--1"))

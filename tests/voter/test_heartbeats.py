@@ -24,7 +24,7 @@ from tests.simulator.source import replace_source
 from tests.support.heartbeats import Agent, Machine, verdicts
 from tests.support.ledgers import NODE, ballot, footprint, open_ledger
 from tests.support.releases import BEFORE_STATUS, export
-from tests.voter.voters import ATTEMPT, POLITY, accept, ask, found, renew, serial_entries
+from tests.voter.voters import ATTEMPT, POLITY, accept, ask, bootstrap_cluster, renew, serial_entries
 
 JOB = RunningLease("job", "n1", 3, 10_000)
 OTHER = RunningLease("other", "n 2", 1, 4_000)
@@ -41,7 +41,7 @@ def machine(monkeypatch):
 def hook(path):
     """A process of this version that lacks the agent's memory."""
     with closing(open_ledger(path)) as ledger:
-        found(ledger)
+        bootstrap_cluster(ledger)
         yield ledger
 
 

@@ -24,7 +24,7 @@ from tests.voter.voters import (
     ATTEMPT,
     POLITY,
     ask,
-    found,
+    bootstrap_cluster,
     renew,
 )
 
@@ -47,7 +47,7 @@ def lease_of(ledger, message):
 
 
 def test_the_lease_of_the_highest_term_counts_down(ledger, uptime):
-    found(ledger)
+    bootstrap_cluster(ledger)
     asked = m.AskLease(ATTEMPT, POLITY, 1, "job")
     assert lease_of(ledger, asked) == (None, 0, 0, 0)
     assert lease_of(ledger, renew("n1", 3, 41)) == ("n1", 3, 41, 0)
@@ -63,7 +63,7 @@ def test_the_lease_of_the_highest_term_counts_down(ledger, uptime):
 
 
 def test_a_role_list_has_the_time_until_all_leases_expire(ledger, uptime):
-    found(ledger)
+    bootstrap_cluster(ledger)
     listing = m.ListRoles(ATTEMPT, POLITY, 1, "")
     for message, leased_s in ((None, 0), (renew("n1", 3, 41), 41), (renew("n2", 1, 20, "another"), 41)):
         if message is not None:
@@ -79,7 +79,7 @@ def test_a_role_list_has_the_time_until_all_leases_expire(ledger, uptime):
 
 def test_the_lease_of_a_released_role_does_not_count(ledger, uptime):
     """Otherwise a long lease would delay all roles after a reconfiguration, long after its command."""
-    found(ledger)
+    bootstrap_cluster(ledger)
     ask(ledger, renew("n1", 1, 3600))
     first = VACANT.filled_by("n1", b"claim--1")
     for released, leased_s in ((False, 3600), (True, 0)):
@@ -93,7 +93,7 @@ def test_the_lease_of_a_released_role_does_not_count(ledger, uptime):
 
 
 def test_leases_are_listed_and_carried_over_to_the_millisecond(ledger, uptime):
-    found(ledger)
+    bootstrap_cluster(ledger)
     ask(ledger, renew("n1", 3, 9))
     ask(ledger, renew("n1", 1, 1, "over"))
     handed = m.RunningLease("job", "n2", 1, 50_000), m.RunningLease("web", "n2", 1, 3250)
@@ -106,7 +106,7 @@ def test_leases_are_listed_and_carried_over_to_the_millisecond(ledger, uptime):
 
 @pytest.mark.parametrize("epoch", [0, 2])
 def test_leases_are_neither_listed_nor_carried_over_in_another_epoch(ledger, epoch):
-    found(ledger)
+    bootstrap_cluster(ledger)
     handed = (m.RunningLease("job", "n2", 1, 3000),)
     for query in (m.ListLeases(ATTEMPT, POLITY, epoch), m.RenewMany(ATTEMPT, POLITY, epoch, handed)):
         assert isinstance(ask(ledger, query), m.Refusal)
@@ -114,7 +114,7 @@ def test_leases_are_neither_listed_nor_carried_over_in_another_epoch(ledger, epo
 
 
 def test_a_late_lease_from_another_cluster_is_ignored(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     ledger.give_lease(renew("n1", 99, 41)._replace(polity=b"polity-2"))
     assert ledger.lease("job") == m.Leased()
 
@@ -122,7 +122,7 @@ def test_a_late_lease_from_another_cluster_is_ignored(ledger):
 def test_a_replaced_voter_knows_how_long_commands_may_still_run(tmp_path, monkeypatch):
     replace_source(monkeypatch, boottime_s=lambda: 1000.0)
     ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
+    bootstrap_cluster(ledger)
     ask(ledger, renew("n1", 3, 41))
     with ledger.transaction(VOTER_LIST) as transaction:
         transaction.reset_to(VoterIdentity(b"voter--9", NO_POLITY, 0, b""), b"", {})
@@ -132,7 +132,7 @@ def test_a_replaced_voter_knows_how_long_commands_may_still_run(tmp_path, monkey
 
 def test_a_replaced_voter_ignores_leases_of_released_roles(tmp_path):
     ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
+    bootstrap_cluster(ledger)
     ask(ledger, renew("n1", 1, 3600))
     vacant = VACANT.filled_by("n1", b"claim--1").emptied(b"claim--2", released=True)
     handler.answer(ledger, codec.encode(m.Announce(POLITY, 1, "job", Ballot(9, b"attempt9"), vacant)))
@@ -157,7 +157,7 @@ def test_a_lease_of_unknown_age_restarts(tmp_path, monkeypatch, reads):
     uptime_s, boot = [1000.0], ["here"]
     replace_source(monkeypatch, boottime_s=lambda: uptime_s[0], boot_id=lambda: boot[0])
     ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
+    bootstrap_cluster(ledger)
     ask(ledger, renew("n1", 3, 41))
     for uptime_s[0], boot[0], left_s in reads:
         assert ledger.lease("job").left_s == left_s
@@ -187,7 +187,7 @@ def machine(tmp_path, monkeypatch):
     with closing(open_ledger(tmp_path / "x.ledger")) as ledger:
         made = Machine(ledger)
         replace_source(monkeypatch, boottime_s=lambda: made.uptime_s, boot_id=made.boot_id)
-        found(ledger)
+        bootstrap_cluster(ledger)
         ask(ledger, renew("n1", 3, 41))
         ask(ledger, renew("n1", 0, 50, VOTER_LIST))
         yield made
@@ -295,7 +295,7 @@ def test_leases_work_without_the_boot_id(tmp_path, monkeypatch):
 
     monkeypatch.setattr(clock, "open", refuse, raising=False)
     ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
+    bootstrap_cluster(ledger)
     ask(ledger, renew("n1", 3, 41))
     assert ledger.lease("job").left_s == 41
     ledger.close()
@@ -307,7 +307,7 @@ def take(ledger, place, lasts_s=30):
 
 
 def test_queue_entries_are_served_by_priority_and_ticket_until_removed_or_expired(ledger, uptime):
-    found(ledger)
+    bootstrap_cluster(ledger)
     late, early, modest = Place("n1", 0, 8, 0), Place("n2", 0, 6, 0), Place("n1", 1, 2, 1)
     for place in (late, early, modest):
         take(ledger, place, 10 if place is modest else 30)
@@ -322,7 +322,7 @@ def test_queue_entries_are_served_by_priority_and_ticket_until_removed_or_expire
 
 
 def test_a_queue_excerpt_has_the_nearest_entries_ahead_and_those_of_the_same_node(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     queue = [Place("own" if n in (1, 20, 25) else f"n{n}", 0, 2 * n + 2, n) for n in range(30)]
     for place in queue:
         take(ledger, place)
@@ -331,7 +331,7 @@ def test_a_queue_excerpt_has_the_nearest_entries_ahead_and_those_of_the_same_nod
 
 
 def test_a_long_queue_is_truncated_to_fit_a_serf_message(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     for number in range(40):
         take(ledger, Place("n" * 50, 0, 2 * number + 2, number))
     reply = codec.decode_reply(handler.answer(ledger, codec.encode(m.AskQueue(ATTEMPT, POLITY, "job"))))

@@ -44,7 +44,7 @@ from tests.voter.voters import (
     POLITY,
     VACANCY,
     ask,
-    found,
+    bootstrap_cluster,
     offer_all,
     offers,
     serial_entries,
@@ -476,7 +476,7 @@ def enter_next(ledger, data, epoch):
     ("epochs", "is_kept"), [((2,), True), ((2, 3), False), ((3,), False), ((4,), False), ((2, 4), False)]
 )
 def test_a_fast_vote_survives_only_into_the_joint_epoch_that_follows(ledger, epochs, is_kept):
-    data = found(ledger)
+    data = bootstrap_cluster(ledger)
     first, classic, second = (Ballot(round_, b"proposer") for round_ in (3, 4, 5))
     vacancy = Tenure(2, None, b"vacancy-")
     held = vacancy.filled_by("n1", b"claim---")
@@ -496,7 +496,7 @@ def test_a_fast_vote_survives_only_into_the_joint_epoch_that_follows(ledger, epo
 
 
 def test_if_entering_an_epoch_fails_the_votes_stay(ledger):
-    found(ledger)
+    bootstrap_cluster(ledger)
     first, second = Ballot(3, b"proposer"), Ballot(5, b"proposer")
     vacancy = Tenure(2, None, b"vacancy-")
     head = (ATTEMPT, POLITY, 1)
@@ -526,7 +526,7 @@ def test_a_replaced_voter_may_keep_more_roles_than_sqlite_takes_variables(tmp_pa
 
 def test_a_voter_knows_the_last_term_in_which_a_run_has_ended(tmp_path):
     ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
+    bootstrap_cluster(ledger)
     for ended, latest in ((0, 0), (3, 3), (7, 7), (5, 7)):
         if ended:
             ledger.save_end("leader", ended, ledger.me().polity)

@@ -20,7 +20,7 @@ from polity_cli.voter.ledger import Ledger
 from polity_cli.wire import codec, voter_list_codec
 from tests.simulator.memory_ledger import MemoryLedger
 from tests.simulator.source import replace_source
-from tests.simulator.voter_lists import THREE, enter, founding_record
+from tests.simulator.voter_lists import THREE, enter, first_voter_list
 from tests.support import strategies as some
 from tests.support.ledgers import (
     ballot,
@@ -29,11 +29,11 @@ from tests.support.ledgers import (
 from tests.voter.voters import (
     POLITY,
     accept,
-    found,
+    bootstrap_cluster,
     history_of,
 )
 
-FIRST = founding_record(THREE)
+FIRST = first_voter_list(THREE)
 JOINT = FIRST.joint_with(FIRST.current._replace(rule=QuorumPercentage(0.6, 1)))
 HELD = VACANT.filled_by("n1", b"elected!")
 GONE = HELD.emptied(b"recalled").forgotten(FORGOTTEN + b"gone")
@@ -110,7 +110,7 @@ def announce(ledger, number, tenure):
 def test_the_history_lists_pending_and_committed_holder_changes_with_reasons(
     ledger,
 ):
-    found(ledger)
+    bootstrap_cluster(ledger)
     first = VACANT.filled_by("n1", b"claim--1", "7")
     vacant = first.emptied(b"claim--2")
     accept(ledger, 1, first, "it is time")
@@ -130,7 +130,7 @@ def test_the_history_lists_pending_and_committed_holder_changes_with_reasons(
 
 def test_the_history_of_a_role_has_four_hundred_terms(tmp_path):
     ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
+    bootstrap_cluster(ledger)
     accept(ledger, 1, VACANT.filled_by("n1", b"claim--1"), role="another")
     for term in (1, 400, 401, 402):
         accept(ledger, term, Tenure(term, "n1", b"%08d" % term))
@@ -141,7 +141,7 @@ def test_the_history_of_a_role_has_four_hundred_terms(tmp_path):
 
 def test_the_latest_slots_and_their_results_are_kept_beyond_four_hundred_terms(tmp_path):
     ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
+    bootstrap_cluster(ledger)
     for number in range(1, 17):  # every ten terms a slot, its end, and a tenure without a slot
         slot, before, term = str(number), str(number - 1), 10 * number
         accept(ledger, term, Tenure(term, "n1", b"%08d" % term, slot=slot, after_slot=before))
@@ -155,7 +155,7 @@ def test_the_latest_slots_and_their_results_are_kept_beyond_four_hundred_terms(t
 
 def test_the_first_failure_of_a_service_stays_until_the_service_has_recovered(tmp_path, monkeypatch):
     ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
+    bootstrap_cluster(ledger)
 
     def run(term, minute, reason):
         replace_source(monkeypatch, time=lambda: 60 * minute)
@@ -177,7 +177,7 @@ def test_the_first_failure_of_a_service_stays_until_the_service_has_recovered(tm
 def test_an_absurd_wall_clock_does_not_prevent_history(tmp_path, monkeypatch, says_s):
     replace_source(monkeypatch, time=lambda: says_s)
     ledger = open_ledger(tmp_path / "x.ledger")
-    found(ledger)
+    bootstrap_cluster(ledger)
     accept(ledger, 1, VACANT.filled_by("n1", b"claim--1"))
     assert [seen.term for seen in history_of(ledger)[0]] == [1]
     ledger.close()

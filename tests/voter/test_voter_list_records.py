@@ -15,14 +15,14 @@ from polity_cli.consensus.tenure import VOTER_LIST, Tenure
 from polity_cli.consensus.voter_list import Enrolled, VoterList
 from polity_cli.voter import handler
 from polity_cli.wire import codec, voter_list_codec
-from tests.simulator.cluster import Cluster, founded, voter_set
+from tests.simulator.cluster import Cluster, bootstrapped, voter_set
 from tests.support.ledgers import ballot
 from tests.voter.voters import (
     ATTEMPT,
     POLITY,
     Untouchable,
     ask,
-    found,
+    bootstrap_cluster,
     offer_all,
     offers,
     record,
@@ -83,7 +83,7 @@ def delta(base, data, *, chosen=False):
 
 
 def test_a_delta_completes_a_voter_list_if_the_voter_holds_its_base(ledger):
-    base = found(ledger)
+    base = bootstrap_cluster(ledger)
     data = next_record(base)
     assert len(voter_list_codec.pages(data)) > 3
     held = ask(ledger, delta(base, data))
@@ -111,7 +111,7 @@ def test_without_the_base_of_a_delta_the_voter_needs_the_pages(
 
 
 def test_a_delta_with_a_wrong_digest_is_dropped(ledger):
-    base = found(ledger)
+    base = bootstrap_cluster(ledger)
     wrong = delta(base, next_record(base))._replace(digest=b"d" * 16, chosen=True)
     reply = ask(ledger, wrong)
     assert isinstance(reply, m.Holding)
@@ -220,7 +220,7 @@ def test_a_voter_adopts_only_newer_voter_lists_of_its_cluster(ledger, polity, ep
 
 
 def test_a_voter_list_can_be_fetched_by_digest_or_as_the_current_one(ledger):
-    data = found(ledger)
+    data = bootstrap_cluster(ledger)
     other = record(epoch=3, size=20)
     offer_all(ledger, offers(other))
     for name, digest, expected in (
@@ -250,7 +250,7 @@ def test_no_page_is_sent_of_an_incomplete_voter_list(ledger):
 
 
 def test_no_page_is_sent_after_the_last(ledger):
-    last = len(voter_list_codec.pages(found(ledger)))
+    last = len(voter_list_codec.pages(bootstrap_cluster(ledger)))
     page = ask(ledger, m.Fetch(ATTEMPT, b"", last))
     assert isinstance(page, m.Page)
     assert (page.pages, page.data) == (0, b"")
@@ -291,7 +291,7 @@ def test_a_voter_accepts_only_a_voter_list_that_follows_its_own(
     bend: Callable[[VoterList], VoterList],
 ) -> None:
     lax = QuorumPercentage(0.5, 1)
-    cluster, record = founded(3, 6)
+    cluster, record = bootstrapped(3, 6)
     record = record._replace(voter_sets=(voter_set(1, 2, 3, rule=lax),))
     cluster.enter(record._replace(epoch=5))
     record = record._replace(epoch=5)

@@ -48,7 +48,7 @@ def offer_all(ledger, messages):
     return reply
 
 
-def found(ledger):
+def bootstrap_cluster(ledger):
     """Make the ledger enter the first voter list, and return its encoded record."""
     data = record(me=ledger.me().voter)
     assert offer_all(ledger, offers(data, chosen=True)).epoch == 1

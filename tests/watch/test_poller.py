@@ -53,11 +53,11 @@ def polling(ask, **options):
         assert not thread.is_alive()
 
 
-def found_again(cluster):
+def bootstrap_again(cluster):
     """All nodes get new ledgers, and found another polity. Returns what the poller logs about that."""
     for number, node in enumerate(cluster.voters(), 11):
         cluster.add(node, MemoryLedger(voter_id(number)))
-    new = cluster.found_another(*cluster.voters()).polity.hex()
+    new = cluster.bootstrap_another(*cluster.voters()).polity.hex()
     return f"the cluster ID is now {new} instead of {POLITY}, so all roles are reported again"
 
 
@@ -90,7 +90,7 @@ def test_in_a_new_cluster_without_roles_no_term_is_left_out(roles, caplog):
     roles.move(backup=7)
     made = set_up(roles.ask)
     assert made.poller.poll()
-    line = found_again(roles.cluster)
+    line = bootstrap_again(roles.cluster)
     assert made.poller.poll()
     assert caplog.messages == [line]
     assert made.poller._is_new("backup", 1)
@@ -102,7 +102,7 @@ def test_in_a_new_cluster_without_roles_no_term_is_left_out(roles, caplog):
 def test_a_cluster_is_reported_only_after_an_operation_in_it_succeeded(simulated):
     """If two polities are in one cluster, either may answer first, and the outbox would forget the other."""
     cluster = simulated(3, 4)
-    cluster.found_another("n4")
+    cluster.bootstrap_another("n4")
     cluster.add("n5")
     found = module.ask_quorum(cluster.client("n5"), Stop(), None, lambda *_: None)
     with pytest.raises(TwoPolities):
@@ -243,7 +243,7 @@ def test_a_bootstrap_is_not_logged_as_a_recovery(simulated, caplog):
     cluster = simulated(0, 3)
     made = set_up(partial(module.ask_quorum, cluster.client("n2"), Stop()))
     assert not made.poller.poll()
-    cluster.found(3)
+    cluster.bootstrap(3)
     assert made.poller.poll()
     [line] = caplog.messages
     assert line.startswith(
@@ -279,7 +279,7 @@ def test_a_new_cluster_is_logged_and_its_roles_are_reported(roles, caplog):
     roles.move(backup=7)
     made = set_up(roles.ask)
     made.poller.poll()
-    line = found_again(roles.cluster)
+    line = bootstrap_again(roles.cluster)
     roles.move(backup=3)
     made.poller.poll()
     assert (made.seen(), caplog.messages) == ([("backup", 7), ("backup", 3)], [line])

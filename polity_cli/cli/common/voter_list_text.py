@@ -24,7 +24,7 @@ def describe_voter_set(voter_set: VoterSet, answering: int | None = None) -> str
     return f"{counted(voter_set.n, 'voter')}, quorum {voter_set.q} ({voter_set.rule}), {may_fail} may fail"
 
 
-def founded(voter_list: VoterList, *, is_new: bool = True) -> str:
+def bootstrapped(voter_list: VoterList, *, is_new: bool = True) -> str:
     """Return the sentence that announces a bootstrapped cluster, with its voters and its quorum."""
     voter_set = voter_list.current
     names = ", ".join(e.node for e in voter_list.voters)

@@ -7,12 +7,12 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, Percent, with_options
-from polity_cli.cli.common.voter_list_text import founded
+from polity_cli.cli.common.voter_list_text import bootstrapped
 from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule, SimpleMajority
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput, FoundingRefused
-from polity_cli.membership import founding
+from polity_cli.membership import bootstrap
 from polity_cli.membership.fault_tolerance import advice
 from polity_cli.units.managed_service import ManagedService
 
@@ -40,7 +40,7 @@ from polity_cli.units.managed_service import ManagedService
 @click.option(
     "--min-votes",
     type=click.IntRange(1, 255),
-    default=founding.DEFAULT_MIN_VOTES,
+    default=bootstrap.DEFAULT_MIN_VOTES,
     show_default=True,
     metavar="N",
     help="Require at least N votes for a quorum.",
@@ -74,7 +74,9 @@ def found(
         session = invocation.connect()
         session.suppress_hook_checks()
         voter_list, is_new = invocation.with_retries(
-            lambda: founding.found(session, expect=expect, rule=given_rule, deadline=invocation.deadline)
+            lambda: bootstrap.bootstrap_cluster(
+                session, expect=expect, rule=given_rule, deadline=invocation.deadline
+            )
         )
         if is_new and ManagedService.all():
             terminal.say(f"warning: {LOST_LOCKS}")
@@ -94,7 +96,9 @@ def found(
             "hint": advice(voter_list),
             "seconds": invocation.seconds(),
         }
-        return invocation.report(Answer(data, founded(voter_list, is_new=is_new), note=advice(voter_list)))
+        return invocation.report(
+            Answer(data, bootstrapped(voter_list, is_new=is_new), note=advice(voter_list))
+        )
 
 
 def _check_match(

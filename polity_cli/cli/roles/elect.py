@@ -144,8 +144,8 @@ def _answer_for_role(session: Session, decision: RoleOutcome) -> Answer:
             text += f"; it took over from {previous_holder}"
         elif has_won:
             note = note_on_case(session, decision.role, tenure)
-    if session.founded is not None:
-        note = _bootstrap_note(session.founded)
+    if session.bootstrapped is not None:
+        note = _bootstrap_note(session.bootstrapped)
     data = {
         **holder_and_term(tenure),
         "candidate": session.node,
@@ -157,7 +157,7 @@ def _answer_for_role(session: Session, decision: RoleOutcome) -> Answer:
 
 def _bootstrap_note(voter_list: VoterList) -> str:
     # Imported here, because this is needed once per cluster.
-    from polity_cli.cli.common.voter_list_text import founded  # noqa: PLC0415
+    from polity_cli.cli.common.voter_list_text import bootstrapped  # noqa: PLC0415
     from polity_cli.membership.fault_tolerance import advice  # noqa: PLC0415
 
-    return f"{founded(voter_list)}. {advice(voter_list)}".strip()
+    return f"{bootstrapped(voter_list)}. {advice(voter_list)}".strip()

@@ -85,7 +85,7 @@ def run(size: int = 5, *, keep: bool = False, out: TextIO = sys.stdout) -> int:
     with DevCluster(size, voters="agent") as cluster:
         address = _serve_page(cluster.nodes[0])
         try:
-            tour.found(cluster)
+            tour.bootstrap(cluster)
             tour.say(f"You can follow along on the status page: {address}")
             tour.give(cluster)
         except UnexpectedResult as error:
@@ -144,7 +144,7 @@ class Tour:
         )
         self._chapters = 0
 
-    def found(self, cluster: DevCluster) -> None:
+    def bootstrap(self, cluster: DevCluster) -> None:
         """Make all nodes voters."""
         command = f"found --expect {cluster.size} --wait --timeout {_WAIT_LIMIT_S}"
         done = cluster.nodes[0].polity(*command.split(), timeout_s=2 * _WAIT_LIMIT_S)

@@ -20,8 +20,8 @@ from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.recovery.notes import NoteStore
 from polity_cli.membership.recovery.survey import Surveyor
 from polity_cli.membership.rescue import follow
+from polity_cli.operations.bootstrap import known_record
 from polity_cli.operations.drains import seems_drained
-from polity_cli.operations.founding import known_record
 from polity_cli.operations.reconfigure import reconfigure
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.log import logger, occurrence

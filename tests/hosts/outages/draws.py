@@ -456,7 +456,7 @@ class Draw:
         return set_up_again(node, "--vote", self._timeout(node))
 
     def _without_effect(self) -> Action:
-        """Commands that lack their confirmation, or find nothing to do in a founded polity."""
+        """Commands that lack their confirmation, or find nothing to do in a bootstrapped polity."""
         role = self._role()
         choices = [
             self._command("service accept-loss", role, "--yes", role=role),  # no role has a mirror

@@ -22,7 +22,7 @@ _SHORT_MEMORY = {"reconnect_timeout": "1s", "tombstone_timeout": "1s", "reconnec
 
 
 def set_up(site, way, *options):
-    """Founds a polity of all hosts. Only the first node's address is ever given."""
+    """Bootstraps a cluster of all hosts. Only the first node's address is ever given."""
     install_unit(site)
     (site.shared / "key").write_text(KEY)
     seed = "first.test" if way == "by name" else "10.0.0.1"

@@ -34,7 +34,7 @@ from tests.model.ids import Order, Randomness, claim_of
 from tests.model.operations.cases import Case
 from tests.simulator.faults import Route
 from tests.simulator.memory_ledger import MemoryLedger
-from tests.simulator.voter_lists import POLITY, ROLE, founding_record, majority_of, voter_id
+from tests.simulator.voter_lists import POLITY, ROLE, first_voter_list, majority_of, voter_id
 
 PACE = RetryTiming(asks=1, reads=1)
 SOMEBODY = b"somebody"
@@ -106,7 +106,7 @@ class Transitions:
         self.ops, self.assume = case.all_ops, assume
         self.paces = [ways.paced(PACE, route) for route in case.ways]
         self.voters = [voter_id(i) for i in range(case.n)]
-        self.voter_list = founding_record(majority_of(*range(case.n)))
+        self.voter_list = first_voter_list(majority_of(*range(case.n)))
         self._ranks = {attempt: rank for rank, attempt in enumerate(order, start=1)}
         self._ledger = _Ledger(SOMEBODY)
         with self._ledger.transaction(VOTER_LIST) as turn:

@@ -36,7 +36,7 @@ from tests.model.reconfiguration.cases import Case, Coordinator
 from tests.model.reconfiguration.voters import FIRST_ID, Asked, Entry, Message
 from tests.simulator.faults import Route
 from tests.simulator.raising import reconfiguration as raising
-from tests.simulator.voter_lists import POLITY, ROLE, founding_record, majority_of, voter_id
+from tests.simulator.voter_lists import POLITY, ROLE, first_voter_list, majority_of, voter_id
 
 Change = Reconfiguration | raising.Reconfiguration
 Machine = Proposer | Change
@@ -83,7 +83,7 @@ class Proposers:
             [v for v in case.new if v not in case.old],
         )
         self.voters = [voter_id(v) for kind in self.numbers for v in kind]
-        self.first = founding_record(majority_of(*case.old))._replace(epoch=case.first_epoch)
+        self.first = first_voter_list(majority_of(*case.old))._replace(epoch=case.first_epoch)
         joint = self.first.joint_with(majority_of(*case.new).voter_set)
         self.records = [self.first, joint, joint.completed()]
         for each in case.coordinators:

@@ -12,7 +12,7 @@ from tests.simulation.runs.plan import Schedule
 from tests.simulation.runs.schedule import Simulation
 from tests.simulation.runs.takeover_bugs import service
 from tests.simulator.faults import Route, Way
-from tests.simulator.voter_lists import THREE, enter, founding_record, voter_id
+from tests.simulator.voter_lists import THREE, enter, first_voter_list, voter_id
 
 VOTERS = ("n0", "n1", "n2")
 QUEUED_S = 10.0
@@ -32,7 +32,7 @@ class Crowd(Simulation):
         for number, node in enumerate(names, len(VOTERS)):
             path = ledger_path(folder, DEFAULT_NAMESPACE, node)
             environment.ledgers[path] = NodeLedger.create(path, node, voter_id(number))
-            enter(environment.ledgers[path], founding_record(THREE))
+            enter(environment.ledgers[path], first_voter_list(THREE))
             net.add(node, environment.ledgers[path])
         environment.nodes += tuple(names)
         members = net.members

@@ -38,7 +38,7 @@ from tests.simulator.dialer import GivenLedger, SimDialer, SimSerf
 from tests.simulator.network import DETECTION_S, Seeded, SimPort
 from tests.simulator.ports import SimLink
 from tests.simulator.source import in_own_threads, replace_source
-from tests.simulator.voter_lists import enter, founding_record, voter_id
+from tests.simulator.voter_lists import enter, first_voter_list, voter_id
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -77,7 +77,7 @@ class Environment:
         for i, node in enumerate(self.nodes):
             path = ledger_path(folder, DEFAULT_NAMESPACE, node)
             ledger = self.ledgers[path] = NodeLedger.create(path, node, voter_id(i))
-            enter(ledger, founding_record(voters))
+            enter(ledger, first_voter_list(voters))
             self.net.add(node, ledger)
 
     def close(self) -> None:

@@ -44,7 +44,7 @@ from tests.simulation.runs.maintenance_plan import (
 from tests.simulation.runs.operators import Operator
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Stall
 from tests.simulation.runs.schedule import IN_MEMORY
-from tests.simulator.voter_lists import FIXED, founding_record
+from tests.simulator.voter_lists import FIXED, first_voter_list
 
 _GOSSIP_S = 0.5
 _VOTE_MOVES_S = 30.0
@@ -102,7 +102,7 @@ class Leaves(Maintenance):
 
         patch.setattr(leave_tags, "tags_of", tags_of)
         patch.setattr(leave_tags, "change_tags", lambda serf, changes: self._tag(node_by_serf[serf], changes))
-        patch.setattr(VoterTags, "_voter_list", lambda _: founding_record(FIXED[self.schedule.shape]))
+        patch.setattr(VoterTags, "_voter_list", lambda _: first_voter_list(FIXED[self.schedule.shape]))
         self._gossip()
 
     def _tag(self, node, changes):

@@ -91,7 +91,7 @@ def _dispatch(
             return (
                 finish(change, Verdict.OVERTAKEN) if reply.epoch > change.voter_list.epoch else Step(change)
             )
-        case m.Refusal(reason=m.BEHIND | m.UNFOUNDED) if is_listed:
+        case m.Refusal(reason=m.BEHIND | m.NOT_BOOTSTRAPPED) if is_listed:
             return offer_missing(change, reply, codec)
         case m.Refusal(reason=m.NO_RECORD) if change.phase is Phase.ACCEPT:
             return offer_missing(change, reply, codec)

@@ -6,8 +6,8 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import FoundingRefused
-from polity_cli.membership.auto_bootstrap import found_if_planned
-from polity_cli.membership.founding import rule_for
+from polity_cli.membership.auto_bootstrap import bootstrap_if_planned
+from polity_cli.membership.bootstrap import rule_for
 from polity_cli.system.clock import Deadline
 from tests.simulator.elections import elect_role
 from tests.support.sessions import session_on
@@ -34,18 +34,18 @@ def test_a_minority_of_the_expected_voters_may_fail(voters):
 def test_an_election_bootstraps_the_cluster_only_with_the_expected_number_of_voters(cluster):
     nodes = cluster(3, voters="agent").nodes
     with expecting(nodes[0], 4) as session:
-        assert found_if_planned(session, deadline=Deadline(15)) is None
+        assert bootstrap_if_planned(session, deadline=Deadline(15)) is None
         with pytest.raises(FoundingRefused, match="at least 4 voters"):
             elect_role(session, "a", deadline=Deadline(15))
     with expecting(nodes[0], 3) as session:
         elect_role(session, "a", deadline=Deadline(15))
-        assert session.founded.current.q == 2
+        assert session.bootstrapped.current.q == 2
 
 
 @pytest.mark.slow
 def test_a_lone_node_does_not_bootstrap_a_cluster_automatically(cluster):
     (node,) = cluster(1, voters="agent").nodes
     with expecting(node, 1) as session:
-        assert found_if_planned(session, deadline=Deadline(15)) is None
+        assert bootstrap_if_planned(session, deadline=Deadline(15)) is None
         with pytest.raises(FoundingRefused, match="at least 3 voters"):
             elect_role(session, "a", deadline=Deadline(15))

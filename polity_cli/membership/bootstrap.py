@@ -1,7 +1,4 @@
-"""Bootstraps a cluster, by having the nodes with the voter tag agree on the first voter list.
-
-In identifiers, to `found` a cluster is to bootstrap it, as in the command `polity found`.
-"""
+"""Bootstraps a cluster, by having the nodes with the voter tag agree on the first voter list."""
 
 from collections.abc import Callable, Iterable, Mapping
 
@@ -18,7 +15,7 @@ from polity_cli.errors import (
     OutcomeUnknown,
     PolityError,
 )
-from polity_cli.operations.founding import found_with, known_record, record_of_others
+from polity_cli.operations.bootstrap import bootstrap_with, known_record, record_of_others
 from polity_cli.operations.starting_agents import MIN_VOTERS, agents_so_far
 from polity_cli.operations.unfinished_bootstrap import predict_failure
 from polity_cli.serf.member_status import MemberStatus
@@ -40,7 +37,7 @@ TAG_SPREAD_S = 5 * GOSSIP_TICK_S + MEMBERS_CACHE_S
 """Enough for gossip to bring a new tag to every node, and for a session to see it there."""
 
 
-def found(
+def bootstrap_cluster(
     session: Session,
     *,
     expect: int | None = None,
@@ -89,12 +86,12 @@ def found(
     # Every candidate takes part, because two bootstraps exclude each other only if their voters overlap.
     names = [node.name for node in candidates]
     automatic = automatic and not has_plan(members) and any(node.auto for node in candidates)
-    outcome = found_with(session, names, rule, deadline=deadline, automatic=automatic)
-    if outcome.verdict is BootstrapVerdict.FOUNDED:
+    outcome = bootstrap_with(session, names, rule, deadline=deadline, automatic=automatic)
+    if outcome.verdict is BootstrapVerdict.BOOTSTRAPPED:
         assert outcome.record is not None
         return outcome.record, True
     if outcome.verdict is not BootstrapVerdict.ALREADY:
-        raise error_of_founding(outcome, {node.name: node.status for node in candidates}, session.namespace)
+        raise bootstrap_error(outcome, {node.name: node.status for node in candidates}, session.namespace)
     return record_of_others(session, deadline), False
 
 
@@ -164,7 +161,7 @@ def rule_for(voters: int) -> QuorumRule:
     return SimpleMajority._replace(min_votes=min(DEFAULT_MIN_VOTES, voters))
 
 
-def error_of_founding(outcome: BootstrapOutcome, status: Mapping[str, str], namespace: str) -> PolityError:
+def bootstrap_error(outcome: BootstrapOutcome, status: Mapping[str, str], namespace: str) -> PolityError:
     """Return the error for a failed bootstrap. `status` has the Serf status of each intended voter."""
 
     def with_status(names: tuple[str, ...]) -> str:

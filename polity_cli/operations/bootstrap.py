@@ -1,4 +1,4 @@
-"""Runs the bootstrap protocol. `membership/founding.py` selects the voters and explains failures.
+"""Runs the bootstrap protocol. `membership/bootstrap.py` selects the voters and explains failures.
 
 A process of the previous release may import this file after an upgrade, and pass its own kind of session.
 """
@@ -31,16 +31,16 @@ def known_record(session: Session) -> VoterList | None:
     return record
 
 
-def found_with(
+def bootstrap_with(
     session: Session, nodes: Iterable[str], rule: QuorumRule, *, deadline: Deadline, automatic: bool = False
 ) -> BootstrapOutcome:
-    """Call `run_founding`, and switch the session to the new cluster."""
+    """Call `run_bootstrap`, and switch the session to the new cluster."""
     polity = session.voters.rng.id()
     if automatic:
         polity = polity[: -len(AUTOMATIC_SUFFIX)] + AUTOMATIC_SUFFIX
-    outcome = run_founding(session.voters, nodes, polity, rule, deadline=deadline)
-    if outcome.verdict is BootstrapVerdict.FOUNDED:
-        session.records.current = session.founded = outcome.record
+    outcome = run_bootstrap(session.voters, nodes, polity, rule, deadline=deadline)
+    if outcome.verdict is BootstrapVerdict.BOOTSTRAPPED:
+        session.records.current = session.bootstrapped = outcome.record
     return outcome
 
 
@@ -54,7 +54,7 @@ def record_of_others(session: Session, deadline: Deadline) -> VoterList:
     return record
 
 
-def run_founding(
+def run_bootstrap(
     voters: Broadcaster, nodes: Iterable[str], polity: bytes, rule: QuorumRule, *, deadline: Deadline
 ) -> BootstrapOutcome:
     """Bootstrap a cluster with `nodes` as its voters. Raises BadInput if the quorum rule is unsafe."""
