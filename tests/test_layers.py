@@ -70,7 +70,7 @@ PURE = {
 
 # Above `operations/`, code uses the operations of a session, and not the parts that the session is made of.
 SESSION_PARTS = {"connections", "ledger", "ledger_reader", "names", "records", "serf", "voters"}
-CLIENT_INTERNALS = {"Broadcaster", "Connections", "ignores_other_polities", "new_serials", "remember"}
+CLIENT_INTERNALS = {"Broadcaster", "Connections", "ignores_other_clusters", "new_serials", "remember"}
 
 
 def client_parts(tree):

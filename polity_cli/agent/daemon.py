@@ -345,9 +345,9 @@ class Agent:
     def _check_voter_list(self, ledger: Ledger) -> None:
         """Notice a voter list that has been announced, or that any local process has stored in the ledger."""
         with suppress(LedgerError):  # the voter reports it
-            (polity, epoch), self._announced_list = self._announced_list, (NO_POLITY, 0)
+            (cluster_id, epoch), self._announced_list = self._announced_list, (NO_POLITY, 0)
             me = ledger.me()
-            if me.polity in (NO_POLITY, polity) and epoch > me.epoch:
+            if me.polity in (NO_POLITY, cluster_id) and epoch > me.epoch:
                 self._voter_list_follower.fetch_soon()
             if self._voter_list_version != (me.polity, me.epoch):
                 self._voter_list = entered_record(ledger)

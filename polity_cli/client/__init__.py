@@ -1,6 +1,4 @@
 """Forms a session, through which a process sends requests to the voters. `operations/` builds on it.
 
-A process has one `Client` (`client.py`), and borrows a `Session` (`session.py`) from it for each task. In
-identifiers, `polity` is a cluster's ID, an `epoch` is a version of its voter list, and a `tenure` is the
-state of a role during one term.
+A process has one `Client` (`client.py`), and borrows a `Session` (`session.py`) from it for each task.
 """

@@ -2,8 +2,7 @@
 
 Every wait ends at the caller's deadline, or when the caller wants to stop.
 
-In this module, `polity` is a cluster ID, and `pace` is the
-timing of an operation's retries.
+In this module, `pace` is the timing of an operation's retries.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -77,11 +76,11 @@ def multiple_clusters_error(
     replied. `stale_node` is the local node's name, if only its own ledger causes the error.
     """
 
-    def nodes_in(polity: bytes) -> list[str]:
-        return sorted(node for node, cluster_id in cluster_id_by_node.items() if cluster_id == polity)
+    def nodes_in(cluster_id: bytes) -> list[str]:
+        return sorted(node for node, own in cluster_id_by_node.items() if own == cluster_id)
 
-    def describe(polity: bytes) -> str:
-        return f"{', '.join(nodes_in(polity)) or 'no node that answered'} in {polity.hex()}"
+    def describe(cluster_id: bytes) -> str:
+        return f"{', '.join(nodes_in(cluster_id)) or 'no node that answered'} in {cluster_id.hex()}"
 
     others = sorted(set(cluster_id_by_node.values()) - {mine, m.NO_POLITY})
     advice = (
@@ -99,7 +98,7 @@ def multiple_clusters_error(
         f"Serf: {describe(mine)}, which received this request; {'; '.join(map(describe, others))}",
         hint=warning + advice,
     )
-    error.clusters = {polity: nodes_in(polity) for polity in (mine, *others)}
+    error.clusters = {cluster_id: nodes_in(cluster_id) for cluster_id in (mine, *others)}
     return error
 
 
@@ -130,7 +129,7 @@ class Broadcaster:
 
     `voter_list` is the newest voter list that the last operation saw. `cluster_id_by_node` covers the nodes
     that replied to the current operation. A reply from another cluster raises TwoPolities, unless
-    `ignores_other_polities` is set or `stale_nodes` finds the node stale. `voter_ids` has the voter ID in
+    `ignores_other_clusters` is set or `stale_nodes` finds the node stale. `voter_ids` has the voter ID in
     each of those replies. `recipients` are the nodes of every voter list that the current operation has used
     or proposed.
     """
@@ -143,7 +142,7 @@ class Broadcaster:
         stop: Stop | None = None,
         rng: Randomness | None = None,
         remembered: Mapping[Source, int] | None = None,
-        ignores_other_polities: bool = False,
+        ignores_other_clusters: bool = False,
         stale_nodes: StaleNodes | None = None,
         base_pace: RetryTiming | None = None,
         on_outcome: Callable[[Purpose, Verdict, float], None] | None = None,
@@ -154,7 +153,7 @@ class Broadcaster:
         self.voter_ids: dict[str, bytes] = {}
         self.recipients: set[str] = set()
         self.voter_list: VoterList | None = None
-        self.ignores_other_polities = ignores_other_polities
+        self.ignores_other_clusters = ignores_other_clusters
         self.stale_nodes = stale_nodes
         self.base_pace = base_pace or RetryTiming()
         """The delays of an operation while nothing is known about the speed of the voters."""
@@ -182,7 +181,7 @@ class Broadcaster:
         step: Step[S],
         deadline: Deadline,
         *,
-        polity: bytes,
+        cluster_id: bytes,
         unsent: S | None = None,
         adjust: Callable[[S], S],
         advice: str = "",
@@ -214,7 +213,7 @@ class Broadcaster:
                 for message in step.send:
                     self.ask(message, again=step.again)
                 sent = state = adjust(state)
-                step = self._next_step(machine, state, deadline, polity)
+                step = self._next_step(machine, state, deadline, cluster_id)
             except SerfError as error:
                 if not _may_take_effect(machine, state):
                     raise
@@ -223,7 +222,7 @@ class Broadcaster:
                     hint=error.hint + "; then " + advice if error.hint else advice,
                 ) from error
 
-    def _next_step(self, machine: Machine[S], state: S, deadline: Deadline, polity: bytes) -> Step[S]:
+    def _next_step(self, machine: Machine[S], state: S, deadline: Deadline, cluster_id: bytes) -> Step[S]:
         """Wait for an answer, or for the time at which the machine wakes up, and return what follows."""
         now_s = monotonic()
         wake_at_s = state.wake_at_s
@@ -241,7 +240,7 @@ class Broadcaster:
             return Step(state)
         self.watch(Replied(*received, state.counts(*received)))
         if isinstance(received.reply, m.Refusal) and received.reply.reason == m.OTHER_POLITY:
-            self._raise_on_conflict(polity, warning(_may_take_effect(machine, state)))
+            self._raise_on_conflict(cluster_id, warning(_may_take_effect(machine, state)))
         return machine.on_reply(state, *received, monotonic(), self.rng, voter_list_codec)
 
     def _extended_deadline_s(self, deadline: Deadline) -> float:
@@ -349,7 +348,7 @@ class Broadcaster:
 
     def _raise_on_conflict(self, mine: bytes, warning: str) -> None:
         """Raise TwoPolities on a conflict. Only then read more replies, which the operation would miss."""
-        if self.ignores_other_polities or not (conflicts := self.conflicts(mine, self.cluster_id_by_node)):
+        if self.ignores_other_clusters or not (conflicts := self.conflicts(mine, self.cluster_id_by_node)):
             return
         until_s = monotonic() + _COLLECT_REPLIES_S
         with suppress(SerfError):

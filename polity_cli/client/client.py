@@ -251,13 +251,13 @@ class Client:
             learned if learned and learned.polity == known.polity and learned.epoch > known.epoch else known
         )
 
-    def note_end(self, node: str, role: str, term: int, polity: bytes) -> None:
+    def note_end(self, node: str, role: str, term: int, cluster_id: bytes) -> None:
         """Record with the local voter that all commands up to this term have exited. Needs no Serf agent."""
         with suppress(LedgerError), closing(self.dialer.ledger(self.settings, node)) as ledger:
             own = None
             with suppress(UnreadableLedger):  # the agent may have another state directory
                 own = ledger.current()
-            save_end(self.dialer.agent(self.settings, node), own, role, term, polity)
+            save_end(self.dialer.agent(self.settings, node), own, role, term, cluster_id)
 
     def read_disk(self, node: str) -> None:
         """Load the initial serial numbers for a client that does not use the ledger.
@@ -320,7 +320,7 @@ class Client:
             watch=watch,
             stop=stop,
             remembered=self._serials,
-            ignores_other_polities=holding is not None,
+            ignores_other_clusters=holding is not None,
             stale_nodes=StaleNodes(node, connections.ask_question),
             base_pace=holding.pace if holding else None,
             on_outcome=partial(outcomes.report, counts) if os.path.exists(counts) else None,

@@ -40,10 +40,12 @@ def choose_cluster(voters: Broadcaster, fetched: VoterList) -> VoterList:
                 hint="try again, or run `polity doctor` there",
             )
         return fetched
-    for polity in sorted(set(cluster_ids.values()) - {NO_POLITY}):
-        if voters.conflicts(polity, cluster_ids):
+    for cluster_id in sorted(set(cluster_ids.values()) - {NO_POLITY}):
+        if voters.conflicts(cluster_id, cluster_ids):
             continue
-        newest = max((page for page in pages.values() if page.polity == polity), key=lambda page: page.epoch)
+        newest = max(
+            (page for page in pages.values() if page.polity == cluster_id), key=lambda page: page.epoch
+        )
         record = queries.learn_record(voters, newest.digest, deadline=Deadline(ANSWER_S))
         if record is not None and queries.is_quorum(record, pages):
             return record

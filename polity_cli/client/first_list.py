@@ -12,9 +12,9 @@ Any agent can then trim the first voter list, even if the process that created i
 """
 
 
-def is_automatic(polity: bytes) -> bool:
+def is_automatic(cluster_id: bytes) -> bool:
     """Return whether the cluster with this ID was bootstrapped with `automatic`."""
-    return polity.endswith(AUTOMATIC_SUFFIX)
+    return cluster_id.endswith(AUTOMATIC_SUFFIX)
 
 
 def awaits_trim(voter_list: VoterList | None, limits: ReconcileSettings) -> bool:

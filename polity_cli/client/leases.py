@@ -74,19 +74,19 @@ class Leases:
 
         Returns 0 if no command has exited there, and None if that node's voter does not answer.
         """
-        polity = self._records.require(deadline).polity
+        cluster_id = self._records.require(deadline).polity
         role = self._names.name_of(role, deadline=deadline)
-        return queries.ask_end(self._voters, role, node, polity=polity, deadline=deadline)
+        return queries.ask_end(self._voters, role, node, cluster_id=cluster_id, deadline=deadline)
 
-    def note_end(self, role: str, term: int, polity: bytes) -> None:
+    def note_end(self, role: str, term: int, cluster_id: bytes) -> None:
         """Record with this node's voter, if possible, that all commands up to this term have exited here."""
-        save_end(self._agent, self._ledger.ledger, role, term, polity)
+        save_end(self._agent, self._ledger.ledger, role, term, cluster_id)
 
 
-def save_end(agent: AgentAddress, ledger: Ledger | None, role: str, term: int, polity: bytes) -> None:
+def save_end(agent: AgentAddress, ledger: Ledger | None, role: str, term: int, cluster_id: bytes) -> None:
     """Record in the local ledger, directly or through the agent, that a term's commands have exited."""
     if ledger is None or agent.is_known:  # the agent then has another state directory
-        report_end(agent, role, term, polity)
+        report_end(agent, role, term, cluster_id)
     if ledger is not None:
         with suppress(LedgerError):  # the next holder then waits for the lease
-            ledger.save_end(role, term, polity)
+            ledger.save_end(role, term, cluster_id)

@@ -289,7 +289,9 @@ def _has_gaps(
     return bool(history.missing(entries)) or (is_last_page and history.lacks_start(entries, limit))
 
 
-def ask_end(voters: Broadcaster, role: str, node: str, *, polity: bytes, deadline: Deadline) -> int | None:
+def ask_end(
+    voters: Broadcaster, role: str, node: str, *, cluster_id: bytes, deadline: Deadline
+) -> int | None:
     """Return the term in which a command for the role last exited on `node`.
 
     Returns 0 if there is none, or if that voter belongs to another cluster, whose terms are unrelated.
@@ -299,7 +301,7 @@ def ask_end(voters: Broadcaster, role: str, node: str, *, polity: bytes, deadlin
     query = m.AskEnd(voters.rng.id(), node, role)
     for received in voters.answers(query, deadline, lambda asks: asks >= 2):
         if received.node == node and isinstance(received.reply, m.RunEnd):
-            return received.reply.term if received.reply.polity == polity else 0
+            return received.reply.term if received.reply.polity == cluster_id else 0
     return None
 
 
@@ -434,7 +436,7 @@ def _ask_quorum(
         survey,
         first,
         deadline,
-        polity=voters.voter_list.polity,
+        cluster_id=voters.voter_list.polity,
         adjust=lambda state: state._replace(pace=voters.pace()),
     )
     voters.voter_list = last.voter_list

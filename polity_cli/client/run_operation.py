@@ -50,7 +50,7 @@ def run_operation(
         machine,
         first,
         deadline,
-        polity=voter_list.polity,
+        cluster_id=voter_list.polity,
         unsent=Proposer(order, voter_list, first.state.pace, alive),
         adjust=adjust,
         advice="check the result with `polity who`",

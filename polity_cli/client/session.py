@@ -219,18 +219,18 @@ class Session:
 
     def keep_to_own_polity(self) -> None:
         """Ignore voters of other polity clusters, provided that this node belongs to one."""
-        polity = self.ledger_reader.read(lambda ledger: ledger.me().polity, NO_POLITY)
-        self.voters.ignores_other_polities = polity != NO_POLITY
+        cluster_id = self.ledger_reader.read(lambda ledger: ledger.me().polity, NO_POLITY)
+        self.voters.ignores_other_clusters = cluster_id != NO_POLITY
 
     @contextmanager
-    def ignoring_other_polities(self) -> Iterator[None]:
+    def ignoring_other_clusters(self) -> Iterator[None]:
         """Within this context, ignore replies from other polity clusters instead of failing."""
-        before = self.voters.ignores_other_polities
-        self.voters.ignores_other_polities = True
+        before = self.voters.ignores_other_clusters
+        self.voters.ignores_other_clusters = True
         try:
             yield
         finally:
-            self.voters.ignores_other_polities = before
+            self.voters.ignores_other_clusters = before
 
     @contextmanager
     def changing_work_locks(self) -> Iterator[None]:

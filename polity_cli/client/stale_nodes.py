@@ -33,7 +33,11 @@ def describe_stale(node: str) -> tuple[str, str]:
 
 def in_other_clusters(mine: bytes, cluster_id_by_node: Mapping[str, bytes]) -> dict[str, bytes]:
     """Return the entries of the nodes that belong to a cluster other than `mine`."""
-    return {node: polity for node, polity in cluster_id_by_node.items() if polity not in (mine, NO_POLITY)}
+    return {
+        node: cluster_id
+        for node, cluster_id in cluster_id_by_node.items()
+        if cluster_id not in (mine, NO_POLITY)
+    }
 
 
 def tagged_for_other_clusters(mine: bytes, members: Collection[Node]) -> set[str]:
@@ -71,8 +75,8 @@ class StaleNodes:
         # A node may have left its cluster since it replied.
         others |= {node: answer.polity for node, answer in answers.items() if answer is not None}
         return {
-            node: polity
-            for node, polity in in_other_clusters(mine, others).items()
+            node: cluster_id
+            for node, cluster_id in in_other_clusters(mine, others).items()
             if node == self.node or not is_stale(answers[node])
         }
 

@@ -8,5 +8,5 @@ Besides the usual Paxos terms, the code uses these names:
 - `Stand`: the message with which a candidate requests votes in a fast round.
 - `record`: one version of the voter list (`VoterList`). Its version number is the epoch.
 - `VoterSet`: one set of voters in that record. During a membership change, the record has two.
-- `polity`: the cluster's random ID, which is chosen at bootstrap.
+- `polity`: the field with the cluster's random ID, which is chosen at bootstrap.
 """

@@ -154,12 +154,12 @@ class Bootstrap(NamedTuple):
 
 
 def start(
-    nodes: Iterable[str], polity: bytes, rule: QuorumRule, *, now_s: float, rng: Randomness
+    nodes: Iterable[str], cluster_id: bytes, rule: QuorumRule, *, now_s: float, rng: Randomness
 ) -> Step[Bootstrap]:
-    """Start to bootstrap `polity` with `nodes` as voters. Raises BadInput if the quorum rule is unsafe."""
+    """Start to bootstrap a cluster with `nodes` as voters. Raises BadInput if the quorum rule is unsafe."""
     names = tuple(sorted(set(nodes)))
-    first_record(polity, [Enrolled(name.encode(), name) for name in names], rule)
-    return _roll_call(Bootstrap(names, polity, rule), now_s, rng)
+    first_record(cluster_id, [Enrolled(name.encode(), name) for name in names], rule)
+    return _roll_call(Bootstrap(names, cluster_id, rule), now_s, rng)
 
 
 def on_reply(
@@ -180,7 +180,7 @@ def on_reply(
         if state.phase is BootstrapPhase.ENTER and reply.digest == state.digest:
             return _count_node(state, node, now_s, rng, codec)
         if reply.reason == m.FOUNDED:
-            return _done(state, BootstrapVerdict.ALREADY, polity=reply.polity, digest=reply.digest)
+            return _done(state, BootstrapVerdict.ALREADY, cluster_id=reply.polity, digest=reply.digest)
         if reply.reason == m.NO_RECORD and state.phase is BootstrapPhase.ACCEPT:
             return _enter_phase(state, BootstrapPhase.OFFER, now_s)
         return Step(state)
@@ -382,7 +382,7 @@ def _done(
     verdict: BootstrapVerdict,
     *,
     record: VoterList | None = None,
-    polity: bytes = m.NO_POLITY,
+    cluster_id: bytes = m.NO_POLITY,
     digest: bytes = b"",
     missing: tuple[str, ...] = (),
 ) -> Step[Bootstrap]:
@@ -390,7 +390,7 @@ def _done(
         verdict=verdict,
         mine=state.nodes,
         record=record,
-        polity=record.polity if record else polity,
+        polity=record.polity if record else cluster_id,
         digest=state.digest if record else digest,
         missing=missing,
     )

@@ -9,7 +9,7 @@ Records travel in pages and are named by their digest. A node offers a record as
 the record, received it from a node that has, or saw it being chosen.
 
 A *record* (`VoterList`) is one version of the voter list, and the epoch is its version number. A voter
-*enters* a record when it starts to use it. `polity` is the cluster's ID.
+*enters* a record when it starts to use it. The field `polity` is the cluster's ID.
 """
 
 from collections.abc import Callable

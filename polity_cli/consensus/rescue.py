@@ -155,7 +155,7 @@ def rescue(
     also: Iterable[str] = (),
     jump: int = TERM_JUMP,
     floor: int = 0,
-    polity: bytes | None = None,
+    cluster_id: bytes | None = None,
     is_group: bool = False,
     rng: Randomness,
     codec: Codec,
@@ -163,14 +163,14 @@ def rescue(
     """Return the ledger of a new cluster whose only voter is on `node`.
 
     It contains the roles in `registers` and `also`. Terms below the old cluster's `floor` jump from there.
-    `polity` is the result of `successor_id`, if that has already been announced.
+    `cluster_id` is the result of `successor_id`, if that has already been announced.
 
     `is_group` means that all voters were replaceable. Unknown roles then jump too, and leased roles stay
     leased, so that standbys replace a lost holder. Work locks always wait for an operator.
     """
     voter, claim, proposer = (rng.id() for _ in range(3))
-    polity = polity or successor_id(registers, floor, jump, rng)
-    voter_list = first_record(polity, [Enrolled(voter, node)], RESCUE_RULE)
+    cluster_id = cluster_id or successor_id(registers, floor, jump, rng)
+    voter_list = first_record(cluster_id, [Enrolled(voter, node)], RESCUE_RULE)
     data = codec.encode_record(voter_list)
     digest = codec.digest(data)
     rounds = [b.round for r in registers.values() for b in (r.promised, r.confirmed_ballot)]
@@ -188,7 +188,7 @@ def rescue(
     # The same register as after a normal bootstrap.
     list_register = Register(ballot, ballot, Tenure(voter_list.epoch, digest.hex(), claim))
     if is_group or floor or known != ZERO:  # the terms of unknown and forgotten roles jump too
-        above = horizon.at(max(known.round, _HORIZON_ROUND), floor_of(polity))
+        above = horizon.at(max(known.round, _HORIZON_ROUND), floor_of(cluster_id))
         list_register = list_register._replace(confirmed_ballot=above, confirmed=horizon.vacancy(above))
     identity = VoterIdentity(voter, voter_list.polity, voter_list.epoch, digest)
     return Rescue(identity, voter_list, data, ((VOTER_LIST, list_register), *decided.items()))

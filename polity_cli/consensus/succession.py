@@ -58,8 +58,8 @@ class RescueNotes(NamedTuple):
     by: str = ""
     successions: tuple[Succession, ...] = ()
 
-    def succession_of(self, polity: bytes) -> Succession | None:
-        return next((each for each in self.successions if each.polity == polity), None)
+    def succession_of(self, cluster_id: bytes) -> Succession | None:
+        return next((each for each in self.successions if each.polity == cluster_id), None)
 
 
 def reserve(notes: RescueNotes, attempt: bytes, by: str) -> RescueNotes:
@@ -133,15 +133,15 @@ class Census(NamedTuple):
     def responding(self, voter_list: VoterList) -> set[bytes]:
         return {each.voter for node, each in self.survivors.items() if voter_list.node_of(each.voter) == node}
 
-    def has_quorum(self, polity: bytes) -> bool:
+    def has_quorum(self, cluster_id: bytes) -> bool:
         """Return whether a quorum of this cluster has answered, or a survivor hears from one."""
-        voter_list = self.clusters[polity]
-        is_reported = any(each.has_quorum for each in self.survivors.values() if each.polity == polity)
+        voter_list = self.clusters[cluster_id]
+        is_reported = any(each.has_quorum for each in self.survivors.values() if each.polity == cluster_id)
         return is_reported or voter_list.is_quorum(self.responding(voter_list))
 
-    def decisive_silent_voters(self, polity: bytes) -> list[str]:
+    def decisive_silent_voters(self, cluster_id: bytes) -> list[str]:
         """Return the silent voters of a cluster if they would complete a quorum. They may only be slow."""
-        voter_list = self.clusters[polity]
+        voter_list = self.clusters[cluster_id]
         silent = {entry.voter: entry.node for entry in voter_list.voters if entry.node in self.silent}
         is_decisive = voter_list.is_quorum(self.responding(voter_list) | silent.keys())
         return sorted(silent.values()) if is_decisive else []
@@ -168,13 +168,15 @@ def awaited_nodes(census: Census) -> list[str]:
     """Return the silent nodes that must answer, or fail, before a rescue can start."""
     known = _with_predecessors(census.clusters, census.successions)
     rescuers = {each.rescuer for each in census.successions.values() if each.polity not in known}
-    voters = {node for polity in census.clusters for node in census.decisive_silent_voters(polity)}
+    voters = {node for cluster_id in census.clusters for node in census.decisive_silent_voters(cluster_id)}
     return sorted(voters | (rescuers & census.silent))
 
 
 def replaced_clusters(census: Census) -> list[bytes]:
     """Return the clusters that a rescue replaces. Leaving one out would strand its nodes."""
-    return [polity for polity, voters in census.clusters.items() if not census.permanent_voters(voters)]
+    return [
+        cluster_id for cluster_id, voters in census.clusters.items() if not census.permanent_voters(voters)
+    ]
 
 
 def highest_floor(census: Census) -> int:
@@ -182,7 +184,7 @@ def highest_floor(census: Census) -> int:
     return max(map(floor_of, [*census.clusters, *census.successions]))
 
 
-def new_succession(census: Census, node: str, polity: bytes, *, is_stand_in: bool) -> Succession:
+def new_succession(census: Census, node: str, cluster_id: bytes, *, is_stand_in: bool) -> Succession:
     """Return what a rescue on `node` announces."""
     successions = census.successions
     replaced = replaced_clusters(census)
@@ -199,7 +201,7 @@ def new_succession(census: Census, node: str, polity: bytes, *, is_stand_in: boo
     rule: QuorumRule | None = old.goal.rule
     if rule == RESCUE_RULE:
         rule = successions[old.polity].rule if old.polity in successions else None
-    return Succession(polity, tuple(predecessors), node, rule, is_stand_in)
+    return Succession(cluster_id, tuple(predecessors), node, rule, is_stand_in)
 
 
 class ReasonToStay(Enum):
@@ -231,9 +233,9 @@ def successor_to_follow(census: Census, node: str) -> Succession | ReasonToStay 
     return successors[0]
 
 
-def current_successors(census: Census, polity: bytes) -> list[Succession]:
+def current_successors(census: Census, cluster_id: bytes) -> list[Succession]:
     """Return the successors of a cluster, except those that have lost their quorum and been replaced too."""
-    successors = _successors(census, polity)
+    successors = _successors(census, cluster_id)
     replaced = {old for each in successors for old in each.predecessors}
     return [each for each in successors if each.polity not in replaced or census.has_quorum(each.polity)]
 
@@ -266,14 +268,19 @@ def _is_workable(voters: VoterSet, responding: Collection[bytes], fewest: int) -
     return 2 * needed > voters.n and voters.count(responding) >= max(needed, fewest)
 
 
-def _successors(census: Census, polity: bytes) -> list[Succession]:
+def _successors(census: Census, cluster_id: bytes) -> list[Succession]:
     """Return the successors that a survivor belongs to. An announced cluster may never have been created."""
     clusters = census.clusters
     existing = [each for each in census.successions.values() if each.polity in clusters]
-    return [each for each in existing if polity in each.predecessors]
+    return [each for each in existing if cluster_id in each.predecessors]
 
 
 def _with_predecessors(clusters: Iterable[bytes], successions: Mapping[bytes, Succession]) -> list[bytes]:
     result = list(clusters)
-    result += [old for polity in result if polity in successions for old in successions[polity].predecessors]
+    result += [
+        old
+        for cluster_id in result
+        if cluster_id in successions
+        for old in successions[cluster_id].predecessors
+    ]
     return list(dict.fromkeys(result))

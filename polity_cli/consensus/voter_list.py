@@ -138,11 +138,11 @@ class VoterList(NamedTuple):
         )
 
 
-def first_record(polity: bytes, voters: Collection[Enrolled], rule: QuorumRule) -> VoterList:
+def first_record(cluster_id: bytes, voters: Collection[Enrolled], rule: QuorumRule) -> VoterList:
     """Return the first record of a cluster.
 
     Raises BadInput if the rule is unsafe for this number of voters.
     """
     voter_set = VoterSet(tuple(sorted(voters)), rule)
     classic_quorum(voter_set.n, rule)
-    return VoterList(polity, 1, (voter_set,))
+    return VoterList(cluster_id, 1, (voter_set,))

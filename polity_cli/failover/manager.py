@@ -77,7 +77,7 @@ class FailoverManager:
             policy.role: policy for policy in settings.roles if policy.candidate or policy.recall
         }
         self._stop = stop
-        self._polity = NO_POLITY
+        self._cluster_id = NO_POLITY
         self._views: dict[str, RoleView] = {}
         self._decided: dict[str, Tenure] = {}
         """The newest tenures that a quorum has confirmed to this process."""
@@ -123,7 +123,7 @@ class FailoverManager:
                     self._distrust_members(_SERF_SYNC_S)  # the machine was suspended, and Serf with it
                 self._observed_s = boottime_s()
                 try:
-                    with self._client.session(self._stop) as session, session.ignoring_other_polities():
+                    with self._client.session(self._stop) as session, session.ignoring_other_clusters():
                         pause_s = self._step(session)
                 except NotFounded:
                     if self.schedule.is_once:
@@ -247,9 +247,9 @@ class FailoverManager:
         known, register = [], None
         if view := own_voter.view(session, own_voter.name_of(session, role)):
             me, register = view
-            if me.polity != self._polity:
+            if me.polity != self._cluster_id:
                 # Terms of different clusters are not comparable.
-                self._polity = me.polity
+                self._cluster_id = me.polity
                 self._decided.clear()
                 self._views.clear()
                 self.schedule.reset()

@@ -160,7 +160,7 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
         ) from error
     try:
         replace_voter(
-            ledger, archived.ledger, polity=NO_POLITY if inventory.is_unfinished else inventory.polity
+            ledger, archived.ledger, cluster_id=NO_POLITY if inventory.is_unfinished else inventory.polity
         )
     except LedgerError:
         os.unlink(archived.roles)

@@ -253,7 +253,7 @@ def reconcile_until_settled(
         )
         return can_remove_any(voter_list.goal, may_return)
 
-    def own_polity() -> bytes:
+    def own_cluster_id() -> bytes:
         return me.polity if (me := own_voter.identity(session)) else b""
 
     lock = try_lock(session, state_dir) if limits.tend_every_s else None
@@ -261,14 +261,14 @@ def reconcile_until_settled(
         return False
     is_changed = False
     try:
-        polity = own_polity()
+        cluster_id = own_cluster_id()
         while True:
             is_awaited = awaits_departed_voter()
             is_changed |= reconcile(session, limits, state_dir=state_dir, wait=wait)
             if not is_awaited:
                 return is_changed
             while awaits_departed_voter():
-                if wait(limits.tend_every_s) or (polity and own_polity() != polity):
+                if wait(limits.tend_every_s) or (cluster_id and own_cluster_id() != cluster_id):
                     return is_changed
     finally:
         os.close(lock)

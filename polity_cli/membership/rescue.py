@@ -194,13 +194,13 @@ def carry_out(
             before = _read_content(ledger, node)
             _check_may_rescue_alone(before)
             floor = floor_of(before.me.polity)
-            polity = None
+            cluster_id = None
         else:
             registers = rules.merged([registers, inheritance.registers])
             me = transaction.me._replace(polity=inheritance.old.polity, epoch=inheritance.old.epoch)
             before = LedgerContent(path, node, me, inheritance.old, _latest_tenures(registers))
             floor = inheritance.floor
-            polity = inheritance.polity
+            cluster_id = inheritance.polity
         new = rules.rescue(
             registers,
             node,
@@ -208,7 +208,7 @@ def carry_out(
             also=[composed(role) for role in also if not forms_of(role, registers)],
             jump=jump,
             floor=floor,
-            polity=polity,
+            cluster_id=cluster_id,
             is_group=inheritance is not None,
             rng=rng,
             codec=voter_list_codec,
@@ -287,12 +287,12 @@ def _leased_s(ledger: Ledger) -> int:
     return ceil(left_ms / 1000)
 
 
-def archive_before_following(path: str, polity: bytes) -> str | None:
+def archive_before_following(path: str, cluster_id: bytes) -> str | None:
     """Return the old ledger that `follow` archived when it joined this cluster, if that is still there."""
-    return max(glob.glob(f"{glob.escape(path)}{_FOLLOWED}*-{polity.hex()}"), default=None)
+    return max(glob.glob(f"{glob.escape(path)}{_FOLLOWED}*-{cluster_id.hex()}"), default=None)
 
 
-def reports_on(path: str, polity: bytes) -> list[tuple[str, dict[str, object]]]:
+def reports_on(path: str, cluster_id: bytes) -> list[tuple[str, dict[str, object]]]:
     """Return the path and content of each report of a rescue that created this cluster from this ledger.
 
     The file's name identifies the cluster, so a file counts even if its content is damaged.
@@ -307,7 +307,7 @@ def reports_on(path: str, polity: bytes) -> list[tuple[str, dict[str, object]]]:
                 with suppress(OSError, ValueError), open(record, "rb") as file:
                     report = json.loads(file.read())  # also with a byte-order mark or in UTF-16
                 report = report if isinstance(report, dict) else {}
-                if other.endswith(f"-{polity.hex()}.json") or report.get("polity") == polity.hex():
+                if other.endswith(f"-{cluster_id.hex()}.json") or report.get("polity") == cluster_id.hex():
                     reports.append((record, report))
     return reports
 

@@ -35,10 +35,10 @@ def bootstrap_with(
     session: Session, nodes: Iterable[str], rule: QuorumRule, *, deadline: Deadline, automatic: bool = False
 ) -> BootstrapOutcome:
     """Call `run_bootstrap`, and switch the session to the new cluster."""
-    polity = session.voters.rng.id()
+    cluster_id = session.voters.rng.id()
     if automatic:
-        polity = polity[: -len(AUTOMATIC_SUFFIX)] + AUTOMATIC_SUFFIX
-    outcome = run_bootstrap(session.voters, nodes, polity, rule, deadline=deadline)
+        cluster_id = cluster_id[: -len(AUTOMATIC_SUFFIX)] + AUTOMATIC_SUFFIX
+    outcome = run_bootstrap(session.voters, nodes, cluster_id, rule, deadline=deadline)
     if outcome.verdict is BootstrapVerdict.BOOTSTRAPPED:
         session.records.current = session.bootstrapped = outcome.record
     return outcome
@@ -55,20 +55,20 @@ def record_of_others(session: Session, deadline: Deadline) -> VoterList:
 
 
 def run_bootstrap(
-    voters: Broadcaster, nodes: Iterable[str], polity: bytes, rule: QuorumRule, *, deadline: Deadline
+    voters: Broadcaster, nodes: Iterable[str], cluster_id: bytes, rule: QuorumRule, *, deadline: Deadline
 ) -> BootstrapOutcome:
     """Bootstrap a cluster with `nodes` as its voters. Raises BadInput if the quorum rule is unsafe."""
     voters.start()
     nodes = tuple(nodes)
     voters.recipients.update(nodes)
     started_s = monotonic()
-    first = bootstrap.start(nodes, polity, rule, now_s=monotonic(), rng=voters.rng)
+    first = bootstrap.start(nodes, cluster_id, rule, now_s=monotonic(), rng=voters.rng)
     try:
         outcome = voters.drive(
             bootstrap,
             first,
             deadline,
-            polity=polity,
+            cluster_id=cluster_id,
             adjust=lambda state: state._replace(pace=voters.pace()),
             advice="run `polity found` again",
         ).outcome

@@ -88,11 +88,15 @@ def _copy_from_agents(session: Session, store: LogStore, copy: PendingCopy) -> b
     return 2 * len(answered) > len(sources) and any(page.is_complete for page in answered)
 
 
-def _copy_pages(session: Session, store: LogStore, polity: bytes, nodes: Collection[str]) -> list[LogPage]:
+def _copy_pages(
+    session: Session, store: LogStore, cluster_id: bytes, nodes: Collection[str]
+) -> list[LogPage]:
     """Copy all logs of these nodes, and return the last page of each node that has sent all."""
     after = ""
     while nodes and not session.stop.is_set():
-        answers = session.ask_agents(nodes, LOG_PAGE, {"polity": polity, "after": after}, Deadline(ANSWER_S))
+        answers = session.ask_agents(
+            nodes, LOG_PAGE, {"polity": cluster_id, "after": after}, Deadline(ANSWER_S)
+        )
         pages = {node: page for node, body in dict(answers).items() if (page := LogPage.of(body, after))}
         nodes = list(pages)
         # Roles beyond the shortest page are requested again, so that all their versions are merged at once.
@@ -105,14 +109,14 @@ def _copy_pages(session: Session, store: LogStore, polity: bytes, nodes: Collect
             )
             for role in roles
         }
-        store.save(polity, logs)
+        store.save(cluster_id, logs)
         if cut is None:
             return list(pages.values())
         after = cut
     return []
 
 
-def _copy_from_quorum(session: Session, store: LogStore, polity: bytes) -> None:
+def _copy_from_quorum(session: Session, store: LogStore, cluster_id: bytes) -> None:
     for role, tenure in session.holders().items():
         deadline = Deadline(DEFAULT_TIMEOUT_S)
         log = session.tenures(
@@ -123,6 +127,6 @@ def _copy_from_quorum(session: Session, store: LogStore, polity: bytes) -> None:
             earliest=True,
             deadline=deadline,
         )
-        store.save(polity, {role: log})
+        store.save(cluster_id, {role: log})
         if session.stop.wait(_PAUSE_FACTOR * (DEFAULT_TIMEOUT_S - deadline.left_s())):
             return

@@ -77,7 +77,7 @@ def change_voter_list(
         reconfiguration,
         first,
         deadline,
-        polity=voter_list.polity,
+        cluster_id=voter_list.polity,
         adjust=adjust,
         advice="see `polity voters`",
     ).outcome

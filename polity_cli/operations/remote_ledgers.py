@@ -85,14 +85,14 @@ def read_ledger(session: Session, node: str, voter_list: VoterList) -> LedgerExt
 
 
 def read_logs(
-    session: Session, nodes: set[str], polity: bytes, roles: Collection[str], deadline: Deadline
+    session: Session, nodes: set[str], cluster_id: bytes, roles: Collection[str], deadline: Deadline
 ) -> Iterator[tuple[str, Sequence[HistoryEntry]]]:
     """Yield each node's log of each of these roles, as far as the nodes answer before the deadline."""
     unread = sorted(roles)
     after = ""
     while unread and nodes and deadline.left_s():
         after = max(after, unread[0][:-1])  # skips most other roles, of which there may be thousands
-        pages = _log_pages(session, nodes, polity, after)
+        pages = _log_pages(session, nodes, cluster_id, after)
         # Roles beyond the shortest page are requested again.
         after = min((max(page.logs) for page in pages.values() if page.more), default=unread[-1])
         for page in pages.values():
@@ -101,8 +101,8 @@ def read_logs(
         unread = [role for role in unread if role > after]
 
 
-def _log_pages(session: Session, nodes: set[str], polity: bytes, after: str) -> dict[str, LogPage]:
-    request = {"polity": polity, "after": after}
+def _log_pages(session: Session, nodes: set[str], cluster_id: bytes, after: str) -> dict[str, LogPage]:
+    request = {"polity": cluster_id, "after": after}
     answers = ask_repeatedly(
         session, nodes, lambda rest: session.ask_agents(rest, LOG_PAGE, request, Deadline(ANSWER_S))
     )

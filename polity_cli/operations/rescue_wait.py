@@ -40,9 +40,9 @@ class RescueWatch:
         self.rescued_s = -inf
         self._floor: int | None = None
 
-    def observe(self, polity: bytes) -> None:
+    def observe(self, cluster_id: bytes) -> None:
         """Note the ID of the cluster in use. Each rescue raises its floor (`consensus/term_floor.py`)."""
-        floor = floor_of(polity)
+        floor = floor_of(cluster_id)
         if self._floor is None:
             self._floor = floor
         elif floor > self._floor:
@@ -72,7 +72,9 @@ def recognising_rescues(session: Session, *, was_waiting: bool) -> Iterator[None
         if not _is_due_to_rescue(session, error, was_waiting=was_waiting):
             raise
         newest = max(error.clusters, key=floor_of)
-        behind = {node for polity, nodes in error.clusters.items() if polity != newest for node in nodes}
+        behind = {
+            node for cluster_id, nodes in error.clusters.items() if cluster_id != newest for node in nodes
+        }
         names = ", ".join(sorted(behind)) or session.node
         raise RescueUnderWay(
             f"the cluster was rescued, but these nodes have not joined the new cluster yet: {names}",
@@ -132,12 +134,12 @@ def _is_due_to_rescue(session: Session, error: TwoPolities, *, was_waiting: bool
     return was_waiting and (has_permanent_voter or not is_certain)
 
 
-def _predecessors_of(session: Session, polity: bytes, nodes: Collection[str]) -> tuple[set[bytes], bool]:
-    """Return the clusters that `polity` has replaced, and whether no silent node could know better."""
+def _predecessors_of(session: Session, cluster_id: bytes, nodes: Collection[str]) -> tuple[set[bytes], bool]:
+    """Return the clusters that `cluster_id` has replaced, and whether no silent node could know better."""
     silent = set(nodes)
     for node, answer in dict(session.ask_agents(nodes, RESCUE, {}, Deadline(ANSWER_S))).items():
         with suppress(Garbled):
-            if succession := decode_notes(answer.get("notes")).succession_of(polity):
+            if succession := decode_notes(answer.get("notes")).succession_of(cluster_id):
                 return set(succession.predecessors), True
             silent.discard(node)
     return set(), not silent

@@ -124,7 +124,7 @@ def release_abandoned(session: Session, settings: Settings, roles: Container[str
             logger.debug("%s: not releasing, because a killed holder has left %s", role, describe(survivors))
             continue
         try:
-            with session.ignoring_other_polities():
+            with session.ignoring_other_clusters():
                 was_held = _recall(session, record, Deadline(QUERY_TIMEOUT_S))
         except (NoQuorum, OutcomeUnknown):
             continue  # the next check retries

@@ -36,13 +36,13 @@ class RunFileService:
             self._log_failure("cannot open a run file for another user", error)
             return None
 
-    def save_end(self, role: str, term: int, polity: bytes) -> None:
-        """Record in the ledger that the command of `term` has exited. `polity` is the cluster ID."""
+    def save_end(self, role: str, term: int, cluster_id: bytes) -> None:
+        """Record in the ledger that the command of `term` has exited. `cluster_id` is the cluster ID."""
         if not 0 < term <= MAX_TERM:
             return
         try:
             self._ledger = self._ledger or Ledger.open(ledger_path(*self._state_location), self._node)
-            self._ledger.save_end(check_role(role), term, polity)
+            self._ledger.save_end(check_role(role), term, cluster_id)
         except PolityError as error:
             self._log_failure("cannot record that another user's command has exited", error)
 

@@ -117,7 +117,7 @@ class Renewer:
             held.admitted(session, bounds.grace_s / 3, wait_until_s - boottime_s()),
         ):
             if self._has_lapsed():
-                self._check_polity(session, limit_s)
+                self._check_cluster_id(session, limit_s)
                 self._limit_serf_queries(session)
             self._asked_s = boottime_s()
             tenure = held.confirm(session, Deadline(limit_s))
@@ -129,7 +129,7 @@ class Renewer:
     def _has_lapsed(self) -> bool:
         return boottime_s() > self._confirmed_s + self._held.job.bounds.grace_s
 
-    def _check_polity(self, session: Session, limit_s: float) -> None:
+    def _check_cluster_id(self, session: Session, limit_s: float) -> None:
         """Raise PolityReplaced, or another error, if this node has left the cluster that granted the role."""
         voter_list = own_voter.voter_list(session)
         if voter_list is None or voter_list.polity == self._held.voter_list.polity:

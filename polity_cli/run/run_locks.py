@@ -126,14 +126,14 @@ class RunLock:
         record = RunRecord(role, term, self.is_block, self.is_lent, is_on_terminal=self.is_on_terminal)
         self._save(record._replace(invocation=self.invocation), is_durable=not term)
 
-    def note_free(self, role: str, term: int, polity: bytes) -> None:
+    def note_free(self, role: str, term: int, cluster_id: bytes) -> None:
         """Record that all previous commands have stopped.
 
         Only then may a block's role be marked as released.
         """
         if self.is_block:
             with suppress(BadConfiguration):  # after a kill, the next holder then waits for the lease
-                self._save(RunRecord(role, term, True, self.is_lent, polity), is_durable=False)
+                self._save(RunRecord(role, term, True, self.is_lent, cluster_id), is_durable=False)
 
     def note_idle(self, exit_code: int | None = None) -> None:
         """Record that no work runs in the recorded term, until the next `write`."""

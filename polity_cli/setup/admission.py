@@ -56,7 +56,7 @@ def admit(
         scout.check_port(seed)
         admission = _try_keys(machine, seed, keys, given, ask)
     _check_name(machine, node, admission.members)
-    _check_polity(machine, node, seed, admission)
+    _check_cluster_id(machine, node, seed, admission)
     return admission
 
 
@@ -106,7 +106,7 @@ def name_taken(node: NodeSetup, host: str) -> BadInput:
     )
 
 
-def _check_polity(
+def _check_cluster_id(
     machine: LocalMachine, node: NodeSetup, seed: GossipAddress, admission: JoinAdmission
 ) -> None:
     namespace = machine.settings.namespace

@@ -30,12 +30,12 @@ A watcher polls every 15 seconds by default, so this allows for two lost queries
 _NO_ATTEMPT = bytes(ID_BYTES)
 
 
-def epoch_notice(polity: bytes, epoch: int) -> m.Read:
-    """Return the announcement that the cluster with the ID `polity` has a new version of its voter list.
+def epoch_notice(cluster_id: bytes, epoch: int) -> m.Read:
+    """Return the announcement that the cluster with the ID `cluster_id` has a new version of its voter list.
 
     It is encoded as a `Read` with an attempt ID of zero, which has no side effects in any version.
     """
-    return m.Read(_NO_ATTEMPT, polity, epoch, VOTER_LIST)
+    return m.Read(_NO_ATTEMPT, cluster_id, epoch, VOTER_LIST)
 
 
 def is_epoch_notice(data: bytes) -> bool:

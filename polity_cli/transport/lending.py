@@ -32,9 +32,9 @@ class RunFiles:
         return next(iter(_call(self._agent, [OPEN_RUN_FILE, role])), None)
 
 
-def report_end(agent: AgentAddress, role: str, term: int, polity: bytes) -> None:
+def report_end(agent: AgentAddress, role: str, term: int, cluster_id: bytes) -> None:
     """Ask the agent to call `Ledger.save_end`. If that fails, the next holder waits out the lease."""
-    _call(agent, [SAVE_END, role, term, polity])
+    _call(agent, [SAVE_END, role, term, cluster_id])
 
 
 def _call(agent: AgentAddress, request: list[object]) -> list[int]:

@@ -33,13 +33,13 @@ def copy_ledger(path: str, copy: str) -> None:
         files.sync(copy)
 
 
-def replace_voter(ledger: Ledger, backup: str, *, polity: bytes) -> None:
+def replace_voter(ledger: Ledger, backup: str, *, cluster_id: bytes) -> None:
     """Copy the ledger to the new file `backup`, then reset the ledger for a new voter without a cluster.
 
-    Raises LedgerError, and changes nothing, if the voter no longer belongs to `polity` or the copy fails.
+    Raises LedgerError, and changes nothing, if the voter no longer belongs to `cluster_id` or the copy fails.
     """
     with ledger.transaction(VOTER_LIST) as transaction:
-        if transaction.me.polity != polity:
+        if transaction.me.polity != cluster_id:
             raise LedgerError(
                 f"the ledger {ledger.path} has joined a different cluster in the meantime",
                 hint="check `polity voters` before you try again",

@@ -89,8 +89,8 @@ def give(db: LedgerDb, query: Renew | RenewMany) -> None:
                 _save_if_newer(db, lease)
 
 
-def _is_in_epoch(db: LedgerDb, polity: bytes, epoch: int) -> bool:
-    return bool(db.execute("SELECT 1 FROM self WHERE polity = ? AND epoch = ?", (polity, epoch)))
+def _is_in_epoch(db: LedgerDb, cluster_id: bytes, epoch: int) -> bool:
+    return bool(db.execute("SELECT 1 FROM self WHERE polity = ? AND epoch = ?", (cluster_id, epoch)))
 
 
 def _save_if_newer(db: LedgerDb, lease: RunningLease) -> None:

@@ -194,13 +194,13 @@ class Ledger:
         rows = self._db.execute("SELECT role FROM seen WHERE role > ? ORDER BY role LIMIT 1", (after,))
         return str(rows[0][0]) if rows else None
 
-    def add_history(self, polity: bytes, logs: Mapping[str, Sequence[HistoryEntry]]) -> None:
-        """Merge other voters' entries into the roles' histories, if this voter still belongs to `polity`.
+    def add_history(self, cluster_id: bytes, logs: Mapping[str, Sequence[HistoryEntry]]) -> None:
+        """Merge other voters' entries into the roles' histories, if this voter still belongs to `cluster_id`.
 
         No vote depends on them, so the serial stays the same.
         """
         with self._db.transaction():
-            if self.me().polity == polity:
+            if self.me().polity == cluster_id:
                 for role, log in logs.items():
                     register_table.add_history(self._db, role, log)
 
@@ -288,13 +288,13 @@ class Ledger:
         rows = self._db.execute("SELECT term FROM ended WHERE role = ?", (role,), (int,))
         return rows[0][0] if rows else 0
 
-    def save_end(self, role: str, term: int, polity: bytes) -> None:
+    def save_end(self, role: str, term: int, cluster_id: bytes) -> None:
         """Save durably that a command for the role exited in this term. No vote depends on it.
 
-        Nothing is saved if this voter no longer belongs to `polity`, since another cluster counts its own
+        Nothing is saved if this voter no longer belongs to `cluster_id`, since another cluster counts its own
         terms.
         """
-        self._db.execute(_SAVE_END, (role, term, polity))
+        self._db.execute(_SAVE_END, (role, term, cluster_id))
 
     def give_lease(self, query: Renew | RenewMany) -> None:
         """Durably save leases that start now, unless later ones are stored or the query's epoch differs.

@@ -37,9 +37,9 @@ class LogStore:
         self._ledger = ledger
         self._path = path
 
-    def save(self, polity: bytes, logs: Mapping[str, Sequence[HistoryEntry]]) -> None:
-        """Add logs that were copied from the voters of the cluster with the ID `polity`."""
-        self._ledger.add_history(polity, logs)
+    def save(self, cluster_id: bytes, logs: Mapping[str, Sequence[HistoryEntry]]) -> None:
+        """Add logs that were copied from the voters of the cluster with the ID `cluster_id`."""
+        self._ledger.add_history(cluster_id, logs)
 
     def page(self, after: str) -> LogPage:
         """Return the logs of the next roles after a name."""
@@ -93,6 +93,6 @@ class LogStore:
         stored = map(voter_list_codec.decode_record, self._ledger.all_records())
         return [record for record in stored if record.polity == me.polity and record.epoch <= me.epoch]
 
-    def _copied_epoch(self, polity: bytes, voter: bytes) -> int:
+    def _copied_epoch(self, cluster_id: bytes, voter: bytes) -> int:
         owner, _, epoch = self.last_copy().strip().rpartition(" ")
-        return int(epoch) if owner == f"{polity.hex()} {voter.hex()}" and epoch.isdigit() else 0
+        return int(epoch) if owner == f"{cluster_id.hex()} {voter.hex()}" and epoch.isdigit() else 0

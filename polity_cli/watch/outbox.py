@@ -91,12 +91,14 @@ class _SinkState(NamedTuple):
     pending: tuple[RoleChange, ...] = ()
     knows_all: bool = False
 
-    def last_term(self, polity: str, role: str) -> int | None:
+    def last_term(self, cluster_id: str, role: str) -> int | None:
         """Return the role's newest term, delivered or pending.
 
         0 means that the role had no term yet, None that the sink does not know the role.
         """
-        pending = [change.term for change in self.pending if (change.polity, change.role) == (polity, role)]
+        pending = [
+            change.term for change in self.pending if (change.polity, change.role) == (cluster_id, role)
+        ]
         return pending[-1] if pending else self.delivered.get(role, 0 if self.knows_all else None)
 
 
@@ -144,27 +146,27 @@ class Outbox:
                 os.close(self._lock)
                 self._lock = None
 
-    def last_term(self, polity: str, role: str) -> int | None:
+    def last_term(self, cluster_id: str, role: str) -> int | None:
         """Return the newest term of the role that every sink has received or has pending.
 
         0 means that the role had no term yet. Sinks that do not know the role do not count, because they
         start with the present state. None means that no sink knows the role in this cluster.
         """
-        if self.polity not in ("", polity):
+        if self.polity not in ("", cluster_id):
             return None
         with self.updated:
             states = [self._with_since(state, role) for state in self._sinks.values()]
             terms = [state.last_term(self.polity, role) for state in states]
         return min((term for term in terms if term is not None), default=None)
 
-    def set_polity(self, polity: str) -> None:
+    def set_polity(self, cluster_id: str) -> None:
         """Switch to the terms of the cluster with this ID. The next update saves the switch."""
         with self.updated:
-            if self.polity not in ("", polity):
+            if self.polity not in ("", cluster_id):
                 for sinks in (self._sinks, self._unused_sinks):
                     sinks.update({name: _SinkState({}, state.pending) for name, state in sinks.items()})
                 self._since = {}
-            self.polity = polity
+            self.polity = cluster_id
 
     def mark_complete(self, roles: Collection[str]) -> None:
         """Note that a quorum has reported all of these roles; if `roles` is empty, every role that exists.
@@ -193,7 +195,7 @@ class Outbox:
 
     def add(
         self,
-        polity: str,
+        cluster_id: str,
         role: str,
         term: int,
         holder: str | None,
@@ -209,16 +211,16 @@ class Outbox:
         method returns. If they cannot be written, it raises BadConfiguration and adds nothing.
         """
         with self.updated:
-            self.set_polity(polity)
+            self.set_polity(cluster_id)
             address, tags = contact or no_contact()
             sinks = dict(self._sinks)
             dropped, is_new = 0, False
             for name, state in sinks.items():
                 state = sinks[name] = self._with_since(state, role)
-                last = state.last_term(polity, role)
+                last = state.last_term(cluster_id, role)
                 if term > (last or 0) and (last is not None or not is_past):
                     change = RoleChange(
-                        polity, role, term, holder, last or 0, seen, node, address, dict(tags)
+                        cluster_id, role, term, holder, last or 0, seen, node, address, dict(tags)
                     )
                     pending, excess = _drop_superseded((*state.pending, change))
                     sinks[name] = state._replace(pending=pending)

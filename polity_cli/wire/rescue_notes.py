@@ -23,9 +23,9 @@ def decode_notes(value: object) -> RescueNotes:
 
 def decode_succession(value: object) -> Succession:
     """Validate a succession. Raises Garbled."""
-    polity, predecessors, rescuer, rule, is_stand_in = array(value, 5)
+    cluster_id, predecessors, rescuer, rule, is_stand_in = array(value, 5)
     return Succession(
-        sized(polity, ID_BYTES),
+        sized(cluster_id, ID_BYTES),
         tuple(sized(each, ID_BYTES) for each in array(predecessors)),
         decode_node(rescuer),
         None if rule is None else QuorumRule(*(whole(each, _MAX_RULE_VALUE) for each in array(rule, 2))),

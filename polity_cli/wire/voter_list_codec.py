@@ -35,9 +35,9 @@ def decode_record(data: bytes) -> VoterList:
     """Decode a record. Raises Garbled, also for duplicate or unsorted voters and for unsafe rules."""
     fields = array(unpack(data, codec.MAX_PAGES * codec.PAGE_BYTES))
     check_version(fields[0] if fields else None, RECORD_VERSION, "a voter list")
-    _, polity, epoch, voter_sets = array(fields, 4)
+    _, cluster_id, epoch, voter_sets = array(fields, 4)
     record = VoterList(
-        sized(polity, ID_BYTES),
+        sized(cluster_id, ID_BYTES),
         whole(epoch, 2**32),
         tuple(_voter_set(voter_set) for voter_set in array(voter_sets, 1, 2)),
     )

@@ -94,7 +94,9 @@ def test_an_error_lists_three_clusters_with_their_nodes() -> None:
     error = multiple_clusters_error(
         b"polity-1", {"n1": b"polity-1", "m1": b"polity-2", "k1": b"polity-3", "new": b""}
     )
-    told = [f"{node} in {polity.hex()}" for node, polity in (("n1", b"polity-1"), ("m1", b"polity-2"))]
+    told = [
+        f"{node} in {cluster_id.hex()}" for node, cluster_id in (("n1", b"polity-1"), ("m1", b"polity-2"))
+    ]
     assert str(error).startswith("3 separate polity clusters")
     assert all(words in str(error) for words in (*told, f"k1 in {b'polity-3'.hex()}"))
     assert "new" not in str(error)
@@ -103,13 +105,13 @@ def test_an_error_lists_three_clusters_with_their_nodes() -> None:
 def test_foreign_clusters_can_be_ignored() -> None:
     cluster, record = meeting()
     it = cluster.broadcaster()
-    it.ignores_other_polities = True
+    it.ignores_other_clusters = True
     order = Order(Purpose.QUERY, ROLE, "n1", cluster.rng.id())
     assert (
         run_operation(it, order, record, local=None, deadline=Deadline(TIMEOUT_S)).verdict is Verdict.ANSWER
     )
     assert queries.list_roles(it, record, deadline=Deadline(TIMEOUT_S)) == ()
-    assert {node for node, polity in it.cluster_id_by_node.items() if polity == b"polity-2"} == {
+    assert {node for node, cluster_id in it.cluster_id_by_node.items() if cluster_id == b"polity-2"} == {
         "m1",
         "m2",
         "m3",

@@ -20,9 +20,11 @@ def group(scripted_group, request):
     return made
 
 
-def report(group, nodes, polity, *, has_quorum=False, has_work=False):
+def report(group, nodes, cluster_id, *, has_quorum=False, has_work=False):
     for node in nodes:
-        group.answers[node, AFFILIATION] = Affiliation(polity, 1, True, has_quorum, has_work, False).data()
+        group.answers[node, AFFILIATION] = Affiliation(
+            cluster_id, 1, True, has_quorum, has_work, False
+        ).data()
 
 
 def choose(group, first):

@@ -395,16 +395,17 @@ def test_only_the_voter_of_a_node_can_say_when_a_command_ended_there() -> None:
 
     cluster.tamper = tell
     assert (
-        queries.ask_end(cluster.broadcaster(), ROLE, "n2", polity=POLITY, deadline=Deadline(TIMEOUT_S)) == 2
+        queries.ask_end(cluster.broadcaster(), ROLE, "n2", cluster_id=POLITY, deadline=Deadline(TIMEOUT_S))
+        == 2
     )
     other = queries.ask_end(
-        cluster.broadcaster(), ROLE, "n2", polity=b"polity-2", deadline=Deadline(TIMEOUT_S)
+        cluster.broadcaster(), ROLE, "n2", cluster_id=b"polity-2", deadline=Deadline(TIMEOUT_S)
     )
     assert other == 0, "the terms of another polity do not count"
     cluster.kill("n2")
     began = cluster.now_s
     assert (
-        queries.ask_end(cluster.broadcaster(), ROLE, "n2", polity=POLITY, deadline=Deadline(TIMEOUT_S))
+        queries.ask_end(cluster.broadcaster(), ROLE, "n2", cluster_id=POLITY, deadline=Deadline(TIMEOUT_S))
         is None
     )
     assert cluster.now_s - began < 1.5

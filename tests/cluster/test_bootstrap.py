@@ -38,14 +38,14 @@ def recorded_voter_list(node: DevNode) -> tuple[str, int, str]:
         return me.polity.hex(), me.epoch, me.digest.hex()
 
 
-def assert_one_polity(nodes: DevCluster, polity: str) -> None:
+def assert_one_polity(nodes: DevCluster, cluster_id: str) -> None:
     """Checks that every voter is in this polity. The last message of a bootstrap may have been lost."""
     for _ in range(3):
-        if all(recorded_voter_list(node)[:2] == (polity, 1) for node in nodes.nodes):
+        if all(recorded_voter_list(node)[:2] == (cluster_id, 1) for node in nodes.nodes):
             break
         # A query repeats the message for a voter that missed it.
         ask_all(nodes.nodes, "who", "healer")
-    assert {recorded_voter_list(node)[:2] for node in nodes.nodes} == {(polity, 1)}
+    assert {recorded_voter_list(node)[:2] for node in nodes.nodes} == {(cluster_id, 1)}
     assert len({recorded_voter_list(node)[2] for node in nodes.nodes}) == 1
 
 
@@ -183,10 +183,10 @@ def test_the_next_bootstrap_completes_or_adopts_a_killed_one(cluster: ClusterFac
             second = ask(nodes["n2"], "found", "--verbose")
             context = f"round {number}, killed after\n{answer}\nthen {second}"
             assert second.code == OK, context
-            results.add((second.data["outcome"], any(polity for polity, *_ in traces)))
+            results.add((second.data["outcome"], any(cluster_id for cluster_id, *_ in traces)))
             assert_one_polity(nodes, second.data["polity"])
-            for polity, *_ in traces:
-                assert polity in ("", second.data["polity"]), context
+            for cluster_id, *_ in traces:
+                assert cluster_id in ("", second.data["polity"]), context
             won = ask(nodes["n3"], "elect", "leader")
             assert (won.code, won.data["term"]) == (OK, 1), f"{context}\n{won}"
         finally:
@@ -255,4 +255,4 @@ def assert_both_are_named(answer: Answer, ids: list[str]) -> None:
     """Checks that an error names both polities. A quorum may answer before the other polity is noticed."""
     if answer.code != OK and answer.code != NO:
         assert answer.code == UNFIT, answer
-        assert all(polity in answer.stderr for polity in ids), answer
+        assert all(cluster_id in answer.stderr for cluster_id in ids), answer

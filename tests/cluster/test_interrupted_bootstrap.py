@@ -116,5 +116,5 @@ def test_the_procedure_for_a_lost_voter_works(cluster):
         answer = ask(nodes[name], "dissolve", "--yes")
         assert answer.data["outcome"] == "dissolved", answer
     elect(n1)
-    (polity,) = cluster_ids(nodes.running)
-    assert polity != record.polity
+    (cluster_id,) = cluster_ids(nodes.running)
+    assert cluster_id != record.polity

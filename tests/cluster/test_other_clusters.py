@@ -21,11 +21,11 @@ def expecting(cluster, size, expect, **options):
     return cluster(size, **OPTIONS | {"agent_command": (*AGENT, "--expect", str(expect))} | options)
 
 
-def cluster_id(nodes):
+def cluster_id_of(nodes):
     """Wait until all of these nodes belong to one cluster, and return its ID."""
     wait_for(lambda: all(map(record_of, nodes)), TIMEOUT_S, "a cluster")
-    (polity,) = {record_of(node).polity for node in nodes}
-    return polity
+    (cluster_id,) = {record_of(node).polity for node in nodes}
+    return cluster_id
 
 
 def affiliation_of(node):
@@ -46,7 +46,7 @@ def test_the_expected_agents_bootstrap_without_an_election_and_trim_the_list(clu
     (n1.state_dir / "polity@former.ledger").write_text("never opened")
 
     made.add_node()
-    cluster_id(made.nodes)
+    cluster_id_of(made.nodes)
     wait_for(lambda: len(voters_of(n1)) == 5, TIMEOUT_S, "five voters")
     with n1.serf() as serf:
         wait_for(lambda: "polity-expect" not in tags_of(serf, "n1"), TIMEOUT_S, "the tag to be deleted")
@@ -58,7 +58,7 @@ def test_the_expected_agents_bootstrap_without_an_election_and_trim_the_list(clu
 def test_a_stale_node_fails_alone_until_it_is_dissolved(cluster, tmp_path):
     made = expecting(cluster, 3, 3)
     n1, n2, stale = made.nodes
-    cluster_id(made.nodes)
+    cluster_id_of(made.nodes)
     with running(stale, "lock", "--", "sh", "-c", f"echo $$ >{tmp_path}/pid; exec sleep 600"):
         pid_in(tmp_path / "pid")
         assert (affiliation_of(stale).has_work, affiliation_of(n1).has_work) == (True, False)
@@ -66,11 +66,11 @@ def test_a_stale_node_fails_alone_until_it_is_dissolved(cluster, tmp_path):
         for node in (n1, n2, stale):
             node.kill()
     working = [made.add_node() for _ in range(3)]
-    polity = cluster_id(working)
+    cluster_id = cluster_id_of(working)
     stale.start()
     wait_for_agents(made)
     working.append(made.add_node())
-    assert cluster_id(working) == polity
+    assert cluster_id_of(working) == cluster_id
 
     *answers, own = ask_all([*working, stale], "elect", "report")
     assert sorted(answer.code for answer in answers) == [OK, NO, NO, NO], describe(answers)
@@ -82,17 +82,17 @@ def test_a_stale_node_fails_alone_until_it_is_dissolved(cluster, tmp_path):
     assert "`polity dissolve` on n3" in str(ask(stale, "doctor").data)
 
     wait_for(lambda: ask(stale, "dissolve", "--yes").code == OK, TIMEOUT_S, "the old lease to expire")
-    assert cluster_id([stale]) == polity
+    assert cluster_id_of([stale]) == cluster_id
     ok(ask(stale, "elect", "other"))
 
 
 @pytest.mark.release
 def test_an_agent_of_an_older_release_is_never_taken_for_stale(cluster, tmp_path):
     made = expecting(cluster, 3, 3)
-    cluster_id(made.nodes)
+    cluster_id_of(made.nodes)
     for node in made.nodes:
         node.kill()
-    cluster_id([made.add_node() for _ in range(3)])
+    cluster_id_of([made.add_node() for _ in range(3)])
     old = made["n3"]
     old.settings = replace(old.settings, agent_command=AGENT)
     old.start()
@@ -103,19 +103,19 @@ def test_an_agent_of_an_older_release_is_never_taken_for_stale(cluster, tmp_path
 def test_new_voters_join_the_cluster_that_a_non_voter_of_an_older_release_knows(cluster, tmp_path):
     made = expecting(cluster, 3, 3)
     voters = list(made.nodes)
-    polity = cluster_id(voters)
+    cluster_id = cluster_id_of(voters)
     settings = made.settings
     made.settings = replace(settings, agent_command=AGENT[:-1])
     non_voter = made.add_node()
     made.settings = settings
-    cluster_id([non_voter])
+    cluster_id_of([non_voter])
     for node in made.nodes:
         node.kill()
     non_voter.start()  # its Serf has forgotten the voters
     replace_agent(non_voter, exported(BEFORE_ZONES, tmp_path))
     with non_voter.serf() as serf:
         wait_for(lambda: "polity-direct" in tags_of(serf, non_voter.name), TIMEOUT_S, "the agent")
-    assert cluster_id([made.add_node() for _ in range(3)]) == polity
+    assert cluster_id_of([made.add_node() for _ in range(3)]) == cluster_id
 
 
 def test_expected_agents_bootstrap_when_serf_joins_long_after_their_start(cluster):
@@ -133,4 +133,4 @@ def test_expected_agents_bootstrap_when_serf_joins_long_after_their_start(cluste
     for node in made.nodes:
         wait_for(lambda log=node.voter_log: "only 1 of 3" in log.read_text(), TIMEOUT_S, "the reminder")
     made["n1"].join([node.bind_addr for node in made.nodes[1:]])
-    assert cluster_id(made.nodes)
+    assert cluster_id_of(made.nodes)

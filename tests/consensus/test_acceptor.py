@@ -309,9 +309,9 @@ def test_a_cluster_member_takes_no_part_in_another_bootstrap() -> None:
         assert refusal(receive(ME, FRESH, message, {DIGEST})) == m.BOOTSTRAPPED
 
 
-def voter_list(*voters: str, polity: bytes = POLITY, epoch: int = 1) -> VoterList:
+def voter_list(*voters: str, cluster_id: bytes = POLITY, epoch: int = 1) -> VoterList:
     listed = tuple(Enrolled(voter.encode(), voter) for voter in voters)
-    return VoterList(polity, epoch, (VoterSet(listed, SimpleMajority),))
+    return VoterList(cluster_id, epoch, (VoterSet(listed, SimpleMajority),))
 
 
 def test_a_voter_adopts_a_bootstrap_voter_list_that_omits_it_unless_it_accepted_another_cluster() -> None:
@@ -320,15 +320,17 @@ def test_a_voter_adopts_a_bootstrap_voter_list_that_omits_it_unless_it_accepted_
     assert may_enter(NOT_BOOTSTRAPPED, Register(B1), voter_list("voter001"))
     for epoch in (1, 3):
         assert may_enter(NOT_BOOTSTRAPPED, voted, voter_list("voter001", epoch=epoch))
-        assert may_enter(NOT_BOOTSTRAPPED, voted, voter_list("voter000", polity=b"another!", epoch=epoch))
-        assert not may_enter(NOT_BOOTSTRAPPED, voted, voter_list("voter001", polity=b"another!", epoch=epoch))
+        assert may_enter(NOT_BOOTSTRAPPED, voted, voter_list("voter000", cluster_id=b"another!", epoch=epoch))
+        assert not may_enter(
+            NOT_BOOTSTRAPPED, voted, voter_list("voter001", cluster_id=b"another!", epoch=epoch)
+        )
 
 
 def test_a_member_adopts_newer_voter_lists_only_from_its_own_cluster() -> None:
     assert may_enter(ME, FRESH, voter_list("voter000", epoch=4))
     assert not may_enter(ME, FRESH, voter_list("voter000", epoch=3))
     assert not may_enter(ME, FRESH, voter_list("voter000", epoch=2))
-    assert not may_enter(ME, FRESH, voter_list("voter000", polity=b"another!", epoch=9))
+    assert not may_enter(ME, FRESH, voter_list("voter000", cluster_id=b"another!", epoch=9))
 
 
 # any messages in any order

@@ -38,11 +38,11 @@ SLACK_S = 0.25
 ONE_IS_ENOUGH = QuorumPercentage(0.5, 1)
 
 
-def bootstrap_cluster(cluster, nodes=(), *, polity=MINE, timeout_s=TIMEOUT_S, **options):
+def bootstrap_cluster(cluster, nodes=(), *, cluster_id=MINE, timeout_s=TIMEOUT_S, **options):
     """Found a polity with these nodes of a cluster, or with all."""
     runner = operations(cluster, **options)
     return run_bootstrap(
-        runner, nodes or cluster.voters(), polity, SimpleMajority, deadline=Deadline(timeout_s)
+        runner, nodes or cluster.voters(), cluster_id, SimpleMajority, deadline=Deadline(timeout_s)
     )
 
 
@@ -95,7 +95,7 @@ def test_a_bootstrap_succeeds_even_if_a_voter_misses_its_end() -> None:
     assert entered(cluster) == {MINE, m.NO_POLITY}
     cluster.down.clear()
     cluster.on_ask = lambda message: None
-    again = bootstrap_cluster(cluster, polity=OTHER)
+    again = bootstrap_cluster(cluster, cluster_id=OTHER)
     assert (again.verdict, again.polity) == (Verdict.ALREADY, MINE)
 
 
@@ -104,7 +104,7 @@ def test_an_existing_cluster_is_reported() -> None:
     record = bootstrap_cluster(cluster).record
     assert record is not None
     cluster.sent.clear()
-    again = bootstrap_cluster(cluster, polity=OTHER)
+    again = bootstrap_cluster(cluster, cluster_id=OTHER)
     assert (again.verdict, again.polity) == (Verdict.ALREADY, MINE)
     assert again.digest == voter_list_codec.digest(voter_list_codec.encode_record(record))
     assert again.record is None
@@ -144,7 +144,7 @@ def test_missing_acceptances_leave_the_outcome_unknown_until_the_bootstrap_is_re
     assert (outcome.verdict, outcome.missing) == (Verdict.UNKNOWN, ("n3",))
     assert entered(cluster) == {m.NO_POLITY}
     cluster.heal()
-    again = bootstrap_cluster(cluster, polity=OTHER)
+    again = bootstrap_cluster(cluster, cluster_id=OTHER)
     assert (again.verdict, again.polity) == (Verdict.BOOTSTRAPPED, MINE), (
         "it was founded, so it is carried through"
     )
@@ -178,7 +178,7 @@ def test_an_unsafe_rule_is_refused_before_any_message() -> None:
 
 def test_a_voter_list_that_all_its_voters_accepted_is_completed() -> None:
     cluster = Cluster(3)
-    earlier = cluster.record_of(polity=OTHER)
+    earlier = cluster.record_of(cluster_id=OTHER)
     accept(cluster, earlier, node_names(3))
     outcome = bootstrap_cluster(cluster)
     assert (outcome.verdict, outcome.polity, outcome.record) == (Verdict.BOOTSTRAPPED, OTHER, earlier)
@@ -187,7 +187,7 @@ def test_a_voter_list_that_all_its_voters_accepted_is_completed() -> None:
 
 def test_a_large_voter_list_of_an_earlier_bootstrap_is_fetched_in_pages() -> None:
     cluster = Cluster(100)
-    earlier = cluster.record_of(polity=OTHER)
+    earlier = cluster.record_of(cluster_id=OTHER)
     accept(cluster, earlier, node_names(100))
     outcome = bootstrap_cluster(cluster, timeout_s=60.0)
     assert (outcome.verdict, outcome.record) == (Verdict.BOOTSTRAPPED, earlier)
@@ -197,7 +197,7 @@ def test_a_large_voter_list_of_an_earlier_bootstrap_is_fetched_in_pages() -> Non
 
 def test_a_voter_list_that_one_of_its_voters_lacks_can_be_replaced() -> None:
     cluster = Cluster(3)
-    accept(cluster, cluster.record_of(polity=OTHER), ["n1", "n2"])
+    accept(cluster, cluster.record_of(cluster_id=OTHER), ["n1", "n2"])
     outcome = bootstrap_cluster(cluster)
     assert (outcome.verdict, outcome.polity) == (Verdict.BOOTSTRAPPED, MINE)
     assert entered(cluster) == {MINE}
@@ -205,15 +205,15 @@ def test_a_voter_list_that_one_of_its_voters_lacks_can_be_replaced() -> None:
 
 def test_of_two_earlier_voter_lists_the_one_that_may_be_chosen_is_completed() -> None:
     cluster = Cluster(3)
-    accept(cluster, cluster.record_of(polity=OTHER), ["n1", "n2"])
-    later = cluster.record_of(polity=b"polity-3")
+    accept(cluster, cluster.record_of(cluster_id=OTHER), ["n1", "n2"])
+    later = cluster.record_of(cluster_id=b"polity-3")
     accept(cluster, later, ["n1", "n2", "n3"], round_=2)
     assert bootstrap_cluster(cluster).record == later
 
 
 def test_an_earlier_voter_list_with_other_voters_stops_a_bootstrap() -> None:
     cluster = Cluster([*node_names(3), "m1", "m2"])
-    earlier = cluster.record_of(["n3", "m1", "m2"], polity=OTHER)
+    earlier = cluster.record_of(["n3", "m1", "m2"], cluster_id=OTHER)
     accept(cluster, earlier, ["n3", "m1", "m2"])
     outcome = bootstrap_cluster(cluster, node_names(3))
     assert outcome.verdict is Verdict.CLASH
@@ -225,7 +225,7 @@ def test_an_earlier_voter_list_with_other_voters_stops_a_bootstrap() -> None:
 
 def test_an_earlier_voter_list_with_more_voters_stops_a_bootstrap() -> None:
     cluster = Cluster(5)
-    accept(cluster, cluster.record_of(polity=OTHER), node_names(5))
+    accept(cluster, cluster.record_of(cluster_id=OTHER), node_names(5))
     assert bootstrap_cluster(cluster, node_names(3)).verdict is Verdict.CLASH
     assert (again := bootstrap_cluster(cluster)).verdict is Verdict.BOOTSTRAPPED
     assert again.polity == OTHER, "the earlier bootstrap is completed"
@@ -233,14 +233,14 @@ def test_an_earlier_voter_list_with_more_voters_stops_a_bootstrap() -> None:
 
 def test_an_earlier_voter_list_that_cannot_be_chosen_any_more_is_replaced() -> None:
     cluster = Cluster([*node_names(3), "m1"])
-    accept(cluster, cluster.record_of(["n2", "n3", "m1"], polity=OTHER), ["n2", "m1"])
+    accept(cluster, cluster.record_of(["n2", "n3", "m1"], cluster_id=OTHER), ["n2", "m1"])
     outcome = bootstrap_cluster(cluster, node_names(3))
     assert (outcome.verdict, outcome.polity) == (Verdict.BOOTSTRAPPED, MINE)
 
 
 def test_a_voter_that_accepted_another_bootstrap_voter_list_does_not_adopt_ours() -> None:
     cluster = Cluster([*node_names(3), "m1", "m2"])
-    accept(cluster, cluster.record_of(["m1", "m2"], polity=OTHER, rule=ONE_IS_ENOUGH), ["m1"])
+    accept(cluster, cluster.record_of(["m1", "m2"], cluster_id=OTHER, rule=ONE_IS_ENOUGH), ["m1"])
     with cluster.without("m1"):
         record = bootstrap_cluster(cluster, node_names(3)).record
     for offer in epochs.offers(b"attempt!", record, voter_list_codec, chosen=True):
@@ -251,7 +251,7 @@ def test_a_voter_that_accepted_another_bootstrap_voter_list_does_not_adopt_ours(
 def interrupted(size: int = 4) -> tuple[Cluster, VoterList]:
     """Return nodes of which the first three have accepted a list of themselves, and that list."""
     cluster = Cluster(size)
-    earlier = cluster.record_of(node_names(3), polity=OTHER)
+    earlier = cluster.record_of(node_names(3), cluster_id=OTHER)
     accept(cluster, earlier, node_names(3))
     return cluster, earlier
 
@@ -278,7 +278,7 @@ def test_finishing_needs_the_new_nodes_in_every_phase(kind: type, verdict: Verdi
 @pytest.mark.parametrize("asked", [4, 6])
 def test_a_second_list_that_may_be_chosen_stops_a_bootstrap(asked: int) -> None:
     cluster, _ = interrupted(6)
-    accept(cluster, cluster.record_of(["n4", "n5", "n6"], polity=b"polity-3"), ["n4", "n5", "n6"])
+    accept(cluster, cluster.record_of(["n4", "n5", "n6"], cluster_id=b"polity-3"), ["n4", "n5", "n6"])
     outcome = bootstrap_cluster(cluster, node_names(asked))
     assert (outcome.verdict, outcome.missing) == (Verdict.CLASH, tuple(node_names(6)[asked:]))
     assert outcome.accepted_by + outcome.missing == tuple(e.node for e in outcome.other.voters)
@@ -287,7 +287,7 @@ def test_a_second_list_that_may_be_chosen_stops_a_bootstrap(asked: int) -> None:
 
 def test_a_second_list_that_cannot_be_chosen_is_no_obstacle() -> None:
     cluster, earlier = interrupted(5)
-    accept(cluster, cluster.record_of(["n3", "n4", "n5"], polity=b"polity-3"), ["n4"], round_=2)
+    accept(cluster, cluster.record_of(["n3", "n4", "n5"], cluster_id=b"polity-3"), ["n4"], round_=2)
     assert bootstrap_cluster(cluster, node_names(4)).record == earlier
     assert cluster.ledger("n4").me().polity == OTHER
 
@@ -309,7 +309,7 @@ def test_a_node_that_accepted_a_list_without_being_on_it_stops_another_bootstrap
 
 def test_an_unreadable_earlier_voter_list_stops_a_bootstrap_with_a_hint() -> None:
     cluster = Cluster(3)
-    earlier = cluster.record_of(polity=OTHER)
+    earlier = cluster.record_of(cluster_id=OTHER)
     old_digest = accept(cluster, earlier, node_names(3))
     future = b"\x94\x02" + voter_list_codec.encode_record(earlier)[2:]
 
@@ -606,8 +606,8 @@ class Race:
         self.records: dict[str, VoterList] = {}
         for at, plan in enumerate(plans):
             self.bootstrappers.append(begun())
-            polity = at.to_bytes(8, "big")
-            self.move(at, bootstrap.start(plan, polity, ONE_IS_ENOUGH, now_s=0.0, rng=self.rng))
+            cluster_id = at.to_bytes(8, "big")
+            self.move(at, bootstrap.start(plan, cluster_id, ONE_IS_ENOUGH, now_s=0.0, rng=self.rng))
 
     def move(self, at: int, move: Step[Bootstrap]) -> None:
         self.bootstrappers[at] = move.state
@@ -707,5 +707,5 @@ def test_bootstraps_with_the_same_voters_eventually_agree() -> None:
         assert all(
             o is not None and o.verdict in (Verdict.BOOTSTRAPPED, Verdict.ALREADY) for o in outcomes
         ), seed
-        [polity] = {o.polity for o in outcomes if o is not None}
-        assert {ledger.me().polity for ledger in race.voters.values()} <= {polity, m.NO_POLITY}
+        [cluster_id] = {o.polity for o in outcomes if o is not None}
+        assert {ledger.me().polity for ledger in race.voters.values()} <= {cluster_id, m.NO_POLITY}

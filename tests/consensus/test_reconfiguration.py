@@ -300,7 +300,7 @@ def test_without_retry_a_change_ends_when_serf_shows_too_few_live_voters() -> No
 
 def test_a_voter_of_another_cluster_stops_a_change() -> None:
     cluster, record = bootstrapped(3, 6)
-    cluster.enter(cluster.record_of(["n4", "n5", "n6"], polity=b"polity-2"), "n4", "n5", "n6")
+    cluster.enter(cluster.record_of(["n4", "n5", "n6"], cluster_id=b"polity-2"), "n4", "n5", "n6")
     with pytest.raises(TwoPolities):
         alter(cluster, record, voter_set(1, 2, 3, 4))
 
@@ -308,7 +308,7 @@ def test_a_voter_of_another_cluster_stops_a_change() -> None:
 def test_a_change_reports_its_result_even_if_another_cluster_has_answered() -> None:
     cluster, record = bootstrapped(3, 6)
     others = {"n4", "n5", "n6"}
-    cluster.enter(cluster.record_of(sorted(others), polity=b"polity-2"), *others)
+    cluster.enter(cluster.record_of(sorted(others), cluster_id=b"polity-2"), *others)
     cluster.down = set(others)
 
     def wake_them_for_the_last_message(message: m.Query) -> None:

@@ -54,20 +54,20 @@ class Worker:
         self._holds[number] = polity.hold(ROLE, lease_s=self._options.lease, kill=self._options.kill)
         return self._holds[number]
 
-    def _run_thread(self, polity, number):
+    def _run_thread(self, cluster_id, number):
         while True:
-            with suppress(RoleLost), self._hold(polity, number) as held:
+            with suppress(RoleLost), self._hold(cluster_id, number) as held:
                 for _ in self._work(held, number):
                     time.sleep(_STEP_S)
                 self._wind_down(held, number)
 
-    async def _run_tasks(self, polity):
-        await asyncio.gather(*(self._run_task(polity, number) for number in range(_CONTENDERS)))
+    async def _run_tasks(self, cluster_id):
+        await asyncio.gather(*(self._run_task(cluster_id, number) for number in range(_CONTENDERS)))
 
-    async def _run_task(self, polity, number):
+    async def _run_task(self, cluster_id, number):
         while True:
             with suppress(RoleLost):
-                async with self._hold(polity, number) as held:
+                async with self._hold(cluster_id, number) as held:
                     try:
                         for _ in self._work(held, number):
                             await asyncio.sleep(_STEP_S)

@@ -83,8 +83,8 @@ def a_rescue_takes_a_silent_node_for_dead(patch):
 
 @bug(Rescues("Q1", rescues.healthy))
 def a_rescue_ignores_a_quorum_that_another_agent_hears(patch):
-    def has_quorum(census, polity):
-        return census.clusters[polity].is_quorum(census.responding(census.clusters[polity]))
+    def has_quorum(census, cluster_id):
+        return census.clusters[cluster_id].is_quorum(census.responding(census.clusters[cluster_id]))
 
     patch.setattr(Census, "has_quorum", has_quorum)
 
@@ -96,7 +96,7 @@ def a_rescue_takes_voters_with_new_addresses_for_dead(patch):
 
 @bug(Rescues("Q2", rescues.concurrent))
 def unknown_roles_start_again_after_a_rescue(patch):
-    patch.setattr(rescue, "floor_of", lambda polity: 0)
+    patch.setattr(rescue, "floor_of", lambda cluster_id: 0)
 
 
 @bug(Rescues("Q2", rescues.twice))

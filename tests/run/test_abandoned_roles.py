@@ -25,7 +25,7 @@ def session_of(**verdicts):
     """A session on n1 whose recall of each role has this verdict."""
     return SimpleNamespace(
         node="n1",
-        ignoring_other_polities=nullcontext,
+        ignoring_other_clusters=nullcontext,
         voter_list=lambda: VOTER_LIST,
         recall=lambda role, **_: Outcome(verdicts[role], None, None, frozenset(), frozenset(), 2, 3, 1),
     )
@@ -54,7 +54,7 @@ def test_a_leftover_role_is_released_even_if_a_foreign_cluster_has_joined(simula
     assert {role: order.term for role, order in recalls.items()} == {"known": 1, "not known yet": None}
     for order in recalls.values():  # not released, because processes of the command may still run
         assert (order.final, order.released, order.reason) == (True, False, "left held by an earlier run")
-    assert not session.voters.ignores_other_polities
+    assert not session.voters.ignores_other_clusters
     assert len(caplog.messages) == 2
     assert list(run_locks.orphans(*place)) == []
 

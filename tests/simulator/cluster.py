@@ -84,10 +84,10 @@ class Cluster(SimNet):
     def ledgers(self):
         return [self.ledger(node) for node in self.voters()]
 
-    def record_of(self, nodes=(), polity=POLITY, rule=SimpleMajority):
+    def record_of(self, nodes=(), cluster_id=POLITY, rule=SimpleMajority):
         """The first record of a polity with these nodes, or with all."""
         listed = [Enrolled(self.ledger(node).me().voter, node) for node in nodes or self.voters()]
-        return first_record(polity, listed, rule)
+        return first_record(cluster_id, listed, rule)
 
     def enter(self, record, *nodes):
         """Make these voters enter a record, or all. Returns the record."""

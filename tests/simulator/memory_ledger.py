@@ -99,8 +99,8 @@ class MemoryLedger(Ledger):
     def next_logged_role(self, after):
         return min((role for role, _, _ in self._history if role > after), default=None)
 
-    def add_history(self, polity, logs):
-        for role, log in logs.items() if polity == self._me.polity else ():
+    def add_history(self, cluster_id, logs):
+        for role, log in logs.items() if cluster_id == self._me.polity else ():
             for entry in log_copy.to_save(self.history(role, MAX_TERM, -1), log):
                 self._history[role, entry.term, entry.claim] = entry
 
@@ -110,8 +110,8 @@ class MemoryLedger(Ledger):
     def last_end(self, role):
         return self._ends.get(role, 0)
 
-    def save_end(self, role, term, polity):
-        if polity == self._me.polity:
+    def save_end(self, role, term, cluster_id):
+        if cluster_id == self._me.polity:
             self._ends[role] = max(term, self.last_end(role))
 
     def has_heartbeats(self, role: str) -> bool:

@@ -23,10 +23,10 @@ def change(role: str = "backup", term: int = 1, holder: str | None = "n1", befor
     return RoleChange(POLITY, role, term, holder, before, "2026-01-31T12:00:00.000Z", "n9")
 
 
-def add(outbox: Outbox, role: str, term: int, *, polity: str = POLITY) -> bool:
+def add(outbox: Outbox, role: str, term: int, *, cluster_id: str = POLITY) -> bool:
     """Add a tenure to the outbox: n1 holds odd terms, and even ones are vacant."""
     holder = "n1" if term % 2 else None
-    return outbox.add(polity, role, term, holder, seen="2026-01-31T12:00:00.000Z", node="n9")
+    return outbox.add(cluster_id, role, term, holder, seen="2026-01-31T12:00:00.000Z", node="n9")
 
 
 def until(condition: Callable[[], object], what: str, timeout_s: float = 30) -> None:

@@ -34,7 +34,7 @@ def bootstrapped(path):
 def test_replace_voter_keeps_a_copy_and_starts_a_new_voter(path):
     ledger = bootstrapped(path)
     before = (ledger.me(), ledger.register("leader"), ledger.roles(), ledger.record(ledger.me().digest))
-    replace_voter(ledger, f"{path}.backup", polity=b"polity-1")
+    replace_voter(ledger, f"{path}.backup", cluster_id=b"polity-1")
     # This connection was open all the time.
     me = ledger.me()
     assert (me.polity, me.epoch, me.digest) == (NO_POLITY, 0, b"")
@@ -71,7 +71,7 @@ def test_a_process_that_has_the_ledger_open_answers_as_the_new_voter(path):
     with Child(vote) as child:
         old = child.receive()
         ledger = open_ledger(path)
-        replace_voter(ledger, f"{path}.backup", polity=b"polity-1")
+        replace_voter(ledger, f"{path}.backup", cluster_id=b"polity-1")
         child.resume()
         reply = child.receive()
     assert isinstance(reply, m.Refusal)
@@ -84,7 +84,7 @@ def test_without_a_copy_the_voter_is_not_replaced(path):
     before = ledger.me()
     Path(f"{path}.backup").write_text("another file")
     with pytest.raises(LedgerError):
-        replace_voter(ledger, f"{path}.backup", polity=b"polity-1")
+        replace_voter(ledger, f"{path}.backup", cluster_id=b"polity-1")
     assert ledger.me() == before
     assert promise(ledger, "leader", 8).promised.round == 8, "the ledger is not locked"
     ledger.close()
@@ -94,7 +94,7 @@ def test_a_voter_that_has_changed_its_cluster_is_not_replaced(path):
     ledger = bootstrapped(path)
     before = ledger.me()
     with refused("has joined a different cluster"):
-        replace_voter(ledger, f"{path}.backup", polity=b"polity-2")
+        replace_voter(ledger, f"{path}.backup", cluster_id=b"polity-2")
     assert ledger.me() == before
     assert not Path(f"{path}.backup").exists()
     ledger.close()
@@ -110,6 +110,6 @@ def test_the_copy_is_durable_before_the_voter_is_replaced(path, monkeypatch):
 
     monkeypatch.setattr(files, "sync", fails)
     with refused("the disk is gone"):
-        replace_voter(ledger, f"{path}.backup", polity=b"polity-1")
+        replace_voter(ledger, f"{path}.backup", cluster_id=b"polity-1")
     assert ledger.me() == before
     ledger.close()

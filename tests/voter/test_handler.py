@@ -447,12 +447,12 @@ def test_the_history_is_sent_only_for_the_voters_own_cluster(ledger):
 def test_a_lease_of_another_epoch_is_refused(ledger):
     bootstrap_cluster(ledger)
     offer_all(ledger, offers(record(epoch=3, me=ledger.me().voter), chosen=True))
-    for polity, epoch, reason in (
+    for cluster_id, epoch, reason in (
         (POLITY, 1, m.OLD_EPOCH),
         (POLITY, 5, m.BEHIND),
         (b"polity-2", 3, m.OTHER_POLITY),
     ):
-        refusal = ask(ledger, m.Renew(ATTEMPT, polity, epoch, "job", "n1", 3, 41))
+        refusal = ask(ledger, m.Renew(ATTEMPT, cluster_id, epoch, "job", "n1", 3, 41))
         assert isinstance(refusal, m.Refusal)
         assert refusal.reason == reason
     assert ledger.lease("job").node is None

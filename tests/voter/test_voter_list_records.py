@@ -207,7 +207,7 @@ def test_after_accepting_another_bootstrap_a_voter_adopts_only_a_voter_list_that
 def test_a_voter_adopts_only_newer_voter_lists_of_its_cluster(ledger, polity, epoch, enters):
     first = record(epoch=5)
     offer_all(ledger, offers(first, chosen=True))
-    other = record(polity=polity, epoch=epoch, size=13)
+    other = record(cluster_id=polity, epoch=epoch, size=13)
     holding = offer_all(ledger, offers(other, chosen=True))
     assert holding.complete
     now = (

@@ -18,13 +18,13 @@ POLITY = b"polity-1"
 ATTEMPT = b"attempt1"
 
 
-def record(*, polity=POLITY, epoch=1, size=12, me=None):
+def record(*, cluster_id=POLITY, epoch=1, size=12, me=None):
     """Encode a record of `size` voters with long names, with the voter `me` among them."""
     ids = [i.to_bytes(8, "big") for i in range(size)]
     if me is not None:
         ids[0] = me
     voters = tuple(Enrolled(voter, f"node-{voter.hex()}".ljust(128, "x")) for voter in sorted(ids))
-    return voter_list_codec.encode_record(VoterList(polity, epoch, (VoterSet(voters, SimpleMajority),)))
+    return voter_list_codec.encode_record(VoterList(cluster_id, epoch, (VoterSet(voters, SimpleMajority),)))
 
 
 def offers(data, *, chosen=False):

@@ -104,13 +104,13 @@ def test_in_a_new_cluster_terms_restart_and_pending_changes_are_kept(path: Path)
     add(outbox, "backup", 7)
     outbox.mark_delivered("a", outbox.pending("a")[0])
     add(outbox, "backup", 8)
-    assert add(outbox, "backup", 1, polity="beef")
+    assert add(outbox, "backup", 1, cluster_id="beef")
     assert [(c.polity, c.term) for c in outbox.pending("a")] == [(POLITY, 8), ("beef", 1)]
     outbox = reopened(outbox, path, "a")
     outbox.mark_delivered("a", outbox.pending("a")[0])
     assert outbox.delivered("a") == {}, "term 8 was another polity's"
-    assert not add(outbox, "backup", 1, polity="beef")
-    assert add(outbox, "backup", 2, polity="beef")
+    assert not add(outbox, "backup", 1, cluster_id="beef")
+    assert add(outbox, "backup", 2, cluster_id="beef")
 
 
 def test_in_a_new_cluster_terms_restart_for_unused_sinks_too(path: Path) -> None:
@@ -119,10 +119,10 @@ def test_in_a_new_cluster_terms_restart_for_unused_sinks_too(path: Path) -> None
     for sink in ("a", "b"):
         outbox.mark_delivered(sink, outbox.pending(sink)[0])
     outbox = reopened(outbox, path, "b")
-    assert add(outbox, "backup", 1, polity="beef")
+    assert add(outbox, "backup", 1, cluster_id="beef")
     outbox = reopened(outbox, path, "a", "b")
     assert outbox.delivered("a") == {}
-    add(outbox, "backup", 1, polity="beef")
+    add(outbox, "backup", 1, cluster_id="beef")
     assert terms(outbox, "a") == [("backup", 0, 1)]
 
 
@@ -294,7 +294,7 @@ def test_a_new_role_is_reported_from_its_first_term_on(path: Path, named: tuple[
         outbox.add(POLITY, "fresh", term, "n1", seen="then", node="n9", is_past=term < 2)
     assert terms(outbox, "a") == [("backup", 0, 7), ("fresh", 0, 1), ("fresh", 1, 2)]
     assert terms(outbox, "b") == [("fresh", 0, 2)]
-    add(outbox, "backup", 1, polity="beef")
+    add(outbox, "backup", 1, cluster_id="beef")
     assert outbox.last_term("beef", "fresh") is None
 
 

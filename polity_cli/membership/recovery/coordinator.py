@@ -139,16 +139,16 @@ class RescueCoordinator:
         logs = self._surveyor.logs(census, ledger_rules.jobs_in(registers), Deadline(_LOGS_S))
 
         floor = rules.highest_floor(census)
-        polity = ledger_rules.successor_id(registers, floor, self._jump, self._rng)
+        cluster_id = ledger_rules.successor_id(registers, floor, self._jump, self._rng)
         is_stand_in = self._node not in census.replaceable | self._surveyor.permanent_nodes()
-        succession = rules.new_succession(census, self._node, polity, is_stand_in=is_stand_in)
+        succession = rules.new_succession(census, self._node, cluster_id, is_stand_in=is_stand_in)
         self._announce(census, participants, attempt, succession)
 
         others = sorted((node, each) for node, each in census.survivors.items() if node != self._node)
         knows_leases = any(old.node_of(census.survivors[node].voter) == node for node in extracts)
         known_s = ceil(max((lease.left_ms for lease in leases), default=0) / 1000)
         inheritance = Inheritance(
-            polity=polity,
+            polity=cluster_id,
             old=old,
             floor=floor,
             registers=registers,
@@ -233,20 +233,20 @@ def _check_work_is_known(
 
 
 def _check_no_quorum(census: Census, node: str) -> None:
-    for polity in census.clusters:
-        if census.has_quorum(polity):
-            raise _quorum_error(census, polity, node)
+    for cluster_id in census.clusters:
+        if census.has_quorum(cluster_id):
+            raise _quorum_error(census, cluster_id, node)
 
 
-def _quorum_error(census: Census, polity: bytes, node: str) -> Unfit:
-    voters = ", ".join(entry.node for entry in census.clusters[polity].voters)
-    succession = census.successions.get(polity)
+def _quorum_error(census: Census, cluster_id: bytes, node: str) -> Unfit:
+    voters = ", ".join(entry.node for entry in census.clusters[cluster_id].voters)
+    succession = census.successions.get(cluster_id)
     own = census.survivors[node]
     if succession is None:
         problem = f"the cluster still has a quorum of its voters ({voters})"
     else:
         problem = f"the cluster was already rescued on {succession.rescuer}, and has a quorum"
-    if own.voter_list is None or own.polity == polity:
+    if own.voter_list is None or own.polity == cluster_id:
         hint = "no rescue is needed. If commands fail on this node, run `polity doctor`"
     elif succession is not None and own.polity in succession.predecessors:
         hint = f"{node} joins it as soon as it is idle; check that with `polity voters`"

@@ -128,8 +128,8 @@ class RescueFollower:
         listed = {entry.node for entry in voter_list.voters}
         memory = VoterMemory(settings.state_dir, settings.namespace, self._node)
         unknown = listed - {member.name for member in members} - memory.replaceable(members, listed)
-        polity = voter_list.polity
-        lacks_succession = floor_of(polity) and not self._store.read().succession_of(polity)
+        cluster_id = voter_list.polity
+        lacks_succession = floor_of(cluster_id) and not self._store.read().succession_of(cluster_id)
         if voter_list != self._asked_about:
             self._asked_about = voter_list
             self._questions = 0
@@ -140,7 +140,7 @@ class RescueFollower:
         anybody = sorted(surveyor.alive() - {self._node, *peers})[:_SAMPLE]  # non-voters outlive deployments
         for reply in surveyor.ask_notes({*peers, *anybody}, {}).values():
             memory.replaceable(members, listed, reply.replaceable & unknown)
-            if succession := reply.notes.succession_of(polity):
+            if succession := reply.notes.succession_of(cluster_id):
                 self._save(succession)
         return False
 

@@ -134,9 +134,9 @@ class Surveyor:
         if self._session is None:
             return logs
         others = {node: each for node, each in census.survivors.items() if each.notes and node != self.node}
-        for polity in replaced_clusters(census):
-            nodes = {node for node, each in others.items() if each.polity == polity}
-            for role, log in read_logs(self._session, nodes, polity, roles, deadline):
+        for cluster_id in replaced_clusters(census):
+            nodes = {node for node, each in others.items() if each.polity == cluster_id}
+            for role, log in read_logs(self._session, nodes, cluster_id, roles, deadline):
                 logs[role].append(log)
         return logs
 

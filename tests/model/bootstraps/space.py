@@ -169,38 +169,38 @@ class BootstrapSpace:
     def _chosen(self, votes: frozenset[tuple[int, int]]) -> frozenset[bytes]:
         chosen = set()
         for number, _ in votes:
-            polity = self._messages.items[number][2].tenure.claim
-            if all((number, node) in votes for node in self._voters(polity)):
-                chosen.add(polity)
+            cluster_id = self._messages.items[number][2].tenure.claim
+            if all((number, node) in votes for node in self._voters(cluster_id)):
+                chosen.add(cluster_id)
         for one, other in combinations(map(self._voters, chosen), 2):
             if one & other:
                 raise Violation(f"BS1: the lists {one} and {other} are both chosen")
         return frozenset(chosen)
 
-    def _voters(self, polity: bytes) -> set[int]:
-        return {node for node in self._nodes if self._records[polity].node_of(voter_id(node))}
+    def _voters(self, cluster_id: bytes) -> set[int]:
+        return {node for node in self._nodes if self._records[cluster_id].node_of(voter_id(node))}
 
     def _check_ledgers(self, number: int, chosen: frozenset[bytes]) -> None:
         disks = self._disks.items[number]
         for node, disk in enumerate(disks, 1):
-            allowed = {polity for polity in chosen if node in self._voters(polity)} or chosen
+            allowed = {cluster_id for cluster_id in chosen if node in self._voters(cluster_id)} or chosen
             if disk.me.polity not in (m.NO_POLITY, *allowed):
                 raise Violation(f"BS2: n{node} has entered {disk.me.polity}")
-            for polity in chosen if disk.me.polity == m.NO_POLITY else ():
-                [(_, reply)] = self._network.send(disks, _later_list(polity), [node])[1]
+            for cluster_id in chosen if disk.me.polity == m.NO_POLITY else ():
+                [(_, reply)] = self._network.send(disks, _later_list(cluster_id), [node])[1]
                 if reply.polity not in (m.NO_POLITY, *allowed):
-                    raise Violation(f"BS2: n{node} can enter a later list of {polity}")
-                if reply.polity != polity and _accepted(disk) == polity:
-                    raise Violation(f"BS4: n{node} cannot enter a later list of {polity}")
+                    raise Violation(f"BS2: n{node} can enter a later list of {cluster_id}")
+                if reply.polity != cluster_id and _accepted(disk) == cluster_id:
+                    raise Violation(f"BS4: n{node} cannot enter a later list of {cluster_id}")
 
     def _check_progress(self, number: int) -> None:
         disks = self._disks.items[number]
         if any(disk.me.polity for disk in disks):
             return
         possible = [
-            polity
-            for polity in self._records
-            if all(_accepted(disks[node - 1]) == polity for node in self._voters(polity))
+            cluster_id
+            for cluster_id in self._records
+            if all(_accepted(disks[node - 1]) == cluster_id for node in self._voters(cluster_id))
         ]
         expected = m.NO_POLITY if len(possible) > 1 else [*possible, b"the last"][0]
         if (entered := self._bootstrap_alone(disks, self._nodes)) != {expected}:
@@ -223,7 +223,7 @@ class BootstrapSpace:
         return {disk.me.polity for disk in disks}
 
     def check_reached(self, search) -> None:
-        chosen = {polity for world in search.seen for polity in self._chosen(world.votes)}
+        chosen = {cluster_id for world in search.seen for cluster_id in self._chosen(world.votes)}
         assert chosen == self._records.keys(), "each bootstrap must be able to win"
 
     def describe(self, path) -> tuple[str, ...]:
@@ -258,9 +258,9 @@ def _accepted(disk: Disk) -> bytes:
 
 
 @cache
-def _later_list(polity: bytes) -> m.Offer:
+def _later_list(cluster_id: bytes) -> m.Offer:
     """Return the offer of a list that has none of the model's nodes."""
-    record = VoterList(polity, 3, (voter_set(9, rule=_RULE),))
+    record = VoterList(cluster_id, 3, (voter_set(9, rule=_RULE),))
     return epochs.offers(b"trimming", record, voter_list_codec, chosen=True)[0]
 
 

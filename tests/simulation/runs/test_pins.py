@@ -167,6 +167,6 @@ def test_a_pin_survives_a_rescue_and_can_be_removed_in_the_new_cluster():
 
 @pytest.mark.slow
 def test_a_holder_that_stays_with_the_old_cluster_is_detected(monkeypatch):
-    monkeypatch.setattr(Renewer, "_check_polity", lambda *_: None)
+    monkeypatch.setattr(Renewer, "_check_cluster_id", lambda *_: None)
     with pytest.raises(Violation, match="G4"):
         _rescue_under_disk_pin()
