@@ -50,7 +50,7 @@ from polity_cli.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.operations.library_errors import library_errors, rewords_errors
 from polity_cli.operations.seats import check_seats
 from polity_cli.operations.user_reasons import user_reason
-from polity_cli.run.job import BlockSpec, Bounds, Job, Slot
+from polity_cli.run.spec import BlockSpec, Bounds, RunSpec, Slot
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
 from polity_cli.status.work import Work
@@ -292,7 +292,7 @@ class Polity:
         if service and slot:
             raise BadInput("a service has no slots", hint="pass either service or slot")
         self._check_table(role)
-        job = Job(
+        spec = RunSpec(
             role,
             BlockSpec(is_service=service),
             Bounds.of(lease_s, check_s, grace_s, kill_grace_s),
@@ -303,7 +303,7 @@ class Polity:
             takes_over=take_over,
             seats=max,
         )
-        return self._backend.hold(job, self._closed, kill=kill, log=lambda: self.log)
+        return self._backend.hold(spec, self._closed, kill=kill, log=lambda: self.log)
 
     def standby(
         self,

@@ -164,7 +164,7 @@ def test_a_subpackage_of_units_imports_only_from_lower_subpackages():
 
 def test_the_holder_has_no_clock_and_no_input_or_output():
     modules = set(imports_of(PACKAGE / "run" / "holder.py"))
-    records = {"polity_cli.consensus.tenure", "polity_cli.errors", "polity_cli.run.job"}
+    records = {"polity_cli.consensus.tenure", "polity_cli.errors", "polity_cli.run.spec"}
     assert modules - PURE - records == {"logging"}, "only for the numbers of its levels"
 
 

@@ -17,7 +17,7 @@ _UNITS = {unit: seconds for seconds, units in _SECONDS_IN.items() for unit in un
 _PART = r"(\d+(?:\.\d+)?) *([a-z]+) *"
 
 DEFAULT_LEASE_S = 51
-"""The lease that results from the default `Bounds` of a lock or a job (`run/job.py`)."""
+"""The lease that results from the default `Bounds` of a lock or a job (`run/spec.py`)."""
 TAKE_OVER_TIMEOUT_S = 30.0
 """An election that takes over spends up to half of this confirming that the holder is gone."""
 DEFAULT_TIMEOUT_S = 15.0

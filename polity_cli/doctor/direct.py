@@ -18,7 +18,7 @@ from polity_cli.doctor.agent_process import where_agent_logs
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.errors import LedgerError
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.process import ALL_ADDRESSES, bound_host

@@ -11,8 +11,8 @@ from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.with_service import OwnService
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import Job, slot_name
 from polity_cli.run.runner import UNHEALTHY, SupervisedCommand
+from polity_cli.run.spec import RunSpec, slot_name
 from polity_cli.run.work import Ended
 from polity_cli.system.log import logger
 
@@ -33,21 +33,21 @@ class CapturedCommand(SupervisedCommand):
         self._service = OwnService(definition.with_service) if definition.with_service else None
         self._why_waiting = ""
 
-    def check_eligible(self, session: Session, job: Job) -> None:
+    def check_eligible(self, session: Session, spec: RunSpec) -> None:
         """Raise CheckFailed unless the job's service is up on this node and the job's files are available."""
         if self._service is None:
             return
         try:
-            self._service.check_up(session, suggests_other_nodes=not job.wait)
+            self._service.check_up(session, suggests_other_nodes=not spec.wait)
             program.check_startable(self._definition)
         except (CheckFailed, BadInput, NotStarted) as error:
-            if job.wait and str(error) != self._why_waiting:
-                logger.info("%s cannot start on this node yet: %s", job.role, error)
+            if spec.wait and str(error) != self._why_waiting:
+                logger.info("%s cannot start on this node yet: %s", spec.role, error)
             self._why_waiting = str(error)
             raise check_failed(str(error), str(error), error.hint) from None
 
     def run(self, held: HeldRole) -> Ended:
-        save = partial(output.save, self._definition, self._state_dir, slot_name(held.job.slot))
+        save = partial(output.save, self._definition, self._state_dir, slot_name(held.spec.slot))
         with self._capture.attempt(save):
             if self._service is None:
                 return super().run(held)
@@ -56,7 +56,7 @@ class CapturedCommand(SupervisedCommand):
 
     def _run_with(self, service: OwnService, held: HeldRole) -> Ended:
         """Run the command until it ends, or its service leaves this node."""
-        with service.disks_in_use(held.job.role, held.node), service.watched(held.client, self.fail):
+        with service.disks_in_use(held.spec.role, held.node), service.watched(held.client, self.fail):
             if why := service.why_unmounting():
                 return Ended(UNHEALTHY, unhealthy=why)
             ended = super().run(held)
@@ -66,5 +66,5 @@ class CapturedCommand(SupervisedCommand):
             return ended._replace(unhealthy=service.why_gone(held.client))
         # `dump | gzip` exits with status 0 as soon as the database is gone, even before the supervisor
         # notices. The job's lease is no longer being renewed, so wait for only a small part of it.
-        limit_s = min(_CRASH_REPORT_S, held.job.bounds.grace_s / 4)
+        limit_s = min(_CRASH_REPORT_S, held.spec.bounds.grace_s / 4)
         return ended._replace(unhealthy=service.why_gone_within(held.client, limit_s))

@@ -6,7 +6,7 @@ from contextlib import suppress
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definition import LOCATION, JobDefinition, option_args
 from polity_cli.jobs.program import account_of
-from polity_cli.run.job import LINGER_S, RETRY_DELAY_S, CommandSpec, Job
+from polity_cli.run.spec import LINGER_S, RETRY_DELAY_S, CommandSpec, RunSpec
 
 _NODE_SPECIFIC_OPTIONS = (*LOCATION, "since")
 _VERSION_OPTIONS = ("cron_environment", "cron_umask")
@@ -16,7 +16,7 @@ It sets them for a new job, but not for a job that an earlier version added.
 """
 _SCHEDULE_OPTIONS = ("at", "time_zone")
 """`status/schedules.py` compares these by their times."""
-_DEFAULT_JOB = Job("", CommandSpec(()))
+_DEFAULT_JOB = RunSpec("", CommandSpec(()))
 _DEFAULTS = option_args(
     {
         "user": "root",

@@ -10,9 +10,9 @@ from polity_cli.jobs import program
 from polity_cli.jobs.comparison import shared_options
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.run.job import CommandSpec
 from polity_cli.run.slots.cron import zone_named
 from polity_cli.run.slots.slot_user import command_digest
+from polity_cli.run.spec import CommandSpec
 from polity_cli.status.schedules import times_at
 from polity_cli.system.clock import time
 from polity_cli.units.managed_service import ManagedService

@@ -8,8 +8,8 @@ from polity_cli.config.settings import Settings
 from polity_cli.jobs.output import KEPT_ATTEMPTS, Output, OutputState, fetch
 from polity_cli.jobs.unit_files import JobUnits
 from polity_cli.operations.reports import alive_nodes
-from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.slots.runs import SlotRun, read_runs
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 
 _WHY_MISSING = {

@@ -22,10 +22,10 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import Busy, NotFounded, SlotTaken, Unfit
 from polity_cli.jobs.install import copy_drop_ins
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.run.job import Job, Slot
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.retries import described
 from polity_cli.run.slots.runs import SlotOutcome, read_runs
+from polity_cli.run.spec import RunSpec, Slot
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -52,18 +52,18 @@ def slot_for(session: Session, role: str, due: str, deadline: Deadline) -> str:
     return attempt_slot(slot, made + 1)
 
 
-def as_manual_run(job: Job, settings: Settings) -> Job:
+def as_manual_run(spec: RunSpec, settings: Settings) -> RunSpec:
     """Convert a scheduled run into a single attempt that does not wait or retry. Raises PolityError."""
-    assert job.slot is not None
-    name = job.slot.name
+    assert spec.slot is not None
+    name = spec.slot.name
     with (
         suppress(NotFounded),
         closing(Client(settings)) as client,
-        client.session(limit_s=job.timeout_s) as session,
+        client.session(limit_s=spec.timeout_s) as session,
     ):
-        name = slot_for(session, job.role, name, Deadline(job.timeout_s))
-    reason = job.reason or "started by hand"
-    return job._replace(slot=Slot(name, job.slot.line), wait=False, wait_for_s=inf, reason=reason)
+        name = slot_for(session, spec.role, name, Deadline(spec.timeout_s))
+    reason = spec.reason or "started by hand"
+    return spec._replace(slot=Slot(name, spec.slot.line), wait=False, wait_for_s=inf, reason=reason)
 
 
 def report_path(role: str) -> str:

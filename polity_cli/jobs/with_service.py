@@ -18,7 +18,7 @@ from polity_cli.consensus.names import composed
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
 from polity_cli.operations.reports import read_reports
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop

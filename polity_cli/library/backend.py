@@ -15,7 +15,7 @@ from polity_cli.library.voting import start_voting
 from polity_cli.maintenance.pin_checks import unless_pinned
 from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S
 from polity_cli.operations import uses
-from polity_cli.run.job import Job
+from polity_cli.run.spec import RunSpec
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
 from polity_cli.status.status import Status
@@ -68,8 +68,8 @@ class Backend:
         """Whether the application's own Serf connection is open, so that a closed `Polity` still works."""
         return self._is_callers_serf and not self.client.serf().closed
 
-    def hold(self, job: Job, closed: Stop, *, kill: bool, log: Callable[[], logging.Logger]) -> Hold:
-        return Hold(job, self.client, closed, kill=kill, log=log)
+    def hold(self, spec: RunSpec, closed: Stop, *, kill: bool, log: Callable[[], logging.Logger]) -> Hold:
+        return Hold(spec, self.client, closed, kill=kill, log=log)
 
     def vote(
         self, events: Iterable[Event] | None, closed: Stop, log: Callable[[], logging.Logger]

@@ -39,8 +39,8 @@ from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import HolderOrder
-from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
+from polity_cli.run.spec import RunSpec
 from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import uwsgi
@@ -106,22 +106,22 @@ class Hold:
 
     def __init__(
         self,
-        job: Job,
+        spec: RunSpec,
         client: Client,
         closed: Stop,
         *,
         kill: bool = False,
         log: Callable[[], logging.Logger] = lambda: logger,
     ) -> None:
-        self._job = job
-        self._key = client.settings.rpc_addr, client.settings.namespace, composed(job.role)
+        self._spec = spec
+        self._key = client.settings.rpc_addr, client.settings.namespace, composed(spec.role)
         self._closed = closed
         self._kill_on_loss = kill
         self._pid = 0
         self._client = client
-        waits_forever = job.wait and job.wait_for_s == inf
+        waits_forever = spec.wait and spec.wait_for_s == inf
         self._frontend = (Frontend if waits_forever else _ReasonFrontend)(Stop(closed), log)
-        self._run = Run(job, RunWork(), client, self._frontend)
+        self._run = Run(spec, RunWork(), client, self._frontend)
         self._validity = Validity(log)
         self._confirmer: Confirmer | None = None
         self._held: HeldRole | None = None
@@ -140,13 +140,13 @@ class Hold:
         """Whether the hold has been asked to end. Its thread or task may then wait for the role again."""
         self._has_cancelled = False
         self._earlier_cancellations = 0
-        self._wait_list: WaitList[Hold] = WaitList(job.seats)
+        self._wait_list: WaitList[Hold] = WaitList(spec.seats)
         self._has_thread = False
 
     @property
     def role(self) -> str:
         """The name of the role. With `max`, this becomes the name of the seat once one is held."""
-        return self._job.role if self._held is None else self._held.job.role
+        return self._spec.role if self._held is None else self._held.spec.role
 
     @property
     def term(self) -> int:
@@ -156,7 +156,7 @@ class Hold:
     @property
     def seat(self) -> int:
         """The number of the seat, from 1 to `max`. It is 0 until the role is held."""
-        return 0 if self._held is None else self._held.job.seat
+        return 0 if self._held is None else self._held.spec.seat
 
     @property
     def valid(self) -> bool:
@@ -245,17 +245,17 @@ class Hold:
         Raises:
             BadInput: The function is a generator function, or the hold has a `slot`.
         """
-        if self._job.slot:
+        if self._spec.slot:
             raise BadInput(
-                f"a hold of {self._job.role} with a slot cannot be a decorator, because only the first call "
+                f"a hold of {self._spec.role} with a slot cannot be a decorator, because only the first call "
                 "would run",
                 hint="use `with polity.hold(role, slot=...)` inside the function",
             )
-        return decorate(function, self._job.role, self._unused_copy)
+        return decorate(function, self._spec.role, self._unused_copy)
 
     def _unused_copy(self) -> Self:
         return type(self)(
-            self._job, self._client, self._closed, kill=self._kill_on_loss, log=self._frontend.log
+            self._spec, self._client, self._closed, kill=self._kill_on_loss, log=self._frontend.log
         )
 
     def __enter__(self) -> Self:
@@ -319,7 +319,7 @@ class Hold:
         # A blocking call also stops the queued tasks of its thread's event loop.
         holds = _all_holds() if task is None else list(_open_holds)
         own = [hold for hold in holds if hold._key == self._key and hold._encloses_caller(task)]
-        if len(own) >= self._job.seats:
+        if len(own) >= self._spec.seats:
             raise own[0]._busy_error(
                 f"this {'thread' if task is None else 'task'} already holds {self.role}",
                 hint="a hold is not re-entrant: leave the outer block first",
@@ -330,9 +330,9 @@ class Hold:
             if hold._key[:2] == self._key[:2] and hold._encloses_caller(task)
         ]
         self._run.is_nested = lambda: any(validity.may_work for validity in outer)
-        if (job := self._job).wait:
+        if (spec := self._spec).wait:
             # A hold must not queue behind one that may be refused where it is not, as on a drained node.
-            kind = self._key, job.seats, job.slot, job.takes_over, job.work, bool(outer)
+            kind = self._key, spec.seats, spec.slot, spec.takes_over, spec.work, bool(outer)
             self._wait_list = _wait_lists.setdefault(kind, self._wait_list)
 
     def _encloses_caller(self, task: "asyncio.Task[object] | None") -> bool:
@@ -358,7 +358,7 @@ class Hold:
 
     def _acquire_timeouts_s(self) -> Iterator[float]:
         """Yield the successive timeouts for which the caller waits on the thread that acquires the role."""
-        limit_s = self._job.wait_for_s
+        limit_s = self._spec.wait_for_s
         yield limit_s if limit_s < threading.TIMEOUT_MAX else inf
         if self._has_thread or self._why_waiting() is None:
             yield OVERTIME_S
@@ -393,7 +393,7 @@ class Hold:
         if self._decided.is_set():
             return None
         why = self._why_waiting() or NoQuorum(
-            f"the voters have not granted {self.role} within {self._job.wait_for_s:g} s",
+            f"the voters have not granted {self.role} within {self._spec.wait_for_s:g} s",
             hint="wait longer, or see `polity doctor`",
         )
         self._begin_release(None)
@@ -446,7 +446,7 @@ class Hold:
             self._wait_list.last_cause = self._run.why_waiting
         else:
             self._wait_list.last_cause = self._busy_error(
-                f"other tasks or threads of this process are using {self._job.role}", hint="wait longer"
+                f"other tasks or threads of this process are using {self._spec.role}", hint="wait longer"
             )
         self._decided.set()
         self._start_front()
@@ -462,7 +462,7 @@ class Hold:
     def _busy_error(self, message: str, *, hint: str) -> Busy:
         """Return the error for another hold of this process, which this one is blocking."""
         error = Busy(message, hint=hint)
-        error.reason = given_reason(self._job.reason)
+        error.reason = given_reason(self._spec.reason)
         return error
 
     def _aborted_error(self) -> ElectionAborted:
@@ -499,8 +499,8 @@ class Hold:
 
     def _win(self) -> HeldRole:
         """Acquire the role, with a confirmation that is still valid. Raises PolityError."""
-        grace_s = self._job.bounds.grace_s
-        limit_s = boottime_s() + (self._job.wait_for_s if self._job.wait else 0)
+        grace_s = self._spec.bounds.grace_s
+        limit_s = boottime_s() + (self._spec.wait_for_s if self._spec.wait else 0)
         held = self._run.acquire()
         # The lease may already have expired, and another holder may be running.
         while held.new_holder().step(boottime_s()) is not HolderOrder.GO_ON:
@@ -560,7 +560,7 @@ class Hold:
             if code is None:
                 self._run.abandon()
             else:
-                self._run.release(held, Ended(code, self._validity.why, is_endless=is_service(self._job)))
+                self._run.release(held, Ended(code, self._validity.why, is_endless=is_service(self._spec)))
         finally:
             self._close()
 

@@ -71,7 +71,7 @@ class Validity:
 
     def start_without_deadline(self, held: HeldRole) -> None:
         """Start tracking a hold that never expires. `polity_cli.testing` calls `lose` instead."""
-        self._holder, self._held = Holder(held.job, held.node, held.tenure.term, inf), held
+        self._holder, self._held = Holder(held.spec, held.node, held.tenure.term, inf), held
 
     def on_answer(self, asked_s: float, answer: Tenure | PolityError) -> None:
         self._apply_event(lambda holder: holder.on_answer(asked_s, answer, boottime_s()))
@@ -153,9 +153,9 @@ class Validity:
             try:
                 callback()
             except Exception:  # noqa: BLE001 - the other callbacks must still run
-                self._log().exception("a callback for the loss of %s has failed", held.job.role)
+                self._log().exception("a callback for the loss of %s has failed", held.spec.role)
         self._log().warning(
-            "%s has lost %s (term %d): %s", held.node, held.job.role, held.tenure.term, self.why
+            "%s has lost %s (term %d): %s", held.node, held.spec.role, held.tenure.term, self.why
         )
 
 
@@ -174,7 +174,7 @@ def _report_overrun(log: logging.Logger, held: HeldRole) -> None:
     log.critical(
         "the block that lost %s (term %d) is still running, and may now overlap with the next holder. Call "
         "`wait` or `check` more often, or hold the role with kill=True",
-        held.job.role,
+        held.spec.role,
         held.tenure.term,
     )
 

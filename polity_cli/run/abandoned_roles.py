@@ -12,9 +12,9 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import Busy, NoQuorum, NotFounded, OutcomeUnknown, PolityError
 from polity_cli.run.held_role import check_released
-from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.reasons import LEFT_HELD, ended_with
 from polity_cli.run.run_locks import RunLock, RunRecord, orphans
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.run.survivors import kill_survivors
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger, occurrence

@@ -17,10 +17,10 @@ from math import inf
 from polity_cli.client.session import Session
 from polity_cli.errors import Busy
 from polity_cli.hints import Hint
-from polity_cli.run.job import BlockSpec, Job
 from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import is_locked_by
 from polity_cli.run.seats import SeatState
+from polity_cli.run.spec import BlockSpec, RunSpec
 from polity_cli.system.clock import Deadline
 from polity_cli.system.process_stat import ancestors, stat_field
 from polity_cli.system.processes import children
@@ -42,19 +42,19 @@ class AncestorCheck:
         self._terms: list[int] = []
         self._due = Deadline(inf)
 
-    def deadlock(self, session: Session, job: Job, seats: Sequence[SeatState]) -> Busy | None:
+    def deadlock(self, session: Session, spec: RunSpec, seats: Sequence[SeatState]) -> Busy | None:
         """Return the error with which a waiting run should give up, if any."""
-        if not job.wait or job.wait_for_s < inf:
+        if not spec.wait or spec.wait_for_s < inf:
             return None
         terms = [seat.last_held.term for seat in seats]
         if terms != self._terms or any(seat.is_open for seat in seats):
             self._terms, self._due = terms, Deadline(GRACE_S)
-        if self._due.left_s() and _deadlocked_terms.get(job.role) != terms:
+        if self._due.left_s() and _deadlocked_terms.get(spec.role) != terms:
             return None
         self._due = Deadline(inf)  # a process gets no new ancestors
         for seat in seats:
-            if seat.is_held_by(session.node) and (pid := _holding_ancestor(session, job, seat.role)):
-                _deadlocked_terms[job.role] = terms
+            if seat.is_held_by(session.node) and (pid := _holding_ancestor(session, spec, seat.role)):
+                _deadlocked_terms[spec.role] = terms
                 return Busy(
                     f"{seat.role} is held by process {pid}, an ancestor of this process, so waiting for it "
                     "could deadlock",
@@ -66,7 +66,7 @@ class AncestorCheck:
         return None
 
 
-def _holding_ancestor(session: Session, job: Job, role: str) -> int | None:
+def _holding_ancestor(session: Session, spec: RunSpec, role: str) -> int | None:
     has_lock = partial(
         is_locked_by, namespace=session.namespace, node=session.node, role=role, agent=own_address(session)
     )
@@ -77,18 +77,18 @@ def _holding_ancestor(session: Session, job: Job, role: str) -> int | None:
             if os.getsid(pid) == os.getsid(0):
                 if has_lock(pid, is_block=False) and _passes_through_command(lineage):
                     return pid
-                if has_lock(pid, is_block=True) and not _is_python_worker(job):
+                if has_lock(pid, is_block=True) and not _is_python_worker(spec):
                     return pid
             lineage.append(pid)
     return None
 
 
-def _is_python_worker(job: Job) -> bool:
+def _is_python_worker(spec: RunSpec) -> bool:
     """Return whether this is a standby or a worker process, which competes with its parent as an equal."""
     multiprocessing = sys.modules.get("multiprocessing")
     is_spawned = multiprocessing is not None and multiprocessing.parent_process() is not None
     is_forked = bool(stat_field(os.getpid(), 9) & _FORKED_WITHOUT_EXEC)
-    return isinstance(job.work, BlockSpec) and (job.work.is_service or is_spawned or is_forked)
+    return isinstance(spec.work, BlockSpec) and (spec.work.is_service or is_spawned or is_forked)
 
 
 def _passes_through_command(lineage: Sequence[int]) -> bool:

@@ -9,10 +9,10 @@ from polity_cli.config.settings import Settings
 from polity_cli.errors import BadConfiguration, LostElection, PolityError, SlotTaken
 from polity_cli.operations.rescue_wait import RescueWatch
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import Job, Slot
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun
+from polity_cli.run.spec import RunSpec, Slot
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s, time
@@ -73,14 +73,14 @@ class CommandRuns:
     def free_slot(self) -> Slot | None:
         """The slot of the latest run, if it won the first attempt and then released the role."""
         run = self.latest
-        if run and run.was_released and run.job.slot and run.job.slot.attempt == 1:
-            return run.job.slot
+        if run and run.was_released and run.spec.slot and run.spec.slot.attempt == 1:
+            return run.spec.slot
         return None
 
-    def execute(self, job: Job) -> Ended:
+    def execute(self, spec: RunSpec) -> Ended:
         """Create and execute one run. Raises PolityError."""
         run = Run(
-            job, self._new_work(), self._client, self._frontend, self._load_settings, rescues=self._rescues
+            spec, self._new_work(), self._client, self._frontend, self._load_settings, rescues=self._rescues
         )
         self.latest = run
         try:
@@ -92,9 +92,9 @@ class CommandRuns:
             raise
         if not ended.unstarted:
             self.started = Started(run, ended)
-            if job.slot:
-                self.slot_runs.append(_slot_run(run, job.slot, ended))
-        if job.has_retries:
+            if spec.slot:
+                self.slot_runs.append(_slot_run(run, spec.slot, ended))
+        if spec.has_retries:
             run.close()  # Other runs on this node, and possibly the agent, need the lock between attempts.
         return ended
 
@@ -135,8 +135,8 @@ def leaves_work_undone(error: PolityError) -> bool:
     return isinstance(error, SlotTaken) and error.is_news
 
 
-def check_machine(job: Job, settings: Settings) -> None:
-    """Raise PolityError if this machine would be unable to start or to kill the job's command."""
+def check_machine(spec: RunSpec, settings: Settings) -> None:
+    """Raise PolityError if this machine would be unable to start or to kill the run's command."""
     if not processes.can_be_found():
         raise BadConfiguration(
             "cannot list child processes in /proc, so polity would be unable to stop all of the command's "
@@ -144,6 +144,6 @@ def check_machine(job: Job, settings: Settings) -> None:
             hint="mount the /proc of polity's own process namespace, as `nsenter --mount --pid` and "
             "`unshare --mount-proc` do",
         )
-    processes.find_program(job.command.argv[0])
-    if not job.wait and Client.dialer.is_disk_hung(settings, job.timeout_s):
+    processes.find_program(spec.command.argv[0])
+    if not spec.wait and Client.dialer.is_disk_hung(settings, spec.timeout_s):
         raise hung_disk(settings.state_dir)

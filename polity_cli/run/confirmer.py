@@ -29,8 +29,8 @@ from polity_cli.consensus.tenure import Tenure, is_joint_epoch
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import PolityError
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import Bounds
 from polity_cli.run.renewer import Renewer
+from polity_cli.run.spec import Bounds
 from polity_cli.system.clock import backoff_s, boottime_s
 from polity_cli.system.forks import after_fork
 from polity_cli.system.log import logger
@@ -73,8 +73,8 @@ class Confirmer:
         renews: Callable[[float], bool],
     ) -> None:
         self.held = held
-        self.bounds = held.job.bounds
-        self.lease = RunningLease(held.job.role, held.node, held.tenure.term, 1000 * self.bounds.lease_s)
+        self.bounds = held.spec.bounds
+        self.lease = RunningLease(held.spec.role, held.node, held.tenure.term, 1000 * self.bounds.lease_s)
         self.is_started = False
         self.due_s = held.confirmed_s + self.bounds.check_s
         """The time of the next heartbeat."""

@@ -15,17 +15,17 @@ from polity_cli.errors import BadConfiguration, NoQuorum, OutcomeUnknown
 from polity_cli.hints import Hint
 from polity_cli.operations.gate import Caller, admitted
 from polity_cli.run.holder import Holder
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job, slot_name
 from polity_cli.run.run_locks import RunLock
+from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec, slot_name
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.wire.report import Phase
 
 
 class HeldRole(NamedTuple):
-    """A role that a run has acquired for its job, together with the tenure in which it is held."""
+    """A role that a run has acquired, together with the tenure in which it is held."""
 
-    job: Job
+    spec: RunSpec
     client: Client
     node: str
     tenure: Tenure
@@ -42,16 +42,16 @@ class HeldRole(NamedTuple):
 
         They keep a hung Serf agent or a lost message from using up the grace period.
         """
-        grace_s = self.job.bounds.grace_s
+        grace_s = self.spec.bounds.grace_s
         pace = RetryTiming(ask_again_s=min(RetryTiming().ask_again_s, grace_s / 5))
         holding = HolderTerms(
-            self.node, self.voter_list, serf_limit_s=min(limit_s, grace_s / 4), role=self.job.role, pace=pace
+            self.node, self.voter_list, serf_limit_s=min(limit_s, grace_s / 4), role=self.spec.role, pace=pace
         )
         return self.client.session(stop, limit_s, holding=holding)
 
     def admitted(self, session: Session, limit_s: float, wait_s: float) -> AbstractContextManager[None]:
         """Queue behind the other holders on this node, for at most `wait_s`."""
-        caller = Caller.HOLDER if self.job.bounds.slack_s else Caller.BYPASS
+        caller = Caller.HOLDER if self.spec.bounds.slack_s else Caller.BYPASS
         return admitted(session, caller, limit_s, wait_s=wait_s, expects_backlog=True)
 
     def confirm(self, session: Session, deadline: Deadline) -> Tenure:
@@ -61,27 +61,27 @@ class HeldRole(NamedTuple):
         (`handover.py`). Raises NoQuorum.
         """
         self._renew(session, deadline)
-        outcome = session.who(self.job.role, deadline=deadline)
+        outcome = session.who(self.spec.role, deadline=deadline)
         if outcome.tenure is None:
             raise NoQuorum(_no_answer_text(outcome))
         return outcome.tenure
 
     def use_slot(self, session: Session, deadline: Deadline) -> Tenure:
-        """Confirm the role as `confirm` does and, if it is still held, mark the job's slot as used.
+        """Confirm the role as `confirm` does and, if it is still held, mark the run's slot as used.
 
         Raises PolityError. The slot may or may not have been marked in that case, and the command must not
         start.
         """
         self._renew(session, deadline)
-        slot = slot_name(self.job.slot)
-        outcome = session.use_slot(self.job.role, self.tenure, slot, deadline=deadline)
+        slot = slot_name(self.spec.slot)
+        outcome = session.use_slot(self.spec.role, self.tenure, slot, deadline=deadline)
         if outcome.verdict in (Verdict.USED, Verdict.GUARD) and outcome.tenure is not None:
             return outcome.tenure
         why = _no_answer_text(outcome)
         if outcome.verdict is Verdict.NO_QUORUM:
             raise NoQuorum(why)
         raise OutcomeUnknown(
-            f"nothing was started for {self.job.role}: {why}",
+            f"nothing was started for {self.spec.role}: {why}",
             hint=Hint(
                 f"the slot {slot} may have been recorded as used; run the same command again, "
                 "which starts the job only if the slot is still free",
@@ -95,10 +95,10 @@ class HeldRole(NamedTuple):
 
         Its `confirmed_s` is artificial, so a `Holder` must never derive a deadline from it.
         """
-        return self._replace(confirmed_s=boottime_s() - self.job.bounds.check_s)
+        return self._replace(confirmed_s=boottime_s() - self.spec.bounds.check_s)
 
     def new_holder(self, stop_s: float | None = None) -> Holder:
-        return Holder(self.job, self.node, self.tenure.term, self.confirmed_s, stop_s)
+        return Holder(self.spec, self.node, self.tenure.term, self.confirmed_s, stop_s)
 
     def is_held_in(self, tenure: Tenure) -> bool:
         """Return whether this run still holds the role, given that `tenure` is the current tenure."""
@@ -110,7 +110,7 @@ class HeldRole(NamedTuple):
         Other nodes ask this voter before they start their command. Without the record they wait for the
         lease.
         """
-        self.client.note_end(self.node, self.job.role, self.tenure.term, self.voter_list.polity)
+        self.client.note_end(self.node, self.spec.role, self.tenure.term, self.voter_list.polity)
 
     def note_survivors(self) -> None:
         """Record that processes of the command may still be running.
@@ -119,7 +119,7 @@ class HeldRole(NamedTuple):
         command has exited.
         """
         with suppress(BadConfiguration):  # the file then still has the term
-            self.lock.write(self.job.role, 0)
+            self.lock.write(self.spec.role, 0)
 
     def release(
         self,
@@ -136,13 +136,13 @@ class HeldRole(NamedTuple):
         command has started or will start in this term, so the slot stays free. Raises PolityError if the role
         could not be released. The role then stays in the run file, and this node's voter retries.
         """
-        role = self.job.role
-        timeout_s = self.job.timeout_s
+        role = self.spec.role
+        timeout_s = self.spec.timeout_s
         with self.session(min(timeout_s, QUERY_TIMEOUT_S), stop or Stop()) as session:
             try:
                 # Limit the wait. If the lease expired meanwhile, a failover would log the command as
                 # interrupted.
-                with self.admitted(session, timeout_s, self.job.bounds.slack_s / 2):
+                with self.admitted(session, timeout_s, self.spec.bounds.slack_s / 2):
                     outcome = session.recall(
                         role,
                         holder=self.node,
@@ -162,7 +162,7 @@ class HeldRole(NamedTuple):
         return outcome.verdict is Verdict.RECALLED
 
     def _renew(self, session: Session, deadline: Deadline) -> None:
-        session.leases.renew(self.job.role, self.tenure.term, self.job.bounds.lease_s, deadline=deadline)
+        session.leases.renew(self.spec.role, self.tenure.term, self.spec.bounds.lease_s, deadline=deadline)
 
 
 def _no_answer_text(outcome: Outcome) -> str:

@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, Job, ServiceSpec
+from polity_cli.run.spec import MAX_CLOCK_RATE_RATIO, RunSpec, ServiceSpec
 
 TOO_OLD = "its last confirmation is too old"
 """The reason that is recorded if the role is lost before the work has started."""
@@ -51,18 +51,18 @@ class Holder:
     """
 
     def __init__(
-        self, job: Job, node: str, term: int, confirmed_s: float, stop_s: float | None = None
+        self, spec: RunSpec, node: str, term: int, confirmed_s: float, stop_s: float | None = None
     ) -> None:
-        self.deadline_s = confirmed_s + job.bounds.grace_s
+        self.deadline_s = confirmed_s + spec.bounds.grace_s
         self.lost = ""
         """Why the role was lost."""
         self.unhealthy = ""
         """The failure for which the work must stop."""
         self.is_pinned = False
-        self._job = job
+        self._spec = spec
         self._node = node
         self._term = term
-        self._stop_s = job.bounds.kill_grace_s if stop_s is None else stop_s
+        self._stop_s = spec.bounds.kill_grace_s if stop_s is None else stop_s
         self._started_s = inf
         self._stopped_s = inf
         self._resumed_s = -inf
@@ -77,7 +77,7 @@ class Holder:
     def step(self, now_s: float) -> HolderOrder:
         """Return what the driver must do now. Call this after each event, and at `wake_s`."""
         self._expire(now_s)
-        if now_s >= self._started_s + self._job.max_runtime_s:
+        if now_s >= self._started_s + self._spec.max_runtime_s:
             self.stop(now_s)
         if now_s >= self.kill_at_s:
             return HolderOrder.KILL
@@ -89,7 +89,7 @@ class Holder:
 
     def is_fresh(self, now_s: float) -> bool:
         """Return whether the deadline leaves ample time for the next confirmation."""
-        return self.deadline_s - now_s >= self._job.bounds.grace_s / 2
+        return self.deadline_s - now_s >= self._spec.bounds.grace_s / 2
 
     @property
     def expires_s(self) -> float:
@@ -99,7 +99,7 @@ class Holder:
     @property
     def lease_ends_s(self) -> float:
         """When the confirmed lease expires on a voter whose clock runs as fast as Linux allows."""
-        bounds = self._job.bounds
+        bounds = self._spec.bounds
         return self.deadline_s - bounds.grace_s + bounds.lease_s / MAX_CLOCK_RATE_RATIO
 
     @property
@@ -109,12 +109,12 @@ class Holder:
     @property
     def has_come_up(self) -> bool:
         """Whether the work has started, and its health check has passed once."""
-        return self._started_s < inf and (self._job.health is None or self._has_passed_check)
+        return self._started_s < inf and (self._spec.health is None or self._has_passed_check)
 
     @property
     def covered_until_s(self) -> float:
         """The time until which the next holder is guaranteed to wait."""
-        return self.expires_s + self._job.bounds.kill_grace_s
+        return self.expires_s + self._spec.bounds.kill_grace_s
 
     @property
     def kill_at_s(self) -> float:
@@ -126,7 +126,7 @@ class Holder:
         """The time at which the result of `step` changes if no event occurs."""
         if self.is_stopping:
             return self.kill_at_s
-        return min(self.expires_s, self._started_s + self._job.max_runtime_s)
+        return min(self.expires_s, self._started_s + self._spec.max_runtime_s)
 
     def take_notices(self) -> list[Notice]:
         notices = self._notices
@@ -150,7 +150,7 @@ class Holder:
     def on_new_term(self, term: int, now_s: float) -> None:
         """Continue in a later tenure of this node. Its first lease ends any longer lease of the old term."""
         self._term = term
-        self.deadline_s = min(self.deadline_s, now_s + self._job.bounds.grace_s)
+        self.deadline_s = min(self.deadline_s, now_s + self._spec.bounds.grace_s)
 
     def on_answer(self, asked_s: float, answer: Tenure | PolityError, now_s: float) -> None:
         """Process the result of a confirmation sent at `asked_s`. Results may arrive out of order."""
@@ -161,9 +161,9 @@ class Holder:
             if asked_s >= self._resumed_s:  # otherwise the voters may well have replied in time
                 self._warn_unconfirmed(answer, self.deadline_s - now_s)
         elif (answer.holder, answer.term) == (self._node, self._term):
-            self.deadline_s = max(self.deadline_s, asked_s + self._job.bounds.grace_s)
+            self.deadline_s = max(self.deadline_s, asked_s + self._spec.bounds.grace_s)
             if self._is_unconfirmed:
-                text = f"contact with the voters is restored: {self._node} still holds {self._job.role}"
+                text = f"contact with the voters is restored: {self._node} still holds {self._spec.role}"
                 self._notices.append(Notice(INFO, text, self._contact_losses))
             self._is_unconfirmed = False
         else:
@@ -198,7 +198,7 @@ class Holder:
 
     def on_deadline(self, now_s: float) -> None:
         """Mark the role as lost. The watchdog may enforce a deadline before it receives an extension."""
-        reason = f"{UNCONFIRMED}{self._job.bounds.grace_s:g} s"
+        reason = f"{UNCONFIRMED}{self._spec.bounds.grace_s:g} s"
         if self._resumed_s >= self.deadline_s:
             reason += ", because polity was suspended"
         self.lose(reason if self._started_s < inf else TOO_OLD, now_s)
@@ -210,19 +210,19 @@ class Holder:
     def _warn_unconfirmed(self, error: PolityError, left_s: float) -> None:
         if not self._is_unconfirmed:
             self._contact_losses += 1
-            work = self._job.work.resources if isinstance(self._job.work, ServiceSpec) else "the work"
+            work = self._spec.work.resources if isinstance(self._spec.work, ServiceSpec) else "the work"
             shown_s = round(left_s, 1 if left_s < 2 else 0)
             consequence = f"Unless a quorum of voters responds, {work} will be stopped in {shown_s:g} s"
             if self.is_pinned:
                 consequence = f"It is pinned, so {work} keeps running"
-            text = f"cannot confirm that {self._node} still holds {self._job.role}: {error}. {consequence}"
+            text = f"cannot confirm that {self._node} still holds {self._spec.role}: {error}. {consequence}"
             self._notices.append(Notice(WARNING, text, self._contact_losses))
         self._is_unconfirmed = True
 
     def _count_check(self, failure: str, now_s: float) -> None:
         """Count the result of one health check, by Docker's rules."""
-        role = self._job.role
-        check = self._job.health
+        role = self._spec.role
+        check = self._spec.health
         assert check is not None
         if not failure:
             if self._failed_checks:

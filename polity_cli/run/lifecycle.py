@@ -68,7 +68,6 @@ from polity_cli.run.candidacy import Candidacy, HolderInDoubt, leave_term
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.handover import Wait, wait_for_runs
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job, slot_name
 from polity_cli.run.local_lock import LocalLock
 from polity_cli.run.nesting import is_inside_run
 from polity_cli.run.reasons import NOT_STARTED
@@ -79,6 +78,7 @@ from polity_cli.run.shutdown import check_no_shutdown
 from polity_cli.run.slots.catch_up import CatchUpCheck
 from polity_cli.run.slots.clocks import future_slot
 from polity_cli.run.slots.runs import is_too_old, refusal, too_old
+from polity_cli.run.spec import QUERY_TIMEOUT_S, BlockSpec, RunSpec, slot_name
 from polity_cli.run.spread import priority_of
 from polity_cli.run.takeover import first_lease_s
 from polity_cli.run.unfit import UnfitStandby
@@ -108,7 +108,7 @@ class Run:
 
     def __init__(
         self,
-        job: Job,
+        spec: RunSpec,
         work: RunWork,
         client: Client,
         frontend: Frontend,
@@ -116,7 +116,7 @@ class Run:
         reporter: Reporter | None = None,
         rescues: RescueWatch | None = None,
     ) -> None:
-        self.job = job
+        self.spec = spec
         self.node = ""
         self.held: HeldRole | None = None
         self.uses_hooks = False
@@ -124,21 +124,21 @@ class Run:
         self.was_released = False
         self.is_nested: Callable[[], bool] = lambda: False
         """Returns whether this run is nested in another block of this process that is still valid."""
-        self._role = job.role
-        """The name of the role and of its first seat. `job` names the seat of the latest attempt."""
+        self._role = spec.role
+        """The name of the role and of its first seat. `spec` names the seat of the latest attempt."""
         self._work = work
         self._client = client
         self._settings = LastGoodSettings(client, load_settings, frontend) if load_settings else None
         self._frontend = frontend
         self._stop = frontend.stop
         self._candidacy = Candidacy(frontend)
-        self._waiter = Waiter(job, client, frontend)
+        self._waiter = Waiter(spec, client, frontend)
         self.local_lock = LocalLock(frontend, self._waiter)
         self._unfit_standby = UnfitStandby(frontend)
-        self._reporter = reporter or Reporter(client, job)
+        self._reporter = reporter or Reporter(client, spec)
         self._owns_reporter = reporter is None
         self._drain = DrainWatch()
-        self._catch_up = CatchUpCheck(job)
+        self._catch_up = CatchUpCheck(spec)
         self._rescues = rescues or RescueWatch()
         self._has_passed_drain_check = False
         """Whether a quorum has confirmed, since the win, that neither a drain nor a pause applies."""
@@ -155,7 +155,7 @@ class Run:
     @property
     def is_free(self) -> bool:
         """Whether the role is won and all earlier commands are known to have ended."""
-        return self.held is not None and self.held.tenure.term <= self._ended_up_to[self.held.job.role]
+        return self.held is not None and self.held.tenure.term <= self._ended_up_to[self.held.spec.role]
 
     @property
     def why_waiting(self) -> PolityError | None:
@@ -192,9 +192,9 @@ class Run:
                     self._unlock()
                 except PolityError as error:
                     if not self._may_retry(error):
-                        logger.debug("%s: giving up: %s", self.job.role, error)
+                        logger.debug("%s: giving up: %s", self.spec.role, error)
                         raise
-                    logger.debug("%s: will retry: %s", self.job.role, error)
+                    logger.debug("%s: will retry: %s", self.spec.role, error)
                     self._prepare_next_attempt(error)
                 self._waiter.sleep(has_role=self.held is not None)
             raise not_started()
@@ -209,7 +209,7 @@ class Run:
     def release(self, held: HeldRole, ended: Ended) -> None:
         """Release the role, unless the job has --keep."""
         if ended.has_cut_children:
-            self._reporter.describe(children_ended_in=slot_name(self.job.slot))
+            self._reporter.describe(children_ended_in=slot_name(self.spec.slot))
         self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
         if ended.has_lost_quorum:
             self._reporter.on_lost_quorum(held.tenure.term)
@@ -218,7 +218,7 @@ class Run:
         if ended.may_run_on:
             held.note_survivors()
         if self._keeps_role(ended):
-            logger.debug("%s: keeping the role after exit, as requested: %s", held.job.role, ended.reason)
+            logger.debug("%s: keeping the role after exit, as requested: %s", held.spec.role, ended.reason)
             if not ended.may_run_on:
                 held.note_end()
             held.lock.clear()
@@ -262,7 +262,7 @@ class Run:
             self._settings.reload(has_worked=bool(self.node))
         settings = self._client.settings
         with (
-            self._frontend.session(self._client, self.job.timeout_s) as session,
+            self._frontend.session(self._client, self.spec.timeout_s) as session,
             recognising_rescues(session, was_waiting=self._waiter.why is not None),
             self._rescues.observing(session),
         ):
@@ -272,9 +272,9 @@ class Run:
                 return self._resume(session, settings, self.held)
             if not self._choose_seat(session, settings):
                 return None
-            self._work.check_may_request(session, self.job)
-            lock = self.local_lock.acquire(session, self.job, settings)
-            self._work.prepare(self.job, session.node, lock)
+            self._work.check_may_request(session, self.spec)
+            lock = self.local_lock.acquire(session, self.spec, settings)
+            self._work.prepare(self.spec, session.node, lock)
             with self._waiter.admitted(session, Caller.CANDIDATE):
                 held = self._win(session, lock)
                 if held is None:
@@ -288,15 +288,15 @@ class Run:
 
     def _resume(self, session: Session, settings: Settings, held: HeldRole) -> HeldRole | None:
         """Continue with a role that an earlier attempt has won. Returns None if its cluster was replaced."""
-        deadline = Deadline(self.job.query_timeout_s)
+        deadline = Deadline(self.spec.query_timeout_s)
         if session.voter_list(deadline=deadline).polity != held.voter_list.polity:
             self.held = None  # the run file keeps the term, so the role is released like an abandoned one
             return None
         if (record := held.lock.record()) and record.is_idle:
             # Read first, or each attempt during an outage would count as running work until it times out.
             with self._admitted_as_holder(session, held):
-                session.tenure_of(held.job.role, deadline=Deadline(self.job.query_timeout_s))
-            held.lock.write(held.job.role, held.tenure.term)
+                session.tenure_of(held.spec.role, deadline=Deadline(self.spec.query_timeout_s))
+            held.lock.write(held.spec.role, held.tenure.term)
             self._reporter.report_phase(Phase.STARTING)
         return self._complete_handover(session, settings, held)
 
@@ -313,9 +313,9 @@ class Run:
 
     def _admitted_as_holder(self, session: Session, held: HeldRole) -> AbstractContextManager[None]:
         """Queue at the local gate, but only briefly: other runs take over if the first lease is late."""
-        bounds = self.job.bounds
+        bounds = self.spec.bounds
         wait_s = min(bounds.slack_s, first_lease_s(bounds) / 3)
-        return held.admitted(session, self.job.query_timeout_s, wait_s)
+        return held.admitted(session, self.spec.query_timeout_s, wait_s)
 
     # Between two attempts
 
@@ -325,7 +325,7 @@ class Run:
         has_role = self.held is not None
         if has_role and self._waiter.is_out_of_time:
             return False
-        if self.job.wait:
+        if self.spec.wait:
             return has_role or self._waiter.has_time
         # While an earlier command is awaited, even a job that does not wait retries. Otherwise one error
         # would cost the role and its slot.
@@ -340,10 +340,10 @@ class Run:
         # A cron job must exit, because cron sends its mail only then. Standbys, and runs that have reached
         # Serf before, survive a token change, because each attempt reloads the settings.
         if isinstance(error, SerfAuthError | SerfProtocolError):
-            return bool(self.job.slot) and not isinstance(self.job.work, BlockSpec) and not self.node
+            return bool(self.spec.slot) and not isinstance(self.spec.work, BlockSpec) and not self.node
         # A standby must survive a full disk, so that it is available again once space is freed.
         is_disk_full = getattr(error.__cause__, "errno", 0) == ENOSPC
-        if is_disk_full and is_service(self.job) and self.why_waiting:
+        if is_disk_full and is_service(self.spec) and self.why_waiting:
             return False
         return isinstance(error, BadInput | Unfit | SlotTaken)
 
@@ -377,34 +377,34 @@ class Run:
 
     def _choose_seat(self, session: Session, settings: Settings) -> bool:
         """Select the seat to request now. Returns False if there is none."""
-        self.job = self.job._replace(role=self._role, seat=1)
+        self.spec = self.spec._replace(role=self._role, seat=1)
         if not self._waiter.is_following:
             self._role = self._resolve_name(session)
         self._reporter.connect(session, self._role)
         self._catch_up.before_waiting(session, self._role)
-        if self.job.slot and is_too_old(self.job.slot):
-            raise self._slot_error(session) or too_old(self.job.role, self.job.slot)
+        if self.spec.slot and is_too_old(self.spec.slot):
+            raise self._slot_error(session) or too_old(self.spec.role, self.spec.slot)
         policy = settings.failover_of(self._role)
         configured = policy.priority if policy else 0
-        priority = priority_of(session.node, configured, self.job.prefer, is_unfit=self._reporter.is_unfit)
+        priority = priority_of(session.node, configured, self.spec.prefer, is_unfit=self._reporter.is_unfit)
         check_node = partial(self._check_node, session, policy)
         try:
-            seat = self._waiter.choose_seat(session, self.job, priority, check_node)
+            seat = self._waiter.choose_seat(session, self.spec, priority, check_node)
             if seat:
-                if not self._is_step_of_running_work(session, Deadline(self.job.query_timeout_s)):
+                if not self._is_step_of_running_work(session, Deadline(self.spec.query_timeout_s)):
                     self._drain.check_not_leaving(session)
                 self._check_no_shutdown(ask_systemd=self.why_waiting is not None)
         except NotFit as error:
             self._leave_as_unfit(session, error)
             # An ineligible run holds no election, so it would never find out that its slot has been used.
-            if self.job.slot and self.job.wait and (used := self._slot_error(session)):
+            if self.spec.slot and self.spec.wait and (used := self._slot_error(session)):
                 raise used from None
             raise
         self._reporter.report_phase(Phase.STANDBY)
         self._unfit_standby.withdraw(session)
         if not seat:
             return False
-        self.job = self.job._replace(role=seat_name(self._role, seat), seat=seat)
+        self.spec = self.spec._replace(role=seat_name(self._role, seat), seat=seat)
         name = self._resolve_name(session)
         if seat == 1 and name != self._role:
             self._role = name
@@ -415,13 +415,13 @@ class Run:
         """Raise NotFit if `only_if` fails, the node is drained, or the work cannot be done here."""
         # This check comes first, so that a drained node still reports whether it is healthy.
         check_eligible(policy, session.node, self._stop)
-        deadline = Deadline(self._waiter.limited(self.job.query_timeout_s))
+        deadline = Deadline(self._waiter.limited(self.spec.query_timeout_s))
         self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
-        self._work.check_eligible(session, self.job)
+        self._work.check_eligible(session, self.spec)
         self._check_no_shutdown(ask_systemd=False)
 
     def _check_no_shutdown(self, *, ask_systemd: bool) -> None:
-        check_no_shutdown(self.job, self.node, self._reporter, self._client, ask_systemd=ask_systemd)
+        check_no_shutdown(self.spec, self.node, self._reporter, self._client, ask_systemd=ask_systemd)
 
     def _check_undrained(self, session: Session, deadline: Deadline, *, must_ask: bool) -> None:
         """Raise Drained, unless this run is nested in work that the drain is waiting for (`nesting.py`)."""
@@ -429,7 +429,7 @@ class Run:
             self._drain.check(session, self._role, deadline, must_ask=must_ask)
 
     def _is_step_of_running_work(self, session: Session, deadline: Deadline) -> bool:
-        return not is_service(self.job) and (self.is_nested() or is_inside_run(session, deadline))
+        return not is_service(self.spec) and (self.is_nested() or is_inside_run(session, deadline))
 
     def _leave_as_unfit(self, session: Session, error: NotFit) -> None:
         """Leave the queue, and tell the agent and the voters why."""
@@ -441,18 +441,18 @@ class Run:
             self._reporter.report_phase(Phase.STANDBY)
         self._waiter.leave_queue(session)
         if not self._stop.is_set():
-            self._unfit_standby.on_unfit(session, self.job, why)
+            self._unfit_standby.on_unfit(session, self.spec, why)
 
     def _slot_error(self, session: Session) -> SlotTaken | None:
         """Return the error for a slot that a quorum knows to be used or paused."""
         with suppress(NoQuorum, NotFounded), self._waiter.admitted(session, Caller.OTHER):
-            return refusal(session, self.job._replace(role=self._role))
+            return refusal(session, self.spec._replace(role=self._role))
         return None
 
     def _resolve_name(self, session: Session, holder: str | None = None) -> str:
         """Switch to the spelling of the role that the voters have stored, and return it."""
-        role = session.name_of(self.job.role, holder=holder, deadline=Deadline(DEFAULT_TIMEOUT_S))
-        self.job = self.job._replace(role=role)
+        role = session.name_of(self.spec.role, holder=holder, deadline=Deadline(DEFAULT_TIMEOUT_S))
+        self.spec = self.spec._replace(role=role)
         return role
 
     # Step 2: winning the role
@@ -461,19 +461,19 @@ class Run:
         """Win the role, and set `held`. Returns None if the run should try again. Raises PolityError."""
         if self._stop.is_set():
             raise not_started()
-        job = self.job._replace(timeout_s=self._waiter.limited(self.job.timeout_s))
-        ended_up_to = abandoned_roles.clear(session, lock, Deadline(job.timeout_s))
-        self._ended_up_to[job.role] = max(self._ended_up_to[job.role], ended_up_to)
+        spec = self.spec._replace(timeout_s=self._waiter.limited(self.spec.timeout_s))
+        ended_up_to = abandoned_roles.clear(session, lock, Deadline(spec.timeout_s))
+        self._ended_up_to[spec.role] = max(self._ended_up_to[spec.role], ended_up_to)
         try:
             with session.ignoring_leave():
-                tenure = self._candidacy.win(session, job, lock)
+                tenure = self._candidacy.win(session, spec, lock)
         except LostElection:
-            if self._candidacy.winning_tenure is not None and not job.wait:  # a waiter does this itself
-                record_use_if_held_permanently(session, job, self._candidacy.winning_tenure)
+            if self._candidacy.winning_tenure is not None and not spec.wait:  # a waiter does this itself
+                record_use_if_held_permanently(session, spec, self._candidacy.winning_tenure)
             raise
         if tenure is None:
             return None
-        logger.debug("%s: won term %d, because a quorum accepted the request", job.role, tenure.term)
+        logger.debug("%s: won term %d, because a quorum accepted the request", spec.role, tenure.term)
         return self._begin_tenure(session, lock, tenure)
 
     def _begin_tenure(self, session: Session, lock: RunLock, tenure: Tenure) -> HeldRole:
@@ -481,7 +481,7 @@ class Run:
         # If the name is stored in two Unicode forms, the election has chosen one.
         self._resolve_name(session, holder=session.node)
         self.held = HeldRole(
-            self.job,
+            self.spec,
             self._client,
             session.node,
             tenure,
@@ -489,17 +489,17 @@ class Run:
             lock,
             on_phase=self._reporter.report_phase,
         )
-        self._reporter.report_phase(Phase.STARTING, seat=self.job.role, term=tenure.term)
+        self._reporter.report_phase(Phase.STARTING, seat=self.spec.role, term=tenure.term)
         self._earlier_until_s = 0.0
         self._has_passed_drain_check = False
         self.was_released = False
         # Write after setting `held`, so that `execute` releases the role if the disk is full.
-        lock.write(self.job.role, tenure.term)
-        if note := note_on_case(session, self.job.role, tenure):
+        lock.write(self.spec.role, tenure.term)
+        if note := note_on_case(session, self.spec.role, tenure):
             self._frontend.log().warning("%s", note)
         self._waiter.leave_queue(session)
         # Only the winner records the role's use. It must finish before other runs give up on its first lease.
-        record_use(session, self._role, self.job, tenure, first_lease_s(self.job.bounds) / 2)
+        record_use(session, self._role, self.spec, tenure, first_lease_s(self.spec.bounds) / 2)
         return self.held
 
     def _release_if_drained_or_paused(self, session: Session, held: HeldRole) -> None:
@@ -509,14 +509,14 @@ class Run:
         precedes the handover, so that a drain that starts during a long handover does not leave the role
         without a successor.
         """
-        deadline = Deadline(self.job.query_timeout_s)
+        deadline = Deadline(self.spec.query_timeout_s)
         try:
             self._check_undrained(session, deadline, must_ask=True)
             self._check_unpaused(session, deadline)
         except (Drained, Paused) as error:
             # Only the slot history needs the exact text NOT_STARTED. For a service it would count as a
             # failure.
-            reason = NOT_STARTED if self.job.slot else f"{NOT_STARTED}: {error}"
+            reason = NOT_STARTED if self.spec.slot else f"{NOT_STARTED}: {error}"
             self._release(held, reason, released=self.is_free or held.tenure.released, leaves_slot_free=True)
             self.held = None
             raise
@@ -526,7 +526,7 @@ class Run:
 
     def _check_unpaused(self, session: Session, deadline: Deadline) -> None:
         """Raise Paused if seat 1 is paused. A run that has won seat 1 does not need to check."""
-        if self.job.seat == 1:
+        if self.spec.seat == 1:
             return
         first = session.tenure_of(self._role, deadline=deadline)
         if first.is_paused:
@@ -534,11 +534,11 @@ class Run:
 
     def _check_clock(self, session: Session, held: HeldRole) -> None:
         """Raise PolityError if the slot lies in the future, by the clocks of other nodes."""
-        slot = self.job.slot
+        slot = self.spec.slot
         if not slot or not slot.line:
             return
-        deadline = Deadline(min(ANSWER_S, first_lease_s(self.job.bounds) / 4))
-        error = future_slot(session, self.job.role, slot, held.tenure.slot, deadline)
+        deadline = Deadline(min(ANSWER_S, first_lease_s(self.spec.bounds) / 4))
+        error = future_slot(session, self.spec.role, slot, held.tenure.slot, deadline)
         if error:
             why = f"its clock was far ahead when it chose the slot {slot.plain_name}"
             self._reporter.on_failed_start(why)
@@ -559,7 +559,7 @@ class Run:
                     return polls > 0
             if self._waiter.is_out_of_time:
                 raise Busy(
-                    f"the previous holder of {held.job.role} may still be running",
+                    f"the previous holder of {held.spec.role} may still be running",
                     hint=f"try again in {ceil(self._earlier_until_s - boottime_s())} s, or wait longer",
                 )
             polls += 1
@@ -569,13 +569,13 @@ class Run:
         """Return whether an earlier command may still be running, and report it if so."""
         if self._stop.is_set():
             raise not_started()
-        role = held.job.role
+        role = held.spec.role
         term = held.tenure.term
-        deadline = Deadline(self.job.query_timeout_s)
+        deadline = Deadline(self.spec.query_timeout_s)
         ended_up_to = self._ended_up_to[role]
         wait = wait_for_runs(session, role, held.tenure, ended_up_to=ended_up_to, deadline=deadline)
         self._rescues.observe(held.voter_list.polity)
-        until_s = max(boottime_s() + wait.left_s, self._rescues.rescued_s + self.job.bounds.lease_s)
+        until_s = max(boottime_s() + wait.left_s, self._rescues.rescued_s + self.spec.bounds.lease_s)
         # Never extend the wait: an earlier holder that renews its lease from now on learns that it has lost
         # the role, and stops.
         if not self._earlier_until_s or until_s < self._earlier_until_s:
@@ -605,7 +605,7 @@ class Run:
         """
         try:
             check_eligible(settings.failover_of(self._role), self.node, self._stop)
-            self._work.check_eligible(session, self.job)
+            self._work.check_eligible(session, self.spec)
             self._check_no_shutdown(ask_systemd=True)
         except NotFit:
             self._release(held, NOT_STARTED, released=True, leaves_slot_free=True)
@@ -616,34 +616,34 @@ class Run:
 
     def _confirm(self, session: Session, held: HeldRole) -> HeldRole | None:
         """Have a quorum confirm the role, and use the slot. Returns None if the role was lost."""
-        if self.job.slot and is_too_old(self.job.slot):
-            raise too_old(self.job.role, self.job.slot)
+        if self.spec.slot and is_too_old(self.spec.slot):
+            raise too_old(self.spec.role, self.spec.slot)
         check_has_joined(session)
-        held.lock.note_free(self.job.role, held.tenure.term, held.voter_list.polity)
+        held.lock.note_free(self.spec.role, held.tenure.term, held.voter_list.polity)
         asked_s = boottime_s()
-        deadline = Deadline(self.job.query_timeout_s)
-        current = held.use_slot(session, deadline) if self.job.slot else held.confirm(session, deadline)
+        deadline = Deadline(self.spec.query_timeout_s)
+        current = held.use_slot(session, deadline) if self.spec.slot else held.confirm(session, deadline)
         if held.is_held_in(current):
-            lease_s = self.job.bounds.lease_s
+            lease_s = self.spec.bounds.lease_s
             logger.debug(
                 "%s: may start, because a quorum recorded a lease of %d s and reports %s",
-                self.job.role,
+                self.spec.role,
                 lease_s,
                 current,
             )
             self.held = held._replace(tenure=current, confirmed_s=asked_s)
             return self.held
-        logger.debug("%s: not starting, because a quorum reports %s", self.job.role, current)
+        logger.debug("%s: not starting, because a quorum reports %s", self.spec.role, current)
         held.note_end()  # other nodes need not wait for the lease
         self.held = None
-        leave_term(held.lock, self.job.role, self.node, current)
+        leave_term(held.lock, self.spec.role, self.node, current)
         return None
 
     # Step 6: releasing the role
 
     def _keeps_role(self, ended: Ended) -> bool:
         """Return whether --keep applies: the command ran, stayed healthy, and did not lose the role."""
-        return self.job.keep and not (ended.unstarted or ended.lost or ended.unhealthy)
+        return self.spec.keep and not (ended.unstarted or ended.lost or ended.unhealthy)
 
     def _code_to_record(self, ended: Ended) -> int | None:
         """Return the exit code to store with the vacancy.
@@ -651,7 +651,7 @@ class Run:
         A plain lock stores none, so that it cannot make a service look finished or a failed job look
         successful.
         """
-        use = use_of(self.job)
+        use = use_of(self.spec)
         if use is None or use.kind is Kind.LOCK:
             return None
         return ended.own_code
@@ -671,7 +671,7 @@ class Run:
     ) -> None:
         """Release the role. Errors are only reported, because the agent or the hook retries."""
         work = "has stopped" if released else "may still be running, here or on another node"
-        logger.debug("%s: releasing term %d: %s; the work %s", held.job.role, held.tenure.term, reason, work)
+        logger.debug("%s: releasing term %d: %s; the work %s", held.spec.role, held.tenure.term, reason, work)
         try:
             if released and held.lock.is_on_terminal:
                 held.lock.note_idle()  # if this process dies now, those left running must not keep the role
@@ -687,11 +687,11 @@ class Run:
             if released:
                 with suppress(*_RESOURCE_ERRORS):
                     held.note_end()
-                    held.lock.note_idle(exit_code if self.job.slot else None)
+                    held.lock.note_idle(exit_code if self.spec.slot else None)
             self._frontend.report(
-                f"could not release {held.job.role} (term {held.tenure.term}): {error}",
+                f"could not release {held.spec.role} (term {held.tenure.term}): {error}",
                 hint="polity keeps retrying on this node; to release the role manually, run `polity resign "
-                f"{shell_word(held.job.role)}`",
+                f"{shell_word(held.spec.role)}`",
                 is_urgent=True,
             )
 

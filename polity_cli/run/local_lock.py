@@ -14,10 +14,10 @@ from polity_cli.hints import ANOTHER_RUN
 from polity_cli.run.candidacy import already_running_error
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.handover import is_lease_expired_or_replaced
-from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job
 from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import RunLock, has_runner, lock_run, term_of_block
 from polity_cli.run.slots.runs import slot_not_run_error
+from polity_cli.run.spec import QUERY_TIMEOUT_S, BlockSpec, RunSpec
 from polity_cli.run.waiter import Waiter
 from polity_cli.system.clock import Deadline
 from polity_cli.system.forks import no_fork
@@ -34,23 +34,23 @@ class LocalLock:
         self._frontend = frontend
         self._waiter = waiter
 
-    def acquire(self, session: Session, job: Job, settings: Settings) -> RunLock:
+    def acquire(self, session: Session, spec: RunSpec, settings: Settings) -> RunLock:
         """Lock the role on this node. Raises Busy if another run has the lock."""
-        role = job.role
+        role = spec.role
         address = own_address(session)
         has_other_run = partial(has_runner, settings.namespace, session.node, role, agent=address)
         # The agent also holds the lock, for at most this long, while it releases a killed run's role.
         deadline = Deadline(QUERY_TIMEOUT_S)
-        passes_frozen = self._is_locked_by_frozen_block(session, job, settings)
-        if self._waiter.is_out_of_time and not passes_frozen and not job.slot and has_other_run():
+        passes_frozen = self._is_locked_by_frozen_block(session, spec, settings)
+        if self._waiter.is_out_of_time and not passes_frozen and not spec.slot and has_other_run():
             raise already_running_error(session, role)
-        while (lock := self._try_lock(session, job, settings, address, passes_frozen=passes_frozen)) is None:
+        while (lock := self._try_lock(session, spec, settings, address, passes_frozen=passes_frozen)) is None:
             if self._frontend.stop.is_set():
                 raise not_started()
             # The other run may be another job that is about to use this job's slot, which must be reported.
-            may_wait = bool(job.slot) and not self._waiter.is_out_of_time
+            may_wait = bool(spec.slot) and not self._waiter.is_out_of_time
             if not deadline.left_s() or (not may_wait and has_other_run()):
-                raise self._lock_busy_error(session, job)
+                raise self._lock_busy_error(session, spec)
             self._frontend.show_progress(ANOTHER_RUN + f" of {role} on {session.node}")
             self._frontend.stop.wait(_POLL_S)
         return lock
@@ -61,36 +61,36 @@ class LocalLock:
                 self.current.close()
 
     def _try_lock(
-        self, session: Session, job: Job, settings: Settings, address: str, *, passes_frozen: bool
+        self, session: Session, spec: RunSpec, settings: Settings, address: str, *, passes_frozen: bool
     ) -> RunLock | None:
         with no_fork():  # a child must find the lock in `self.current`, to close its copy
             self.current = lock_run(
                 settings.state_dir,
                 settings.namespace,
                 session.node,
-                job.role,
+                spec.role,
                 agent=address,
-                is_block=isinstance(job.work, BlockSpec),
+                is_block=isinstance(spec.work, BlockSpec),
                 agent_files=session.agent_files(),
                 passes_frozen=passes_frozen,
             )
         return self.current
 
-    def _is_locked_by_frozen_block(self, session: Session, job: Job, settings: Settings) -> bool:
+    def _is_locked_by_frozen_block(self, session: Session, spec: RunSpec, settings: Settings) -> bool:
         """Return whether the local lock belongs to a block whose lease has expired."""
-        if not (isinstance(job.work, BlockSpec) and job.takes_over):
+        if not (isinstance(spec.work, BlockSpec) and spec.takes_over):
             return False
         term = term_of_block(
             settings.state_dir,
             settings.namespace,
             session.node,
-            job.role,
+            spec.role,
             agent=own_address(session),
             agent_files=session.agent_files(),
         )
         deadline = Deadline(self._waiter.limited(QUERY_TIMEOUT_S))
-        return term > 0 and is_lease_expired_or_replaced(session, job.role, term, deadline)
+        return term > 0 and is_lease_expired_or_replaced(session, spec.role, term, deadline)
 
-    def _lock_busy_error(self, session: Session, job: Job) -> PolityError:
+    def _lock_busy_error(self, session: Session, spec: RunSpec) -> PolityError:
         """Return the error for a lock that is in use. For a job, it describes the state of the slot."""
-        return slot_not_run_error(session, job) or already_running_error(session, job.role)
+        return slot_not_run_error(session, spec) or already_running_error(session, spec.role)

@@ -7,8 +7,8 @@ when a voter or this node's `polity agent` comes back.
 from math import inf
 
 from polity_cli.client.session import Session
-from polity_cli.run.job import Job
 from polity_cli.run.seats import LONGEST_SLEEP_S, POLL_S, Seats
+from polity_cli.run.spec import RunSpec
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import backoff_s, monotonic
 from polity_cli.system.log import logger
@@ -41,7 +41,7 @@ class QuorumBackoff:
         self._failed_s = monotonic()
         self._reachable = None
 
-    def next_check_s(self, session: Session, job: Job, seats: Seats, jitter: float) -> float | None:
+    def next_check_s(self, session: Session, spec: RunSpec, seats: Seats, jitter: float) -> float | None:
         """Return when to call this again, by `monotonic`, or None if the process should retry now."""
         if self._failed_s == -inf:
             return None
@@ -57,7 +57,7 @@ class QuorumBackoff:
         contention = (
             seats.delay_factor if seats.has_position else max(1.0, len(alive) / _NODES_PER_DELAY_STEP)
         )
-        until_s = self._failed_s + jitter * self._backoff_s(job, seats, contention, has_agent=has_agent)
+        until_s = self._failed_s + jitter * self._backoff_s(spec, seats, contention, has_agent=has_agent)
         if not self.failures or is_voter_back or monotonic() >= until_s:
             why = (
                 "a voter or `polity agent` is reachable again"
@@ -66,7 +66,7 @@ class QuorumBackoff:
             )
             logger.debug(
                 "%s: retrying after %d attempts without a quorum, because %s",
-                job.role,
+                spec.role,
                 self.failures,
                 why,
             )
@@ -74,9 +74,9 @@ class QuorumBackoff:
             return None
         return min(until_s, monotonic() + min(POLL_S * contention, LONGEST_SLEEP_S))
 
-    def _backoff_s(self, job: Job, seats: Seats, contention: float, *, has_agent: bool) -> float:
+    def _backoff_s(self, spec: RunSpec, seats: Seats, contention: float, *, has_agent: bool) -> float:
         """Return the current retry delay. `contention` grows with the number of competing runs."""
-        bounds = job.bounds
+        bounds = spec.bounds
         longest_s = _MAX_DELAY_S
         if has_agent:
             uncontended_s = min(max(self._query_interval_s, bounds.lease_s), _MAX_DELAY_WITH_AGENT_S)

@@ -9,7 +9,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry, unhealthy_streak
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import Busy
-from polity_cli.run.job import Job
+from polity_cli.run.spec import RunSpec
 from polity_cli.system.clock import Deadline, backoff_s, time
 
 _FIRST_DELAY_S = 5.0
@@ -29,10 +29,12 @@ class RetryDelayed(Busy):
     """The seat is vacant, but this node waits because the service has just failed."""
 
 
-def restart_delay_for(session: Session, job: Job, role: str, vacancy: Tenure) -> tuple[float, Busy] | None:
+def restart_delay_for(
+    session: Session, spec: RunSpec, role: str, vacancy: Tenure
+) -> tuple[float, Busy] | None:
     """Return how long to delay requesting a vacant seat and why, or None for no delay. Raises NoQuorum."""
     log = session.tenures(
-        role, current=vacancy, limit=_LOG_ENTRIES_TO_READ, deadline=Deadline(job.query_timeout_s)
+        role, current=vacancy, limit=_LOG_ENTRIES_TO_READ, deadline=Deadline(spec.query_timeout_s)
     )
     left_s = pause_s(log, session.node, time())
     if not left_s:

@@ -79,7 +79,7 @@ class Renewals:
         holder = self.holder
         logger.debug(
             "%s: the work of term %d must %s: %s. The lease covers another %.1f s",
-            self.held.job.role,
+            self.held.spec.role,
             self.held.tenure.term,
             order.value,
             holder.lost or holder.unhealthy or "a stop was requested, or the time limit was reached",

@@ -14,7 +14,7 @@ from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.operations import own_voter
 from polity_cli.operations.reports import alive_nodes
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import GOSSIP_TICK_S
@@ -108,7 +108,7 @@ class Renewer:
     def _ask(self) -> Tenure:
         """Renew the lease, and return the tenure that a quorum then reports. Raises PolityError."""
         held = self._held
-        bounds = held.job.bounds
+        bounds = held.spec.bounds
         limit_s = min(QUERY_TIMEOUT_S, max(_MIN_TIMEOUT_S, bounds.grace_s / 2))
         # Let other holders on this node go first, while the grace period has room for two confirmations.
         wait_until_s = self._confirmed_s + min(bounds.slack_s, bounds.grace_s - 2 * self._took_s)
@@ -127,7 +127,7 @@ class Renewer:
         return tenure
 
     def _has_lapsed(self) -> bool:
-        return boottime_s() > self._confirmed_s + self._held.job.bounds.grace_s
+        return boottime_s() > self._confirmed_s + self._held.spec.bounds.grace_s
 
     def _check_cluster_id(self, session: Session, limit_s: float) -> None:
         """Raise PolityReplaced, or another error, if this node has left the cluster that granted the role."""
@@ -135,7 +135,7 @@ class Renewer:
         if voter_list is None or voter_list.polity == self._held.voter_list.polity:
             return
         with self._held._replace(voter_list=voter_list).session(limit_s, self._stopped) as other:
-            tenure = other.tenure_of(self._held.job.role, deadline=Deadline(limit_s))
+            tenure = other.tenure_of(self._held.spec.role, deadline=Deadline(limit_s))
         raise PolityReplaced(voter_list, tenure)
 
     def _limit_serf_queries(self, session: Session) -> None:
@@ -155,7 +155,7 @@ class Renewer:
 
     def _delay_after_answer_s(self) -> float:
         """Return the delay until the next query. It grows after a slow reply, to limit the load on Serf."""
-        bounds = self._held.job.bounds
+        bounds = self._held.spec.bounds
         if self._took_s < GOSSIP_TICK_S:
             return bounds.check_s
         return max(bounds.check_s, bounds.given_lease_s / 4)
@@ -164,5 +164,5 @@ class Renewer:
         """Return the delay until the next query, so that several fit into the remaining grace period."""
         if self._has_lapsed():
             return QUERY_TIMEOUT_S
-        bounds = self._held.job.bounds
+        bounds = self._held.spec.bounds
         return min(bounds.check_s, bounds.grace_s / 6)

@@ -13,8 +13,8 @@ from typing import Any
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.consensus.uses import Kind
-from polity_cli.run.job import BlockSpec, CommandSpec, Job, ServiceSpec
 from polity_cli.run.slots.slot_user import command_digest
+from polity_cli.run.spec import BlockSpec, CommandSpec, RunSpec, ServiceSpec
 from polity_cli.run.use import use_of
 from polity_cli.system.clock import backoff_s, boottime_s, monotonic, time
 from polity_cli.system.log import logger, set_level
@@ -37,9 +37,9 @@ class Reporter:
     This class is thread-safe. `members` and `fence` apply only to managed services.
     """
 
-    def __init__(self, client: Client, job: Job, members: tuple[str, ...] = (), fence: str = "") -> None:
+    def __init__(self, client: Client, spec: RunSpec, members: tuple[str, ...] = (), fence: str = "") -> None:
         self._client = client
-        self._work = _initial_report(job)._replace(members=members, fence=fence)
+        self._work = _initial_report(spec)._replace(members=members, fence=fence)
         self._lock = threading.Lock()
         self._link: AgentLink | None = None
         self._node = ""
@@ -278,22 +278,22 @@ class Reporter:
             self._work = self._work._replace(failure="", mounted_beside="")
 
 
-def _initial_report(job: Job) -> WorkReport:
+def _initial_report(spec: RunSpec) -> WorkReport:
     """Return the initial report for a job. It is empty for a plain lock."""
-    use = use_of(job)
+    use = use_of(spec)
     if use is None or use.kind is Kind.LOCK:
         return WorkReport()
     return WorkReport(
-        role=job.role,
+        role=spec.role,
         kind=use.kind,
-        origin=_ORIGINS[type(job.work)],
-        command=command_digest(job.work),
-        lease_s=job.bounds.lease_s,
-        seats=job.seats,
-        prefer=job.prefer,
+        origin=_ORIGINS[type(spec.work)],
+        command=command_digest(spec.work),
+        lease_s=spec.bounds.lease_s,
+        seats=spec.seats,
+        prefer=spec.prefer,
         line=use.line,
         zone=use.zone,
-        retries=job.slot.retries if job.slot else 0,
-        retry_delay_s=job.slot.retry_delay_s if job.slot and job.slot.retries else 0.0,
+        retries=spec.slot.retries if spec.slot else 0,
+        retry_delay_s=spec.slot.retry_delay_s if spec.slot and spec.slot.retries else 0.0,
         phase=Phase.STANDBY if use.kind is Kind.SERVICE else "",
     )

@@ -15,7 +15,6 @@ from math import inf
 
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import TOO_OLD, HolderOrder
-from polity_cli.run.job import Job
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S, KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
@@ -26,6 +25,7 @@ from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
 from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.shutdown import with_stop_cause
+from polity_cli.run.spec import RunSpec
 from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import processes
@@ -56,7 +56,7 @@ _SIGNALS = (*STOP_SIGNALS, signal.SIGUSR1, signal.SIGUSR2)
 
 
 class SupervisedCommand(RunWork):
-    """The `RunWork` of `polity run`: the job's command under a watchdog.
+    """The `RunWork` of `polity run`: the run's command under a watchdog.
 
     `cancelled_by` returns the number of a signal that has asked the run to stop, or 0. If this process is
     killed before `close`, the watchdog releases the role.
@@ -67,9 +67,9 @@ class SupervisedCommand(RunWork):
         self._watchdog = WatchdogLink()
         self._runner: Runner | None = None
 
-    def prepare(self, job: Job, node: str, lock: RunLock) -> None:
+    def prepare(self, spec: RunSpec, node: str, lock: RunLock) -> None:
         with suppress(OSError):  # the runner tries again, and reports the error
-            self._watchdog.prepare(job, node, lock)
+            self._watchdog.prepare(spec, node, lock)
 
     def dismiss(self) -> None:
         self._watchdog.dismiss()
@@ -94,8 +94,8 @@ class Runner:
 
     def __init__(self, held: HeldRole, watchdog: WatchdogLink) -> None:
         self._held = held
-        self._command = held.job.command
-        self._bounds = held.job.bounds
+        self._command = held.spec.command
+        self._bounds = held.spec.bounds
         self._watchdog = watchdog
         self._holder = held.new_holder(self._bounds.kill_grace_s + _WATCHDOG_READS_S)
         self._renewals = Renewals(held, self._holder, self._wake_up)
@@ -138,7 +138,7 @@ class Runner:
                 os.set_blocking(fd, False)
             self._previous_wakeup_fd = _pass_signals_to(self._wake_write_fd, self._on_signal)
             signal.signal(signal.SIGCONT, lambda *_: self._holder.on_resume(boottime_s()))
-            self._watchdog.prepare(self._held.job, self._held.node, self._held.lock)
+            self._watchdog.prepare(self._held.spec, self._held.node, self._held.lock)
             self._orphans = Orphans(self._watchdog.pid)
             self._alarm = Alarm()
             self._start_checks()
@@ -171,7 +171,7 @@ class Runner:
         if self._terminal is not None:
             self._terminal.close()
         signal.set_wakeup_fd(self._previous_wakeup_fd, warn_on_full_buffer=False)
-        if self._held.job.has_retries:  # the command of the next attempt would ignore them too
+        if self._held.spec.has_retries:  # the command of the next attempt would ignore them too
             for number in self._ignored_signals:
                 signal.signal(number, signal.SIG_DFL)
         assert self._ended is not None
@@ -249,10 +249,10 @@ class Runner:
 
     def _start_checks(self) -> None:
         held = self._held
-        job = held.job
-        if job.health is not None:
-            environment = environment_of(job, held.node) | {"POLITY_TERM": str(held.tenure.term)}
-            self._checker = Checker(job.health, environment)
+        spec = held.spec
+        if spec.health is not None:
+            environment = environment_of(spec, held.node) | {"POLITY_TERM": str(held.tenure.term)}
+            self._checker = Checker(spec.health, environment)
             self._poller.register(self._checker.results, select.POLLIN)
 
     def _stop_checks(self) -> None:
@@ -263,12 +263,12 @@ class Runner:
             checker.close()
 
     def _report_ending(self) -> None:
-        job = self._held.job
+        spec = self._held.spec
         if self._holder.unhealthy:
             why = f"is unhealthy on {self._held.node}: {self._holder.unhealthy}"
         else:
-            why = f"has reached its --max-runtime of {job.max_runtime_s:.10g} s"
-        logger.error("%s %s. The command is being stopped", job.role, why)
+            why = f"has reached its --max-runtime of {spec.max_runtime_s:.10g} s"
+        logger.error("%s %s. The command is being stopped", spec.role, why)
 
     def _start_confirmer(self) -> bool:
         """Start the confirmer if necessary. Return False if this user's thread limit has been reached."""
@@ -300,7 +300,7 @@ class Runner:
 
     def _note_signal(self, number: int, *, is_from_terminal: bool = False) -> None:
         # A job must not be retried after Ctrl-C, however long its clean-up takes.
-        may_go_on = is_from_terminal and not self._held.job.slot
+        may_go_on = is_from_terminal and not self._held.spec.slot
         if (may_go_on or number in (signal.SIGHUP, signal.SIGQUIT)) and number != self._command.stop_signal:
             self._unclear_signal = number
             self._unclear_signal_s = boottime_s()
@@ -338,7 +338,7 @@ class Runner:
                 self._watchdog.order(WatchdogOrder.SYNCED)
             case WatchdogEvent.FOREGROUND:
                 # The shell took the job for running, and sent no SIGCONT. Unlike the watchdog, this process
-                # is in the job's session, so it may resume any user's processes.
+                # is in the run's session, so it may resume any user's processes.
                 os.killpg(0, signal.SIGCONT)
             case WatchdogEvent.STOPPING:
                 self._holder.on_deadline(boottime_s())
@@ -356,19 +356,19 @@ class Runner:
 
     def _on_left_behind(self, names: str) -> None:
         """Note that the watchdog stops these processes, which have outlived the command."""
-        job = self._held.job
-        if job.slot:
+        spec = self._held.spec
+        if spec.slot:
             self._has_stopped_children = self._command.linger_s > 0
             logger.warning(
                 "the command of %s exited but left background processes, which polity is stopping: %s. Use "
                 "--linger (currently %.10g s) to give them more time; --max-runtime and stop requests "
                 "still apply",
-                job.role,
+                spec.role,
                 names,
                 self._command.linger_s,
             )
             return
-        self._has_detached = is_service(job)
+        self._has_detached = is_service(spec)
         advice = "Run servers in the foreground, for example `nginx -g 'daemon off;'`"
         if self._command.leaves_running:
             advice = "--leave-running does not apply to a command that was killed or stopped"
@@ -394,7 +394,7 @@ class Runner:
         if self._is_ending and self._holder.unhealthy:
             return ended._replace(unhealthy=self._holder.unhealthy)
         if self._is_ending:
-            return ended._replace(code=TIMED_OUT_CODE, timed_out_s=self._held.job.max_runtime_s)
+            return ended._replace(code=TIMED_OUT_CODE, timed_out_s=self._held.spec.max_runtime_s)
         exited_after_signal = boottime_s() < self._unclear_signal_s + EXIT_AFTER_SIGNAL_S
         if exited_after_signal and not self._stopped_by and not self._holder.lost:
             return ended._replace(stopped_by=self._unclear_signal)
@@ -416,7 +416,7 @@ class Runner:
         logger.error(
             "%s has lost %s (term %d): %s. The command %s",
             held.node,
-            held.job.role,
+            held.spec.role,
             held.tenure.term,
             self._holder.lost,
             consequence,

@@ -21,9 +21,9 @@ from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.operations.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.operations.waiters import has_heartbeats_here, has_local_queues, queue_of
-from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job, slot_name
 from polity_cli.run.queue import UNANSWERED_QUEUE_RETRY_S, Position, QueueView, own_address
 from polity_cli.run.run_locks import has_runner
+from polity_cli.run.spec import QUERY_TIMEOUT_S, BlockSpec, RunSpec, slot_name
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 
@@ -137,15 +137,15 @@ class SeatState:
 
 
 class Seats:
-    """Tracks all seats of `job`, whose role must use the voters' spelling. They share the queue of seat 1.
+    """Tracks all seats of `spec`, whose role must use the voters' spelling. They share the queue of seat 1.
 
     `election_s` is a generous estimate of an election's duration. Set `is_outdated` to refresh the hints.
     """
 
-    def __init__(self, session: Session, job: Job) -> None:
-        self.names = [job.role]
-        if job.seats > 1:
-            self.names += seat_names(session, job.role, job.seats, Deadline(job.query_timeout_s))[1:]
+    def __init__(self, session: Session, spec: RunSpec) -> None:
+        self.names = [spec.role]
+        if spec.seats > 1:
+            self.names += seat_names(session, spec.role, spec.seats, Deadline(spec.query_timeout_s))[1:]
         self.all = [SeatState(number, name) for number, name in enumerate(self.names, 1)]
         self.election_s = QUERY_TIMEOUT_S  # assume slow hooks until a reply has been timed
         self.is_local = False
@@ -154,8 +154,8 @@ class Seats:
         """Whether the local agent sends notifications for the seats."""
         self.is_outdated = True
         self.position = Position()
-        self._view = QueueView(job.role, session.node)
-        self._job = job
+        self._view = QueueView(spec.role, session.node)
+        self._spec = spec
         self._node = session.node
         self._read_s = -inf
         self._unanswered_reads = 0
@@ -192,7 +192,7 @@ class Seats:
         return min(seat.renewed_s for seat in self.all) if self.is_served and are_unchanged else -inf
 
     def as_last_held(self) -> Seating:
-        return Seating(self._job.role, [Seat(seat.number, seat.role, seat.last_held) for seat in self.all])
+        return Seating(self._spec.role, [Seat(seat.number, seat.role, seat.last_held) for seat in self.all])
 
     def update(self, session: Session, own: Place | None) -> None:
         """Read the hints again if that is cheap or due. `own` is the run's place. Raises PolityError."""
@@ -203,7 +203,7 @@ class Seats:
 
     def update_position(self, session: Session) -> None:
         """Update `position` from the Serf status of the waiters ahead. Raises SerfError."""
-        if self._job.wait:
+        if self._spec.wait:
             self.position = self._view.position(session)
 
     def await_better_priorities(self, give_up_s: float) -> None:
@@ -211,7 +211,7 @@ class Seats:
 
         The delay is the same for all priorities, and never lasts beyond `give_up_s`.
         """
-        slot = self._job.slot
+        slot = self._spec.slot
         is_from_timer = slot is not None and bool(slot.line) and slot.attempt == 1
         started_s = monotonic() + (_TIMER_SPREAD_S if is_from_timer else 0.0)
         self._give_up_s = give_up_s
@@ -252,7 +252,7 @@ class Seats:
         if not open_seats:
             return inf, 1
         first = open_seats[0]
-        if first.tenure is None or self._job.ends_in(first.tenure):
+        if first.tenure is None or self._spec.ends_in(first.tenure):
             return first.not_before_s, first.number
         # A seat that was just refused must not keep the run from the other seats.
         ready = [seat for seat in open_seats if seat.not_before_s <= now_s]
@@ -305,12 +305,12 @@ class Seats:
     def _is_open(self, session: Session, seat: SeatState) -> bool:
         if monotonic() < self._opens_at_s(seat):
             return False
-        job = self._job
+        spec = self._spec
         tenure = seat.tenure
-        if tenure is None or tenure.holder != self._node or tenure.has_had(slot_name(job.slot)):
+        if tenure is None or tenure.holder != self._node or tenure.has_had(slot_name(spec.slot)):
             return True
         has_expired = seat.hint is not None and seat.hint.lease_term == tenure.term and not seat.hint.lease_ms
-        if has_expired and isinstance(job.work, BlockSpec) and job.takes_over:
+        if has_expired and isinstance(spec.work, BlockSpec) and spec.takes_over:
             return True  # the holder may be frozen
         if self._is_single_attempt:
             return True
@@ -319,7 +319,7 @@ class Seats:
     @property
     def _is_single_attempt(self) -> bool:
         """Whether the run makes one attempt for a single seat. That attempt also reports the holder."""
-        return not self._job.wait and len(self.all) == 1
+        return not self._spec.wait and len(self.all) == 1
 
     def _opens_at_s(self, seat: SeatState) -> float:
         """Return when the seat is open if nothing changes, and if no run on this node uses it."""
@@ -332,11 +332,11 @@ class Seats:
         if seat.is_in_doubt:
             return self._recheck_lease_at_s(seat)
         tenure = seat.tenure
-        if tenure is None or tenure.holder in (None, self._node) or self._job.ends_in(tenure):
+        if tenure is None or tenure.holder in (None, self._node) or self._spec.ends_in(tenure):
             return -inf  # the attempt finds out, or reports that the slot is used or paused
         if self._is_single_attempt:
             return -inf
-        if not (self._job.takes_over and tenure.is_of_a_run):
+        if not (self._spec.takes_over and tenure.is_of_a_run):
             return inf
         return self._take_over_at_s(seat, tenure)
 
@@ -349,12 +349,12 @@ class Seats:
     def _take_over_at_s(self, seat: SeatState, tenure: Tenure) -> float:
         """Return when the lease of a run on another node can be presumed to have expired."""
         hint = seat.hint
-        if hint is None or not self._job.wait:
+        if hint is None or not self._spec.wait:
             return -inf if self.is_near_front else inf
         if hint.lease_term >= tenure.term:
             return inf if hint.lease_ms else -inf
         # The holder is starting or waiting for an earlier lease, or this voter has missed its lease.
-        return seat.changed_s + (self._job.bounds.lease_s if hint.lease_ms else self.election_s)
+        return seat.changed_s + (self._spec.bounds.lease_s if hint.lease_ms else self.election_s)
 
     def _record_round_trip(self, answer_s: float) -> None:
         self._answer_s = answer_s
@@ -364,7 +364,7 @@ class Seats:
 
     def _read_at_s(self) -> float:
         """Return when to refresh the hints: periodically, or sooner to check on a vacancy or a lease."""
-        watched = self.all if self._job.takes_over and self.is_near_front else ()
+        watched = self.all if self._spec.takes_over and self.is_near_front else ()
         lease_ends_s = [
             seat.lease_until_s for seat in watched if seat.lease_until_s and not seat.is_expiry_notified
         ]
@@ -418,7 +418,7 @@ class Seats:
             return
         listed = read_seats(session, first.role, self.names, deadline).seats
         for seat, (_, _, tenure) in zip(others, listed[1:], strict=True):
-            if not (self._job.takes_over and tenure.is_of_a_run):
+            if not (self._spec.takes_over and tenure.is_of_a_run):
                 seat.note_hint(RoleQueue(tenure))
             elif monotonic() >= seat.lease_until_s or (seat.hint and seat.hint.tenure != tenure):
                 seat.note_hint(queue_of(session, seat.role, deadline=deadline))

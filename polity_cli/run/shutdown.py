@@ -5,8 +5,8 @@ import signal
 from polity_cli.client.client import Client
 from polity_cli.config.only_if import check_failed
 from polity_cli.run import reasons
-from polity_cli.run.job import BlockSpec, Job
 from polity_cli.run.reporter import Reporter
+from polity_cli.run.spec import BlockSpec, RunSpec
 from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended
 from polity_cli.system import systemd
@@ -28,17 +28,21 @@ def with_stop_cause(ended: Ended) -> Ended:
     return ended
 
 
-def check_no_shutdown(job: Job, node: str, reporter: Reporter, client: Client, *, ask_systemd: bool) -> None:
+def check_no_shutdown(
+    spec: RunSpec, node: str, reporter: Reporter, client: Client, *, ask_systemd: bool
+) -> None:
     """Raise NotFit if a service must not start because of a shutdown. Shutdown scripts may still take locks.
 
     `ask_systemd` covers a node without an agent, and a notice that is still on its way. It starts a process,
     which the library does not do in its caller's program.
     """
-    if not is_service(job):
+    if not is_service(spec):
         return
     notice, _ = reporter.shutdown_notice()
-    may_ask = ask_systemd and not isinstance(job.work, BlockSpec)
+    may_ask = ask_systemd and not isinstance(spec.work, BlockSpec)
     if notice is None and may_ask and client.dialer.is_shutting_down():
         notice = ShutdownNotice.NODE
     if notice is not None:
-        raise check_failed(f"{node} does not take over {job.role}: {notice.text}", notice.text, SHUTDOWN_HINT)
+        raise check_failed(
+            f"{node} does not take over {spec.role}: {notice.text}", notice.text, SHUTDOWN_HINT
+        )

@@ -31,7 +31,7 @@ from typing import NamedTuple
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import Lease
 from polity_cli.consensus.tenure import Tenure, is_joint_epoch
-from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, Bounds
+from polity_cli.run.spec import MAX_CLOCK_RATE_RATIO, Bounds
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, boottime_s
 

@@ -15,10 +15,10 @@ from polity_cli.operations.waiters import has_local_queues, queue_of
 from polity_cli.run import disk_pins
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import has_other_local_run
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.queue import QUEUE_ENTRY_TTL_S
 from polity_cli.run.reasons import DRAINED, is_requested_move
 from polity_cli.run.seats import LONGEST_SLEEP_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.run.use import is_service
 from polity_cli.system.clock import Deadline, monotonic, time
 from polity_cli.transport.port import ANSWER_S
@@ -49,21 +49,21 @@ class UnfitStandby:
     def is_noted(self) -> bool:
         return self._note is not None
 
-    def on_unfit(self, session: Session, job: Job, why: str) -> None:
+    def on_unfit(self, session: Session, spec: RunSpec, why: str) -> None:
         """Release any seats that were transferred to this node, and renew the note if it is due.
 
         Call this after each failure of `only_if`, and with DRAINED. Raises SerfError, LedgerError.
         """
         if self._has_drain_changed(why):
             self._make_due()  # a rolling reboot waits for this change
-        if not job.wait or monotonic() < self._poll_at_s:
+        if not spec.wait or monotonic() < self._poll_at_s:
             return
         self._poll_at_s = monotonic() + LONGEST_SLEEP_S
         with suppress(NoQuorum, NotFounded):
-            self._vacate_transferred_seats(session, job, why)
-            if is_service(job) and monotonic() >= self._renew_at_s:
-                note = self._new_note(session, job.role, why)
-                session.leases.renew_place(job.role, note, QUEUE_ENTRY_TTL_S, deadline=Deadline(ANSWER_S))
+            self._vacate_transferred_seats(session, spec, why)
+            if is_service(spec) and monotonic() >= self._renew_at_s:
+                note = self._new_note(session, spec.role, why)
+                session.leases.renew_place(spec.role, note, QUEUE_ENTRY_TTL_S, deadline=Deadline(ANSWER_S))
                 self._renew_at_s = monotonic() + _RENEW_S
 
     def withdraw(self, session: Session) -> None:
@@ -99,12 +99,12 @@ class UnfitStandby:
         self._note = UnfitNote(session.node, why, self._ticket)
         return self._note
 
-    def _vacate_transferred_seats(self, session: Session, job: Job, why: str) -> None:
+    def _vacate_transferred_seats(self, session: Session, spec: RunSpec, why: str) -> None:
         """Release each seat that was transferred to this node but cannot be used here."""
         deadline = Deadline(QUERY_TIMEOUT_S)
-        seats = seat_names(session, job.role, job.seats, deadline) if job.seats > 1 else [job.role]
+        seats = seat_names(session, spec.role, spec.seats, deadline) if spec.seats > 1 else [spec.role]
         for seat in seats:
-            tenure = _transferred_here(session, seat, deadline, needs_run=is_service(job))
+            tenure = _transferred_here(session, seat, deadline, needs_run=is_service(spec))
             if tenure is not None:
                 self._vacate_seat(session, seat, tenure, why)
 

@@ -12,7 +12,7 @@ from polity_cli.errors import (
 )
 from polity_cli.hints import text_of
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import BlockSpec, Job
+from polity_cli.run.spec import BlockSpec, RunSpec
 
 
 class WaitMessages:
@@ -35,21 +35,21 @@ class WaitMessages:
             self.noted.add(topic)
             self._frontend.advise(text)
 
-    def report_cause(self, job: Job, why: PolityError) -> None:
+    def report_cause(self, spec: RunSpec, why: PolityError) -> None:
         """Report why this run is waiting, unless that repeats the previous message."""
         topic = why.cause if isinstance(why, CheckFailed) else str(why)
         self.report_once(
-            f"standing by for {job.role}: " + text_of(why), topic=topic, hint=_hint_for(job, why)
+            f"standing by for {spec.role}: " + text_of(why), topic=topic, hint=_hint_for(spec, why)
         )
 
 
-def _hint_for(job: Job, why: PolityError) -> str:
+def _hint_for(spec: RunSpec, why: PolityError) -> str:
     """Return a hint if an operator has to act. A hint turns the message into a warning."""
     if isinstance(why, LostElection) and why.is_gone:
         return why.hint
     if isinstance(why, SerfAuthError | SerfUntrusted | SerfProtocolError):
         return why.hint or "see `polity doctor`"
     # Applications usually show only warnings.
-    if isinstance(job.work, BlockSpec) and not isinstance(why, LostElection | Busy | NotFit):
+    if isinstance(spec.work, BlockSpec) and not isinstance(why, LostElection | Busy | NotFit):
         return why.hint or "see `polity doctor`"
     return ""

@@ -32,12 +32,12 @@ from polity_cli.operations.seats import all_held, note_on_quorum, seats_to_reque
 from polity_cli.run.ancestor_lock import AncestorCheck
 from polity_cli.run.candidacy import HolderInDoubt, already_running_error, lost_election_error
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import QUERY_TIMEOUT_S, BlockSpec, Job, ServiceSpec
 from polity_cli.run.queue import OwnPlace
 from polity_cli.run.quorum_backoff import QuorumBackoff
 from polity_cli.run.relapse import restart_delay_for
 from polity_cli.run.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, POLL_S, Seats, SeatState
 from polity_cli.run.slots.waiting_slot import WaitingSlot
+from polity_cli.run.spec import QUERY_TIMEOUT_S, BlockSpec, RunSpec, ServiceSpec
 from polity_cli.run.spread import StandbyBalancer
 from polity_cli.run.use import is_service, record_use_if_held_permanently
 from polity_cli.run.wait_messages import WaitMessages
@@ -70,15 +70,15 @@ _NO_QUORUM_ERRORS = NoQuorum | OutcomeUnknown
 class Waiter:
     """Waits between the attempts of one run, unless the user stops the run. All times are by `monotonic`."""
 
-    def __init__(self, job: Job, client: Client, frontend: Frontend) -> None:
-        self._job = job
+    def __init__(self, spec: RunSpec, client: Client, frontend: Frontend) -> None:
+        self._spec = spec
         self._client = client
         self._frontend = frontend
         self.messages = WaitMessages(frontend)
         self._backoff = QuorumBackoff(_ASK_QUORUM_S)
         self._ancestors = AncestorCheck()
         self._slot = WaitingSlot(client)
-        self._deadline_s = monotonic() + job.wait_for_s
+        self._deadline_s = monotonic() + spec.wait_for_s
         self._jitter = uniform(0.5, 1.0)
         """A random factor that keeps runs that started together from sending queries at the same time."""
         self._max_interval_s = _MAX_INTERVAL_S - _INTERVAL_JITTER_S * (1 - self._jitter)
@@ -122,39 +122,39 @@ class Waiter:
 
     @property
     def has_time(self) -> bool:
-        """Whether the job's time limit for waiting has not been reached yet."""
+        """Whether the run's time limit for waiting has not been reached yet."""
         return monotonic() < self._deadline_s
 
     @property
     def is_out_of_time(self) -> bool:
         """Whether a block's wait has timed out. A command that has won always waits for its predecessor."""
-        return isinstance(self._job.work, BlockSpec) and not (self._job.wait and self.has_time)
+        return isinstance(self._spec.work, BlockSpec) and not (self._spec.wait and self.has_time)
 
     def may_try_next_seat(self, why: PolityError) -> bool:
         """Return whether this error refuses only one of several seats."""
-        return self._job.seats > 1 and self._seat > 0 and isinstance(why, _SEAT_TAKEN_ERRORS)
+        return self._spec.seats > 1 and self._seat > 0 and isinstance(why, _SEAT_TAKEN_ERRORS)
 
     def limited(self, timeout_s: float) -> float:
-        """Return `timeout_s`, shortened so that it expires soon after the job's time limit for waiting."""
+        """Return `timeout_s`, shortened so that it expires soon after the run's time limit for waiting."""
         return min(timeout_s, max(self._deadline_s - monotonic(), _LAST_TRY_S))
 
     def admitted(self, session: Session, caller: Caller) -> AbstractContextManager[None]:
         """Queue at the local gate (`operations/gate.py`) until admitted, or until the wait times out."""
-        if session.has_agent and self._job.wait:
+        if session.has_agent and self._spec.wait:
             caller = Caller.BYPASS  # a failover must not wait
         return admitted(
             session,
             caller,
-            self.limited(self._job.timeout_s),
+            self.limited(self._spec.timeout_s),
             wait_s=self._deadline_s - monotonic(),
             # The first job that cron starts cannot see the others yet.
-            expects_backlog=bool(self._job.slot),
+            expects_backlog=bool(self._spec.slot),
             is_fixed=self._deadline_s < inf,
             on_wait=self._frontend.show_progress,
         )
 
     def choose_seat(
-        self, session: Session, job: Job, priority: int, check_eligible: Callable[[], None]
+        self, session: Session, spec: RunSpec, priority: int, check_eligible: Callable[[], None]
     ) -> int:
         """Return the number of the seat to request now, or 0 if the run should `sleep`.
 
@@ -168,10 +168,10 @@ class Waiter:
         check_eligible = cache(check_eligible)  # `only_if` runs once for each attempt
         if self._seats is None:
             check_eligible()
-            self._seats = Seats(session, job)
-            self._job = job
+            self._seats = Seats(session, spec)
+            self._spec = spec
         self._update_priority(session, self._seats, priority)
-        check_at_s = self._backoff.next_check_s(session, self._job, self._seats, self._jitter)
+        check_at_s = self._backoff.next_check_s(session, self._spec, self._seats, self._jitter)
         if check_at_s is not None:
             self._check_deadline()
             self._poll_at_s = check_at_s
@@ -180,7 +180,7 @@ class Waiter:
         if seat:
             check_eligible()
             self._seat = seat
-        elif deadlock := self._ancestors.deadlock(session, self._job, self._seats.all):
+        elif deadlock := self._ancestors.deadlock(session, self._spec, self._seats.all):
             self._deadline_s = monotonic()  # so that the run does not try again
             raise deadlock
         return seat
@@ -191,8 +191,8 @@ class Waiter:
         """Report a failed attempt, and schedule the next. `tenure` is the holder's tenure, if known."""
         self._why = why
         is_intermediate = isinstance(why, HolderInDoubt) or self.may_try_next_seat(why)
-        if self._job.wait or not is_intermediate:
-            self.messages.report_cause(self._job, why)
+        if self._spec.wait or not is_intermediate:
+            self.messages.report_cause(self._spec, why)
         if has_role or self._seats is None:
             self._schedule_retry(why, has_role=has_role)
         elif isinstance(why, _SEAT_TAKEN_ERRORS):
@@ -208,11 +208,11 @@ class Waiter:
         self._poll_at_s = -inf
         if max(poll_at_s, self._delay_until_s) <= monotonic():
             return
-        self._slot.check(self._job, self._why, has_role=has_role)
+        self._slot.check(self._spec, self._why, has_role=has_role)
         self._frontend.stop.wait(self._delay_until_s - monotonic())
         if self._seats is not None and poll_at_s > monotonic():
             self._await_notification(self._seats, poll_at_s - monotonic())
-        self._slot.check(self._job, self._why, has_role=has_role)
+        self._slot.check(self._spec, self._why, has_role=has_role)
 
     def leave_queue(self, session: Session) -> None:
         """Leave the queue, because the run has won the role or is not allowed to take it."""
@@ -220,7 +220,7 @@ class Waiter:
             self._place.leave(session)
         seats = self._seats
         self._stop_following()
-        if not self._job.wait:
+        if not self._spec.wait:
             self._seats = seats  # remember the refused seats, in case the run loses its seat before it starts
 
     def give_up(self) -> None:
@@ -237,7 +237,7 @@ class Waiter:
 
     def _schedule_retry(self, why: PolityError, *, has_role: bool) -> None:
         """Schedule a timed retry, because no notification will arrive for this kind of error."""
-        delay_s = self._job.bounds.check_s
+        delay_s = self._spec.bounds.check_s
         if isinstance(why, NotFit):
             delay_s = max(delay_s, MIN_LEASE_QUERY_INTERVAL_S)
         if isinstance(why, Drained | Paused):
@@ -263,7 +263,7 @@ class Waiter:
         self._backoff.failures = 0
         if tenure is not None:
             seat.note(tenure)
-        if self._job.wait:
+        if self._spec.wait:
             self._asked_s = now_s
             seat.not_before_s = now_s + self._delay_after_refusal_s(seats, now_s - seat.open_since_s)
             seat.doubted_s = -inf
@@ -275,8 +275,8 @@ class Waiter:
 
     def _delay_after_refusal_s(self, seats: Seats, open_s: float) -> float:
         """Return the delay before requesting a seat again that has appeared open for `open_s`."""
-        usual_s = max(self._job.bounds.check_s, MIN_LEASE_QUERY_INTERVAL_S)
-        if seats.queue is None and self._job.seats == 1:  # there are no hints to time the retry
+        usual_s = max(self._spec.bounds.check_s, MIN_LEASE_QUERY_INTERVAL_S)
+        if seats.queue is None and self._spec.seats == 1:  # there are no hints to time the retry
             return self._jitter * usual_s * seats.delay_factor
         # The pause doubles while the seat seems open.
         longest_s = min(usual_s, _ASK_QUORUM_S) * seats.delay_factor
@@ -347,7 +347,7 @@ class Waiter:
 
             # A new run that finds an open seat skips the queue, which saves messages.
             skips_queue = is_first_poll and is_due and not priority
-            if self._job.wait and self._place is None and not skips_queue:
+            if self._spec.wait and self._place is None and not skips_queue:
                 self._join_queue(session, seats, priority)
                 continue
 
@@ -364,7 +364,7 @@ class Waiter:
                 continue
 
             if not self._may_get_seat(seats):
-                raise all_held(session, seats.as_last_held(), takes_over=self._job.takes_over)
+                raise all_held(session, seats.as_last_held(), takes_over=self._spec.takes_over)
 
             renew_at_s = self._renew_at_s(seats)
             if self._place is not None and now_s >= min(renew_at_s, self._eligible_s + LONGEST_SLEEP_S):
@@ -384,7 +384,7 @@ class Waiter:
 
     def _may_get_seat(self, seats: Seats) -> bool:
         """Return whether a seat that is closed now may still open for this run."""
-        return self._job.wait or any(seat.is_in_doubt for seat in seats.all)
+        return self._spec.wait or any(seat.is_in_doubt for seat in seats.all)
 
     def _update(self, session: Session, seats: Seats, *, is_first_poll: bool) -> bool:
         """Refresh the hints and the queue position. Return False to go straight to an election instead."""
@@ -394,10 +394,10 @@ class Waiter:
         except NotFounded:
             return False
         except NoQuorum:
-            if is_first_poll and self._job.seats == 1:
+            if is_first_poll and self._spec.seats == 1:
                 return False
             raise
-        if self._job.seats > 1 and self._why is None:
+        if self._spec.seats > 1 and self._why is None:
             self._ask_quorum(session, seats)  # the ledger may not know yet of a seat that this node holds
         seats.update_position(session)
         return True
@@ -407,23 +407,23 @@ class Waiter:
 
         Return whether a delay was started. Raises NoQuorum.
         """
-        job = self._job
-        is_checked = job.health is not None or isinstance(job.work, ServiceSpec)
-        is_checked_service = is_checked and job.wait and not job.slot
+        spec = self._spec
+        is_checked = spec.health is not None or isinstance(spec.work, ServiceSpec)
+        is_checked_service = is_checked and spec.wait and not spec.slot
         if not is_checked_service or seat.paused_until_s is not None:
             return False
         vacancy = seat.tenure
         if vacancy is None or not vacancy.is_vacant or vacancy.is_initial:
             return False
         with self.admitted(session, Caller.OTHER):
-            delay = restart_delay_for(session, job, seat.role, vacancy)
+            delay = restart_delay_for(session, spec, seat.role, vacancy)
         if delay is None:
             seat.paused_until_s = monotonic()
             return False
         delay_s, why = delay
         seat.paused_until_s = monotonic() + delay_s
         self._why = why
-        self.messages.report_cause(self._job, why)
+        self.messages.report_cause(self._spec, why)
         return True
 
     # The place in the queue
@@ -443,12 +443,12 @@ class Waiter:
     def _join_queue(self, session: Session, seats: Seats, priority: int) -> None:
         self._close_follower()  # The subscription refers to the old queue entry.
         self._eligible_s = monotonic()
-        self._place = OwnPlace(session, self._job.role, priority, seats.queue or RoleQueue())
+        self._place = OwnPlace(session, self._spec.role, priority, seats.queue or RoleQueue())
         self._balancer = (
-            StandbyBalancer(self._job.role) if is_service(self._job) and self._job.seats == 1 else None
+            StandbyBalancer(self._spec.role) if is_service(self._spec) and self._spec.seats == 1 else None
         )
         logger.debug(
-            "%s: joining the queue with priority %d; lower numbers come first", self._job.role, priority
+            "%s: joining the queue with priority %d; lower numbers come first", self._spec.role, priority
         )
         self._renew(session, self._place, seats)
         # The first standby may want to move behind this one.
@@ -486,15 +486,15 @@ class Waiter:
 
     def _ask_at_s(self, session: Session, seats: Seats) -> float:
         """Return when to ask a quorum next. A run that does not wait asks once more before it gives up."""
-        if not self._job.wait:
-            is_unasked = self._job.seats > 1 and self._asked_s == -inf
+        if not self._spec.wait:
+            is_unasked = self._spec.seats > 1 and self._asked_s == -inf
             return -inf if is_unasked else inf
         if seats.position.ahead and any(self._seems_transferred_here(session, seat) for seat in seats.all):
             return -inf
         latest_s = min(self._asked_s + self._max_interval_s, self._deadline_s)
         if not seats.is_near_front:
             return latest_s
-        check_s = self._job.bounds.check_s
+        check_s = self._spec.bounds.check_s
         first_waiters_s = max(check_s, _ASK_QUORUM_S if seats.queue else MIN_LEASE_QUERY_INTERVAL_S)
         every_s = first_waiters_s * (1 + seats.position.ahead)
         regular_s = self._asked_s + self._jitter * every_s
@@ -508,11 +508,11 @@ class Waiter:
 
     def _ask_quorum(self, session: Session, seats: Seats) -> None:
         """Find out and report why this run still waits. Raises NoQuorum, SerfError."""
-        job = self._job
+        spec = self._spec
         with self.admitted(session, Caller.OTHER):
             why = (
                 self._query_holder(session, seats)
-                if job.seats == 1
+                if spec.seats == 1
                 else self._ask_about_seats(session, seats)
             )
         self._asked_s = monotonic()
@@ -520,43 +520,43 @@ class Waiter:
         seats.note_quorum(session.answer_s)
         if why is not None:
             self._why = why
-            if job.wait:
-                self.messages.report_cause(self._job, why)
+            if spec.wait:
+                self.messages.report_cause(self._spec, why)
         elif not any(_is_restart_delayed(seat) for seat in seats.all):
             self._why = Busy(
-                f"other processes are ahead in the queue for {job.role}", hint="see `polity who`"
+                f"other processes are ahead in the queue for {spec.role}", hint="see `polity who`"
             )
 
     def _query_holder(self, session: Session, seats: Seats) -> PolityError | None:
         """Query a single-seat role. Return the error that reports its holder, or None if it is vacant."""
-        role = self._job.role
-        outcome = session.query(role, deadline=Deadline(self.limited(self._job.query_timeout_s)))
+        role = self._spec.role
+        outcome = session.query(role, deadline=Deadline(self.limited(self._spec.query_timeout_s)))
         tenure = answered(role, outcome, session.voter_list())
         seats.all[0].note(tenure)
         if tenure.holder == session.node:
             return already_running_error(session, role)
-        if tenure.term != self._recorded_term and record_use_if_held_permanently(session, self._job, tenure):
+        if tenure.term != self._recorded_term and record_use_if_held_permanently(session, self._spec, tenure):
             self._recorded_term = tenure.term
         if tenure.is_vacant:
             return None
-        return lost_election_error(session, self._job, outcome)
+        return lost_election_error(session, self._spec, outcome)
 
     def _ask_about_seats(self, session: Session, seats: Seats) -> PolityError | None:
         """Query several seats, and show any warnings once. Returns None if a seat is free."""
-        job = self._job
-        seating = seats_to_request(session, job.role, seats.names, Deadline(self.limited(job.timeout_s)))
+        spec = self._spec
+        seating = seats_to_request(session, spec.role, seats.names, Deadline(self.limited(spec.timeout_s)))
         for state, seat in zip(seats.all, seating.seats, strict=True):
             state.note(seat.tenure)
         self.messages.note_once("others", seating.note_on_others())
         if "quorum" not in self.messages.noted:
             with suppress(NotFounded):
-                self.messages.note_once("quorum", note_on_quorum(session, job.role, job.seats))
-        if len(seating.held) == job.seats or seating.is_paused:
-            return all_held(session, seating, takes_over=job.takes_over)
+                self.messages.note_once("quorum", note_on_quorum(session, spec.role, spec.seats))
+        if len(seating.held) == spec.seats or seating.is_paused:
+            return all_held(session, seating, takes_over=spec.takes_over)
         return None
 
     def _check_deadline(self) -> None:
-        """Raise the error that caused the wait, if the job's time limit for waiting has been reached."""
+        """Raise the error that caused the wait, if the run's time limit for waiting has been reached."""
         if not self.has_time and self._why is not None:
             raise self._why
 

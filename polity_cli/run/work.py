@@ -5,8 +5,8 @@ from typing import NamedTuple
 from polity_cli.client.session import Session
 from polity_cli.run import reasons
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import Job
 from polity_cli.run.run_locks import RunLock
+from polity_cli.run.spec import RunSpec
 
 _SIGNAL_EXIT_BASE = 128
 """Exit codes of this value or higher mean that a signal stopped the run."""
@@ -96,13 +96,13 @@ class RunWork:
     A Python block uses this base class unchanged, because the application runs the code itself.
     """
 
-    def check_eligible(self, session: Session, job: Job) -> None:
+    def check_eligible(self, session: Session, spec: RunSpec) -> None:
         """Raise NotFit if the work cannot be done on this node now. Raises PolityError."""
 
-    def check_may_request(self, session: Session, job: Job) -> None:
-        """Raise Busy if the run should not request the job's seat yet. Raises PolityError."""
+    def check_may_request(self, session: Session, spec: RunSpec) -> None:
+        """Raise Busy if the run should not request the run's seat yet. Raises PolityError."""
 
-    def prepare(self, job: Job, node: str, lock: RunLock) -> None:
+    def prepare(self, spec: RunSpec, node: str, lock: RunLock) -> None:
         """Get ready during the election, so that the work can start right after it."""
 
     def dismiss(self) -> None:

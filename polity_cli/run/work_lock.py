@@ -20,9 +20,9 @@ from polity_cli.operations.seats import seat_name
 from polity_cli.run import disk_pins, pins
 from polity_cli.run.handover import wait_for_runs
 from polity_cli.run.held_role import HeldRole, check_released
-from polity_cli.run.job import QUERY_TIMEOUT_S, Bounds, Job
 from polity_cli.run.reasons import STILL_HERE, UNBLOCKED, WORK_GONE
 from polity_cli.run.run_locks import RunLock
+from polity_cli.run.spec import QUERY_TIMEOUT_S, Bounds, RunSpec
 from polity_cli.run.takeover import HolderWatch, LeaseVerdict
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
@@ -49,11 +49,11 @@ class _LockAttempt(NamedTuple):
 class WorkLock:
     """Manages the work locks of a job's seats. Other nodes can take one over only if `lapses` is True."""
 
-    def __init__(self, job: Job, client: Client, bounds: Bounds, *, lapses: bool) -> None:
-        self._job = job._replace(bounds=bounds, health=None)
+    def __init__(self, spec: RunSpec, client: Client, bounds: Bounds, *, lapses: bool) -> None:
+        self._spec = spec._replace(bounds=bounds, health=None)
         self._client = client
         self._lock_can_expire = lapses
-        self._names = [lock_of(seat_name(job.role, number + 1)) for number in range(job.seats)]
+        self._names = [lock_of(seat_name(spec.role, number + 1)) for number in range(spec.seats)]
         self._watch = HolderWatch(0, bounds)
 
     def take(self, seat: str, stop: Stop, on_wait: Callable[[str], None]) -> HeldRole | None:
@@ -62,7 +62,7 @@ class WorkLock:
         The service must not be running on this node. `on_wait` receives the reason for each wait.
         """
         name = lock_of(seat)
-        first_lease = Deadline(self._job.bounds.lease_s)
+        first_lease = Deadline(self._spec.bounds.lease_s)
         attempt = _LockAttempt()
         while not stop.is_set():
             delay_s = _SLOW_POLL_S
@@ -128,7 +128,7 @@ class WorkLock:
     def was_unblocked(self, held: HeldRole, stop: Stop) -> bool:
         """Return whether an operator has released this lock. Raises PolityError."""
         with self._session(stop) as session:
-            current = session.tenure_of(held.job.role, deadline=_query_deadline())
+            current = session.tenure_of(held.spec.role, deadline=_query_deadline())
         later_terms = current.term - held.tenure.term
         if later_terms <= 0:
             return False
@@ -139,7 +139,7 @@ class WorkLock:
 
     def release(self, held: HeldRole, reason: str = WORK_GONE) -> None:
         """Release a lock after the service is confirmed to have stopped. Raises PolityError."""
-        name = held.job.role
+        name = held.spec.role
         term = held.tenure.term
         logger.debug("%s: releasing term %d: %s", name, term, reason)
         with held.session(QUERY_TIMEOUT_S, Stop()) as session, session.changing_work_locks():
@@ -178,7 +178,7 @@ class WorkLock:
         if tenure.is_pinned and tenure.holder == session.node:
             logger.debug("%s: keeping term %d, because it is pinned to this node", name, tenure.term)
             return _LockAttempt(tenure)
-        if tenure.ends_pin and session.tenure_of(self._job.role, deadline=_query_deadline()).is_paused:
+        if tenure.ends_pin and session.tenure_of(self._spec.role, deadline=_query_deadline()).is_paused:
             return _LockAttempt()  # the role is paused again, but this node has not been notified yet
         if tenure.is_vacant:
             outcome = session.elect(name, leased=self._lock_can_expire, deadline=_query_deadline())
@@ -204,7 +204,7 @@ class WorkLock:
     def _has_lapsed(self, session: Session, name: str, tenure: Tenure) -> bool:
         """Return whether another node's lock depends on a lease that has expired."""
         if self._watch.term != tenure.term:
-            self._watch = HolderWatch(tenure.term, self._job.bounds)
+            self._watch = HolderWatch(tenure.term, self._spec.bounds)
         if not tenure.is_leased:
             return False
         return self._watch.evaluate(session, name, tenure, _query_deadline()) is LeaseVerdict.LAPSED
@@ -212,7 +212,7 @@ class WorkLock:
     def _confirm(self, session: Session, name: str, tenure: Tenure) -> HeldRole | None:
         """Record a lease, and have a quorum confirm the lock. Returns None if the tenure is over."""
         held = HeldRole(
-            job=self._job._replace(role=name),
+            spec=self._spec._replace(role=name),
             client=self._client,
             node=session.node,
             tenure=tenure,

@@ -18,9 +18,9 @@ from polity_cli.operations.seats import Seat, Seating, all_held, seat_name
 from polity_cli.run.candidacy import already_running_error
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import UNCONFIRMED
-from polity_cli.run.job import Job, slot_name
 from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS
 from polity_cli.run.slots.runs import slot_paused_error
+from polity_cli.run.spec import RunSpec, slot_name
 from polity_cli.run.use import is_service, use_of
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import monotonic
@@ -47,7 +47,7 @@ class Blocks:
 
     def working_on(self, seat: str) -> "list[FakeRun]":
         with self.voters.lock:
-            return [run for run in self.working if run.held and run.held.job.role == seat]
+            return [run for run in self.working if run.held and run.held.spec.role == seat]
 
     def working_nodes(self, seat: str) -> list[str]:
         return [run.node for run in self.working_on(seat)]
@@ -59,23 +59,23 @@ class FakeRun:
     why_waiting = None
     uses_hooks = False
 
-    def __init__(self, blocks: Blocks, job: Job, node: str, stop: Stop) -> None:
-        self.role, self.node = composed(job.role), node
-        self.seats = job.seats
+    def __init__(self, blocks: Blocks, spec: RunSpec, node: str, stop: Stop) -> None:
+        self.role, self.node = composed(spec.role), node
+        self.seats = spec.seats
         self.held: HeldRole | None = None
-        self._blocks, self._voters, self._job, self._stop = blocks, blocks.voters, job, stop
+        self._blocks, self._voters, self._spec, self._stop = blocks, blocks.voters, spec, stop
         self._session = FakeSession(blocks.voters, node, Stop())
         self._session.needs_reasons = True
         self.is_nested: Callable[[], bool] = lambda: False
 
     @property
     def is_drained(self) -> bool:
-        return seems_drained(self._session) and (is_service(self._job) or not self.is_nested())
+        return seems_drained(self._session) and (is_service(self._spec) or not self.is_nested())
 
     def acquire(self) -> HeldRole:
-        job, voters = self._job, self._voters
-        check_unreserved(job.role)
-        limit_s = monotonic() + (job.wait_for_s if job.wait else 0)
+        spec, voters = self._spec, self._voters
+        check_unreserved(spec.role)
+        limit_s = monotonic() + (spec.wait_for_s if spec.wait else 0)
         handover_deadline_s = inf
         changed = Stop(self._stop)
 
@@ -92,12 +92,12 @@ class FakeRun:
                     try:
                         if self.held is None:
                             self._win()
-                            handover_deadline_s = monotonic() + job.bounds.lease_s
+                            handover_deadline_s = monotonic() + spec.bounds.lease_s
                         if held := self._start(is_lease_over=monotonic() >= handover_deadline_s):
                             return held
                         if self.held is not None:
                             raise Busy(
-                                f"the previous holder of {self.held.job.role} may still be running",
+                                f"the previous holder of {self.held.spec.role} may still be running",
                                 hint="try again later, or wait longer",
                             )
                     except (RoleTaken, NoQuorum) as error:
@@ -105,7 +105,7 @@ class FakeRun:
                             raise
                 until_s = min(handover_deadline_s, limit_s) if self.held and voters.has_quorum else limit_s
                 changed.wait(until_s - monotonic())
-            raise ElectionAborted(f"the wait for {job.role} was aborted", may_take_effect=False)
+            raise ElectionAborted(f"the wait for {spec.role} was aborted", may_take_effect=False)
         finally:
             with voters.lock:
                 voters.listeners.remove(wake)
@@ -116,8 +116,8 @@ class FakeRun:
     def why_lost(self) -> str:
         assert self.held is not None
         if not self._voters.has_quorum:
-            return f"{UNCONFIRMED}{self._job.bounds.grace_s:g} s"
-        current = self._voters.tenures[self.held.job.role]
+            return f"{UNCONFIRMED}{self._spec.bounds.grace_s:g} s"
+        current = self._voters.tenures[self.held.spec.role]
         holder = f"{current.holder} holds it" if current.holder else "it is vacant"
         return "" if self.held.is_held_in(current) else f"{holder} (term {current.term})"
 
@@ -128,11 +128,11 @@ class FakeRun:
             if self._voters.has_quorum and release in self._voters.listeners:
                 self._voters.listeners.remove(release)
                 self._session.recall(
-                    held.job.role,
+                    held.spec.role,
                     holder=self.node,
                     term=held.tenure.term,
                     released=True,
-                    exit_code=ended.own_code if use_of(self._job) else None,
+                    exit_code=ended.own_code if use_of(self._spec) else None,
                     reason=ended.reason,
                 )
 
@@ -152,14 +152,14 @@ class FakeRun:
     close_inherited = close
 
     def _win(self) -> None:
-        job, session, blocks = self._job, self._session, self._blocks
-        names = [seat_name(self.role, number) for number in range(1, job.seats + 1)]
+        spec, session, blocks = self._spec, self._session, self._blocks
+        names = [seat_name(self.role, number) for number in range(1, spec.seats + 1)]
         seats = [Seat(number, name, session.tenure_of(name)) for number, name in enumerate(names, 1)]
-        if seats[0].tenure.has_had(slot_name(job.slot)):
+        if seats[0].tenure.has_had(slot_name(spec.slot)):
             raise slot_taken(self.role, seats[0].tenure)
         if self.is_drained:
             raise drained(self.node)
-        if skipped := slot_paused_error(job, seats[0].tenure):
+        if skipped := slot_paused_error(spec, seats[0].tenure):
             raise skipped
         if seats[0].tenure.is_paused:
             raise paused(self.role, seats[0].tenure)
@@ -168,16 +168,16 @@ class FakeRun:
                 run._may_take(seat) for run in blocks.waiting[: blocks.waiting.index(self)]
             ):
                 blocks.waiting.remove(self)
-                won = job._replace(role=seat.role, seat=seat.number)
+                won = spec._replace(role=seat.role, seat=seat.number)
                 unused = cast(Any, None)
                 self.held = HeldRole(
                     won, unused, self.node, self._start_term(seat), session.voter_list(), unused
                 )
                 blocks.working.append(self)
-                if use := use_of(job):
+                if use := use_of(spec):
                     blocks.uses[self.role] = use
                 return
-        if job.seats > 1:
+        if spec.seats > 1:
             raise all_held(session, Seating(self.role, seats))
         if seats[0].tenure.holder in (None, self.node):
             raise already_running_error(session, self.role)
@@ -186,12 +186,12 @@ class FakeRun:
         raise add_holder_note(refusal, session, self.role, lost.tenure)
 
     def _may_take(self, seat: Seat) -> bool:
-        is_own = seat.number <= self._job.seats and seat.role == seat_name(self.role, seat.number)
+        is_own = seat.number <= self._spec.seats and seat.role == seat_name(self.role, seat.number)
         is_locked = self.is_drained or self.node in self._blocks.working_nodes(seat.role)
         return is_own and seat.tenure.holder in (None, self.node) and not is_locked
 
     def _start_term(self, seat: Seat) -> Tenure:
-        session, reason = self._session, self._job.reason
+        session, reason = self._session, self._spec.reason
         if seat.tenure.is_vacant:
             outcome = session.elect(seat.role, leased=True, reason=reason)
         else:
@@ -205,16 +205,16 @@ class FakeRun:
         """Return the held role, or None if it was lost or an earlier block is still running on its seat."""
         held = self.held
         assert held is not None
-        if not held.is_held_in(self._session.tenure_of(held.job.role)):
+        if not held.is_held_in(self._session.tenure_of(held.spec.role)):
             self._blocks.working.remove(self)
             self._blocks.waiting.append(self)
             self.held = None
             self._voters.notify()
             return None
-        if self._blocks.working_on(held.job.role)[0] is not self and not is_lease_over:
+        if self._blocks.working_on(held.spec.role)[0] is not self and not is_lease_over:
             return None
-        if self._job.slot:
-            self._session.use_slot(held.job.role, held.tenure, self._job.slot.name)
+        if self._spec.slot:
+            self._session.use_slot(held.spec.role, held.tenure, self._spec.slot.name)
         return held
 
 
@@ -223,7 +223,7 @@ class FakeHold(Hold):
 
     def connect(self, blocks: Blocks, node: str) -> Self:
         self._blocks, self._voters = blocks, blocks.voters
-        self._fake = FakeRun(blocks, self._job, node, self._frontend.stop)
+        self._fake = FakeRun(blocks, self._spec, node, self._frontend.stop)
         self._run = cast(Any, self._fake)
         return self
 

@@ -12,8 +12,8 @@ from polity_cli.consensus.operation import Outcome
 from polity_cli.library.backend import Backend
 from polity_cli.library.hold import Hold
 from polity_cli.operations.seats import split_seat
-from polity_cli.run.job import Job
 from polity_cli.run.slots.runs import slot_runs
+from polity_cli.run.spec import RunSpec
 from polity_cli.status.evaluation import evaluate
 from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline, time
@@ -70,8 +70,8 @@ class FakeBackend(Backend):
         )
         self._blocks, self._node = blocks, node
 
-    def hold(self, job: Job, closed: Stop, **options: Any) -> Hold:
-        return FakeHold(job, self.client, closed, **options).connect(self._blocks, self._node)
+    def hold(self, spec: RunSpec, closed: Stop, **options: Any) -> Hold:
+        return FakeHold(spec, self.client, closed, **options).connect(self._blocks, self._node)
 
     def vote(self, *arguments: object, **options: object) -> None:
         return None

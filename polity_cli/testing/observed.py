@@ -99,7 +99,7 @@ class _FakeLeases(Leases):
 def _running_leases(blocks: Blocks) -> list[m.RunningLease]:
     with blocks.voters.lock:
         return [
-            m.RunningLease(run.held.job.role, run.node, run.held.tenure.term, 1000 * _LEASE_S)
+            m.RunningLease(run.held.spec.role, run.node, run.held.tenure.term, 1000 * _LEASE_S)
             for run in blocks.working
             if run.held is not None
         ]

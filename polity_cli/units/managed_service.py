@@ -20,7 +20,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
-from polity_cli.run.job import HealthCheck, Job
+from polity_cli.run.spec import HealthCheck, RunSpec
 from polity_cli.system.systemd import FOLDER
 from polity_cli.system.unit_files import args_of, read
 from polity_cli.units.definition import Definition
@@ -109,15 +109,15 @@ class SupervisorCommand(NamedTuple):
 
     @staticmethod
     def for_add(
-        program: list[str], job: Job, definition: Definition, location: Mapping[str, str]
+        program: list[str], spec: RunSpec, definition: Definition, location: Mapping[str, str]
     ) -> "SupervisorCommand":
         """Return the command that `polity service add` stores.
 
         The same input must always produce the same command.
         """
-        values: dict[str, object] = {"role": definition.role, "lease": job.bounds.lease_s, "max": job.seats}
-        if job.health is not None:
-            values.update(zip(HEALTH_OPTIONS, job.health, strict=True))
+        values: dict[str, object] = {"role": definition.role, "lease": spec.bounds.lease_s, "max": spec.seats}
+        if spec.health is not None:
+            values.update(zip(HEALTH_OPTIONS, spec.health, strict=True))
         values.update(location)
         values["fence"] = definition.fence
         values["stop_timeout"] = definition.stop_timeout_s

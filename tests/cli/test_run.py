@@ -19,7 +19,7 @@ from polity_cli.run import runner
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.work import Ended
-from tests.run.jobs import held_role
+from tests.run.specs import held_role
 
 OPTIONS = Options(15.0, False, False, False, Location())
 LOST = "no quorum has confirmed it for 30 s"
@@ -68,7 +68,7 @@ def test_a_role_is_released_unless_the_user_keeps_it(
     held = held_role(tmp_path, "true")
     held.lock.write("job", 7)
     monkeypatch.setattr(Run, "acquire", lambda _: held)
-    assert (execute(held.job._replace(keep=keep), OPTIONS), told) == (code, was_released)
+    assert (execute(held.spec._replace(keep=keep), OPTIONS), told) == (code, was_released)
     # Term 0 means that processes may still run.
     assert held.lock.read() == (("job", 0 if ended.may_run_on else 7) if was_released else None)
 
@@ -140,5 +140,5 @@ def test_a_failure_after_the_command_is_not_reported_as_not_started(tmp_path, mo
     held.lock.close()
     held.lock.fd = -1  # the run file cannot be cleared
     with pytest.raises(BadConfiguration):
-        execute(held.job._replace(keep=True), OPTIONS, report=str(tmp_path / "report"))
+        execute(held.spec._replace(keep=True), OPTIONS, report=str(tmp_path / "report"))
     assert not (tmp_path / "report").exists()

@@ -12,7 +12,7 @@ import pytest
 
 from polity_cli.cli.common.options import Location, Options
 from polity_cli.cli.runs.execution import check
-from polity_cli.run.job import CommandSpec, Job
+from polity_cli.run.spec import CommandSpec, RunSpec
 from tests.support.commands import environment, listener, polity, shell
 from tests.support.needs import demand
 
@@ -62,9 +62,9 @@ def test_a_role_table_whose_name_differs_only_in_case_is_reported(
 ) -> None:
     config = tmp_path / "polity.toml"
     config.write_text("[roles.Web]\ntakeover_delay = 1\n")
-    check(Job("web", CommandSpec(("true",))), Options(location=Location(config=str(config))))
+    check(RunSpec("web", CommandSpec(("true",))), Options(location=Location(config=str(config))))
     assert "the [roles.Web] table does not apply to web" in capsys.readouterr().err
-    check(Job("db", CommandSpec(("true",))), Options(location=Location(config=str(config))))
+    check(RunSpec("db", CommandSpec(("true",))), Options(location=Location(config=str(config))))
     assert capsys.readouterr().err == ""
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.system.processes import is_running
 from tests.cluster.commands import OK, VACANT, ask, bootstrapped, ledger_of, ok, start
 from tests.cluster.heartbeats import wait_for_heartbeats

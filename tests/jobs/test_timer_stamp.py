@@ -11,8 +11,8 @@ from polity_cli.jobs import install, timer_stamp
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.run.job import CommandSpec, Job, Slot
 from polity_cli.run.slots.cron import slot_at
+from polity_cli.run.spec import CommandSpec, RunSpec, Slot
 from polity_cli.system import needrestart, systemd
 
 JOB = JobDefinition("backup", ("true",), Schedule("* * * * *", "UTC"), since=1 << 30, catches_up=True)
@@ -69,7 +69,7 @@ def test_a_run_catches_up_if_its_timer_started_late(stamp, monkeypatch, started_
         return code
 
     monkeypatch.setattr(supervise, "_run_captured", run)
-    job = Job("backup", CommandSpec(JOB.argv), slot=Slot(slot_at(due), JOB.schedule.line))
+    job = RunSpec("backup", CommandSpec(JOB.argv), slot=Slot(slot_at(due), JOB.schedule.line))
     assert supervise.carry_out(JOB, job, Location(), is_manual=False) == code
     assert seen == [(is_catch_up, due - 1)]
     assert stamp.stat().st_mtime == (due - 1 if code else due)

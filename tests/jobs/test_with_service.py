@@ -10,15 +10,15 @@ from polity_cli.jobs import with_service
 from polity_cli.jobs.command import CapturedCommand
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.schedule import Schedule
-from polity_cli.run.job import Bounds, CommandSpec, Job
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.runner import SupervisedCommand
+from polity_cli.run.spec import Bounds, CommandSpec, RunSpec
 from polity_cli.run.work import Ended
 from polity_cli.wire.report import NodeReport, WorkReport
 from tests.simulator.source import replace_source
 
 DUMP = JobDefinition("dump", ("true",), Schedule("@daily", "UTC"), with_service="db")
-RUN = Job("dump", CommandSpec(("true",)), Bounds(grace_s=0.2), wait=True)
+RUN = RunSpec("dump", CommandSpec(("true",)), Bounds(grace_s=0.2), wait=True)
 SESSION = Mock(node="db1", name_of=lambda role, deadline: role)
 
 
@@ -46,7 +46,7 @@ def test_a_job_does_not_start_once_its_disk_is_about_to_be_unmounted(monkeypatch
     monkeypatch.setattr(with_service.ManagedService, "all", lambda: [service])
     run = Mock(return_value=Ended(0))
     monkeypatch.setattr(SupervisedCommand, "run", run)
-    held = Mock(job=RUN, node="db1", client=Mock(session=lambda: nullcontext(SESSION)))
+    held = Mock(spec=RUN, node="db1", client=Mock(session=lambda: nullcontext(SESSION)))
     command = command_with("up", monkeypatch)
 
     assert ending_of(command.run(held).reason).calls_for_retry
@@ -68,7 +68,7 @@ def test_exit_status_0_is_not_a_success_if_the_service_has_moved_away(
     phase: str | None, is_retried: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(SupervisedCommand, "run", lambda *_: Ended(0))
-    held = Mock(job=RUN, client=Mock(session=lambda: nullcontext(SESSION)))
+    held = Mock(spec=RUN, client=Mock(session=lambda: nullcontext(SESSION)))
     ended = command_with(phase, monkeypatch).run(held)
     assert (ended.has_failed, ending_of(ended.reason).calls_for_retry) == (is_retried, is_retried)
 
@@ -88,5 +88,5 @@ def test_a_service_crash_reported_just_after_the_job_exits_still_counts(
     replace_source(monkeypatch, sleep=Mock())
     monkeypatch.setattr(SupervisedCommand, "run", lambda *_: Ended(0))
     command.check_eligible(SESSION, RUN)
-    held = Mock(job=RUN._replace(bounds=Bounds()), client=Mock(session=lambda: nullcontext(SESSION)))
+    held = Mock(spec=RUN._replace(bounds=Bounds()), client=Mock(session=lambda: nullcontext(SESSION)))
     assert command.run(held).unhealthy == why

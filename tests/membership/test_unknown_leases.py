@@ -9,7 +9,7 @@ import pytest
 from polity_cli.consensus.term_floor import cluster_id_with
 from polity_cli.errors import NoQuorum, NotFit
 from polity_cli.operations.rescue_wait import RescueWatch
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from tests.simulation.rescues import simulate
 
 FIRST = b"original"

@@ -14,7 +14,7 @@ from polity_cli import Polity
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
 from polity_cli.errors import BadInput
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.system.clock import boottime_s
 from tests.netns.block_worker import LEASE_S, ROLE
 from tests.netns.cluster import NetCluster

@@ -4,7 +4,7 @@ from math import inf
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.run.holder import Holder
-from polity_cli.run.job import HealthCheck
+from polity_cli.run.spec import HealthCheck
 from tests.planted_bugs.checks import RandomRuns, Runs
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.heartbeats import with_agents
@@ -34,7 +34,7 @@ def silence_extends_the_deadline(patch):
 
 @bug(_beside_a_standby("R2", _CUT, is_block=True, obeys_s=20.0))
 def a_stop_may_take_a_whole_lease(patch):
-    patch.setattr(Holder, "covered_until_s", property(lambda it: it.deadline_s + it._job.bounds.lease_s))
+    patch.setattr(Holder, "covered_until_s", property(lambda it: it.deadline_s + it._spec.bounds.lease_s))
 
 
 @bug(

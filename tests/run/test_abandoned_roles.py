@@ -16,7 +16,7 @@ from polity_cli.run import run_locks
 from polity_cli.run.abandoned_roles import AbandonedRoles, clear, release_abandoned
 from polity_cli.system import processes
 from polity_cli.system.clock import Deadline
-from tests.run.jobs import SETTINGS, VOTER_LIST, held_role
+from tests.run.specs import SETTINGS, VOTER_LIST, held_role
 from tests.simulator.source import replace_source
 from tests.support.needs import demand
 
@@ -78,13 +78,13 @@ def test_a_role_without_a_quorum_is_kept_for_later_and_delays_no_other(tmp_path,
 
 def test_no_new_run_begins_while_the_earlier_one_may_hold_the_role(lock):
     with pytest.raises(NoQuorum):
-        clear(session_of(job=Verdict.NO_QUORUM), lock, Deadline(1.0))
+        clear(session_of(spec=Verdict.NO_QUORUM), lock, Deadline(1.0))
     assert lock.read() == ("job", 7)
 
 
 def test_an_earlier_command_has_ended_only_if_root_finds_none_of_its_processes(lock, tmp_path, monkeypatch):
     demand("only root reads the variables of all processes" if os.geteuid() else None)
-    role = tmp_path.name  # other tests run commands under the role `job` meanwhile
+    role = tmp_path.name  # other tests run commands under the role `spec` meanwhile
 
     def ended_up_to():
         lock.write(role, 7)

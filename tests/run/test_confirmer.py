@@ -13,10 +13,10 @@ from polity_cli.consensus.tenure import VOTER_LIST, Tenure
 from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.run import confirmer
 from polity_cli.run.confirmer import Confirmer
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.transport.direct import HEARTBEAT_S, NOTICE
 from polity_cli.wire import codec
-from tests.run.jobs import held_role
+from tests.run.specs import held_role
 from tests.simulator.dialer import GivenLedger, NoNews
 from tests.simulator.source import replace_source
 from tests.support.heartbeats import Agent, Machine
@@ -63,8 +63,8 @@ class World(Dialer, NoNews):
     def hold(self, role="job", bounds=TEN):
         """Returns the list of the times at which the successful confirmations started."""
         confirmed_s = []
-        job = self.held.job._replace(role=role, bounds=bounds)
-        held = self.held._replace(job=job, confirmed_s=self.clock())
+        spec = self.held.spec._replace(role=role, bounds=bounds)
+        held = self.held._replace(spec=spec, confirmed_s=self.clock())
         made = Confirmer(
             held, lambda asked_s, _: confirmed_s.append(round(asked_s - self._start_s, 2)), lambda _: True
         )
@@ -152,7 +152,7 @@ class Renewer:
     """Records when the holder asks in the way that needs the disks."""
 
     def __init__(self, world, held):
-        self._world, self.role = world, held.job.role
+        self._world, self.role = world, held.spec.role
         self.started_s, self.stopped_s, self.hurried_s = world.now_s, None, []
 
     def run(self):

@@ -13,12 +13,12 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.run import runner as runner_module
-from polity_cli.run.job import Bounds, HealthCheck
+from polity_cli.run.spec import Bounds, HealthCheck
 from polity_cli.run.work import Ended
 from polity_cli.system import processes
 from polity_cli.system.processes import children, is_running
-from tests.run.jobs import make_runner, run
 from tests.run.process.watchdogs import shell, written
+from tests.run.specs import make_runner, run
 
 TERM = 128 + signal.SIGTERM
 SLEEP = ("sleep", "60")
@@ -104,7 +104,7 @@ def test_a_check_that_hangs_does_not_delay_the_end(tmp_path: Path) -> None:
 
 def test_a_check_dies_with_polity(tmp_path: Path) -> None:
     program = (
-        "import sys; from polity_cli.run.job import HealthCheck\n"
+        "import sys; from polity_cli.run.spec import HealthCheck\n"
         "from polity_cli.run.process.checker import Checker\n"
         "Checker(HealthCheck(sys.argv[1], 0.01, 600), {}).read()"
     )

@@ -9,11 +9,11 @@ import pytest
 from polity_cli.consensus.messages import Accept, Prepare, Read, Renew
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.errors import NoQuorum, OutcomeUnknown
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.voter.ledger import ledger_path
-from tests.run.jobs import held_role
+from tests.run.specs import held_role
 
 
 @pytest.mark.parametrize(("lost_at", "error"), [(Prepare, NoQuorum), (Accept, OutcomeUnknown)])

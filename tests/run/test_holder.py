@@ -6,14 +6,14 @@ from hypothesis import strategies as st
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum
 from polity_cli.run.holder import TOO_OLD, Holder, HolderOrder
-from polity_cli.run.job import Bounds, CommandSpec, HealthCheck, Job
+from polity_cli.run.spec import Bounds, CommandSpec, HealthCheck, RunSpec
 
-JOB = Job("web", CommandSpec(()), Bounds.of_lease(10), health=HealthCheck("check", retries=1))
+JOB = RunSpec("web", CommandSpec(()), Bounds.of_lease(10), health=HealthCheck("check", retries=1))
 OWN, LATER = Tenure(7, "n1", b"claim---"), Tenure(9, "n1", b"claim---")
 
 
-def started(stop_s=None, **job):
-    holder = Holder(JOB._replace(**job), "n1", 7, 0.0, stop_s)
+def started(stop_s=None, **spec):
+    holder = Holder(JOB._replace(**spec), "n1", 7, 0.0, stop_s)
     holder.on_start(0.0)
     return holder
 

@@ -19,15 +19,15 @@ from polity_cli.errors import (
 )
 from polity_cli.operations.seats import seat_name
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import Bounds, CommandSpec, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import lock_run
 from polity_cli.run.running_work import RunningWork
+from polity_cli.run.spec import Bounds, CommandSpec, RunSpec
 from polity_cli.system.clock import Deadline
 from tests.simulator.faults import Slow
 from tests.simulator.source import replace_source
 
-JOB = Job("job", CommandSpec(("true",)), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
+JOB = RunSpec("job", CommandSpec(("true",)), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
 
 
 @pytest.fixture
@@ -37,9 +37,9 @@ def cluster(simulated, monkeypatch):
     return made
 
 
-def acquire(cluster, error=None, match=None, *, job=JOB, timeout_s=15.0):
+def acquire(cluster, error=None, match=None, *, spec=JOB, timeout_s=15.0):
     """Returns the run, which fails with `error` if given; `noted` is the term in its run file."""
-    run = Run(job._replace(timeout_s=timeout_s), Mock(), cluster.client("n1"), Frontend())
+    run = Run(spec._replace(timeout_s=timeout_s), Mock(), cluster.client("n1"), Frontend())
     with pytest.raises(error, match=match) if error else nullcontext():
         run.acquire()
     with closing(run.lock) as lock:
@@ -76,8 +76,10 @@ def test_slow_voters_may_confirm_until_half_of_the_grace_is_over(cluster, timeou
     """Giving up would waste the slot. But with less than half of its grace a command could be ended too
     soon."""
     cluster.before("renew", lose_the_quorum, cluster)
-    job = JOB._replace(bounds=JOB.bounds._replace(grace_s=grace_s))
-    assert acquire(cluster, NoQuorum, job=job, timeout_s=timeout_s).is_free, "all earlier commands have ended"
+    spec = JOB._replace(bounds=JOB.bounds._replace(grace_s=grace_s))
+    assert acquire(cluster, NoQuorum, spec=spec, timeout_s=timeout_s).is_free, (
+        "all earlier commands have ended"
+    )
     assert cluster.now_s == pytest.approx(limit_s, abs=0.1)
 
 
@@ -190,8 +192,8 @@ def test_a_standby_holds_the_role_under_the_spelling_that_it_won(cluster):
         n2.elect(name)
     n2.recall(composed, released=True)
     cluster.at(0.7, n2.recall, decomposed, released=True)
-    held = acquire(cluster, job=JOB._replace(role=composed, wait=True)).held
-    assert held.is_held_in(n2.tenure_of(held.job.role))
+    held = acquire(cluster, spec=JOB._replace(role=composed, wait=True)).held
+    assert held.is_held_in(n2.tenure_of(held.spec.role))
 
 
 def test_the_end_of_a_command_on_one_seat_says_nothing_about_another_seat(cluster):
@@ -210,7 +212,7 @@ def test_the_end_of_a_command_on_one_seat_says_nothing_about_another_seat(cluste
     with pytest.raises(PolityError, match="interrupted"):
         run.acquire()
     run.close()
-    assert (run.held.job.role, run.held.tenure.term) == (second, 3)
+    assert (run.held.spec.role, run.held.tenure.term) == (second, 3)
     assert not run.is_free
 
 

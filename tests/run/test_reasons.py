@@ -5,11 +5,11 @@ import signal
 import pytest
 
 from polity_cli.consensus.tenure import usable_reason
-from polity_cli.run.job import CommandSpec, Job, Slot
 from polity_cli.run.reasons import Cause, Ending, ending_of, lease_over
 from polity_cli.run.shutdown import with_stop_cause
 from polity_cli.run.slots.runs import slot_runs
 from polity_cli.run.slots.slot_user import noted
+from polity_cli.run.spec import CommandSpec, RunSpec, Slot
 from polity_cli.run.work import Ended
 from polity_cli.system import systemd
 from tests.run.slots.logs import log
@@ -61,7 +61,10 @@ def test_a_release_reason_is_parsed_back_correctly(ended, reason, ending, own_co
         ("left held by an earlier run", Cause.KILLED),
         ("the lease of n1 was over [cron @daily; command 00ff]", Cause.LEASE_OVER),
         (usable_reason(lease_over("n" * 128)), Cause.LEASE_OVER),
-        (noted(Job("job", CommandSpec(("true",)), slot=Slot("7")), lease_over("n" * 128)), Cause.LEASE_OVER),
+        (
+            noted(RunSpec("job", CommandSpec(("true",)), slot=Slot("7")), lease_over("n" * 128)),
+            Cause.LEASE_OVER,
+        ),
         ("the lease of the rack ends", Cause.OTHER),
         ("unhealthy: the command ended with 0", Cause.UNHEALTHY),
         ("the command ended with luck", Cause.OTHER),

@@ -12,9 +12,9 @@ from polity_cli.client.client import Client
 from polity_cli.config.settings import load
 from polity_cli.errors import SerfUnreachable
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import CommandSpec, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.reload import LastGoodSettings
+from polity_cli.run.spec import CommandSpec, RunSpec
 from tests.simulator.source import replace_source
 
 GOOD = "[roles.job]\npriority = 1\n"
@@ -49,7 +49,7 @@ def test_a_standby_survives_a_configuration_typo_and_gets_the_role(simulated, mo
         return cluster.settings("n1")._replace(roles=load(config=str(config), environ={}).roles)
 
     run = Run(
-        Job("job", CommandSpec(("true",)), wait=True, wait_for_s=300),
+        RunSpec("job", CommandSpec(("true",)), wait=True, wait_for_s=300),
         Mock(),
         Client(settings()),
         frontend,

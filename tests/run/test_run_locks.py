@@ -17,25 +17,25 @@ from polity_cli.run.lender import RunFileService
 
 
 def test_a_run_locks_its_role_and_records_it_in_the_run_file(tmp_path: Path) -> None:
-    place, job = (str(tmp_path / "new"), "polity", "n1"), r'the "nightly" \ job é'
-    first = run_locks.lock_run(*place, job, agent=str(tmp_path))
+    place, spec = (str(tmp_path / "new"), "polity", "n1"), r'the "nightly" \ job é'
+    first = run_locks.lock_run(*place, spec, agent=str(tmp_path))
     assert first is not None
-    assert run_locks.lock_run(*place, job, agent=str(tmp_path)) is None
+    assert run_locks.lock_run(*place, spec, agent=str(tmp_path)) is None
     other = run_locks.lock_run(*place, "another job", agent=str(tmp_path))
     assert other is not None
-    first.write(job, 7)
+    first.write(spec, 7)
     assert list(run_locks.orphans(*place)) == [], "its run is alive"
     first.close()
     other.close()
-    assert [(role, term) for role, term, _ in run_locks.orphans(*place)] == [(job, 7)]
+    assert [(role, term) for role, term, _ in run_locks.orphans(*place)] == [(spec, 7)]
     for _, _, left in run_locks.orphans(*place):
-        assert run_locks.lock_run(*place, job, agent=str(tmp_path)) is None, (
+        assert run_locks.lock_run(*place, spec, agent=str(tmp_path)) is None, (
             "`orphans` holds the lock meanwhile"
         )
         left.clear()
     assert list(run_locks.orphans(*place)) == []
     assert list(run_locks.orphans(str(tmp_path / "none"), "polity", "n1")) == []
-    name = f"polity@n1.{hashlib.sha256(job.encode()).hexdigest()[:16]}.run"
+    name = f"polity@n1.{hashlib.sha256(spec.encode()).hexdigest()[:16]}.run"
     assert name in os.listdir(place[0]), "earlier versions have the same names"
     assert [len(run_locks.paths(*place)), run_locks.paths(place[0], "polity", "n2")] == [2, []]
 

@@ -20,12 +20,12 @@ from polity_cli.errors import NoQuorum
 from polity_cli.run import run_locks
 from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
-from tests.run.jobs import make_runner, run
 from tests.run.process.watchdogs import shell, written
+from tests.run.specs import make_runner, run
 from tests.simulator.source import replace_source
 
 BRIEF = Bounds(check_s=0.2, grace_s=3.0, kill_grace_s=0.5)
@@ -238,9 +238,9 @@ def test_a_thread_that_cannot_be_started_is_tried_again(
 def test_unrelated_orphans_are_reaped(tmp_path: Path) -> None:
     """A script may start a job before it executes polity, which then adopts the orphans of that job."""
     started, orphan = tmp_path / "started", tmp_path / "orphan"
-    job = f"until [ -e {started} ]; do sleep 0.02; done; sleep 0.1 & echo $! >{orphan}"
+    spec = f"until [ -e {started} ]; do sleep 0.02; done; sleep 0.1 & echo $! >{orphan}"
     reaped = f"touch {started}; until [ -s {orphan} ] && [ ! -e /proc/$(cat {orphan}) ]; do sleep 0.05; done"
-    with subprocess.Popen(["sh", "-c", job]):
+    with subprocess.Popen(["sh", "-c", spec]):
         assert run(make_runner(tmp_path, "/usr/bin/timeout", "20", "sh", "-c", reaped)) == Ended(0)
 
 
@@ -406,5 +406,5 @@ def test_the_stop_signal_replaces_sigterm_even_if_polity_ignores_it(tmp_path: Pa
 @pytest.mark.parametrize(("is_service", "code"), [(True, None), (False, 0)])
 def test_a_server_that_detaches_has_not_finished_its_service(tmp_path: Path, is_service, code) -> None:
     runner = make_runner(tmp_path, "/bin/sh", "-c", "sleep 60 &")
-    runner._held = runner._held._replace(job=runner._held.job._replace(wait=is_service, takes_over=True))
+    runner._held = runner._held._replace(spec=runner._held.spec._replace(wait=is_service, takes_over=True))
     assert run(runner).own_code == code

@@ -29,9 +29,9 @@ from polity_cli.errors import (
 )
 from polity_cli.run import queue, takeover
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import Bounds, CommandSpec, Job, Slot
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import RunLock, lock_number
+from polity_cli.run.spec import Bounds, CommandSpec, RunSpec, Slot
 from polity_cli.run.use import record_use
 from polity_cli.status.survey import StatusSurvey
 from polity_cli.system.clock import Deadline
@@ -39,9 +39,11 @@ from tests.simulator.calls import Died, alter
 from tests.simulator.cluster import voter_set
 from tests.simulator.source import replace_source
 
-SERVICE = Job("job", CommandSpec(("true",)), Bounds.of_lease(2), wait=True, wait_for_s=100, takes_over=True)
-NIGHTLY = Job("job", CommandSpec(("true",)), slot=Slot("8"), takes_over=True)
-WAITER = Job("job", CommandSpec(("true",)), wait=True, wait_for_s=100)
+SERVICE = RunSpec(
+    "job", CommandSpec(("true",)), Bounds.of_lease(2), wait=True, wait_for_s=100, takes_over=True
+)
+NIGHTLY = RunSpec("job", CommandSpec(("true",)), slot=Slot("8"), takes_over=True)
+WAITER = RunSpec("job", CommandSpec(("true",)), wait=True, wait_for_s=100)
 
 
 @pytest.fixture
@@ -51,11 +53,11 @@ def cluster(simulated, monkeypatch):
     return made
 
 
-def acquire(cluster, job, node="n1", **table):
+def acquire(cluster, spec, node="n1", **table):
     settings = cluster.settings(node)
     if table:
         settings = settings._replace(roles=(FailoverPolicy("job", **table),))
-    run = Run(job, Mock(), Client(settings), Frontend())
+    run = Run(spec, Mock(), Client(settings), Frontend())
     try:
         return run.acquire()
     finally:
@@ -100,7 +102,7 @@ def test_a_service_is_taken_over_as_soon_as_its_lease_expires(cluster):
 
 
 @pytest.mark.parametrize(
-    ("holder", "job"),
+    ("holder", "spec"),
     [
         pytest.param({"leased": False}, SERVICE, id="elected"),
         pytest.param({"leased": False, "lease_s": 2}, SERVICE, id="kept"),
@@ -110,10 +112,10 @@ def test_a_service_is_taken_over_as_soon_as_its_lease_expires(cluster):
         pytest.param({"lease_s": 2, "slot": "7"}, NIGHTLY._replace(takes_over=False), id="--no-take-over"),
     ],
 )
-def test_a_role_that_does_not_qualify_for_failover_stays_with_its_holder(cluster, holder, job):
+def test_a_role_that_does_not_qualify_for_failover_stays_with_its_holder(cluster, holder, spec):
     n2_holds(cluster, **holder)
     with pytest.raises(LostElection, match="n2 holds job"):
-        acquire(cluster, job)
+        acquire(cluster, spec)
     assert cluster.ledger("n3").register("job").tenure.term == 1
 
 
@@ -175,8 +177,8 @@ def test_a_lease_carried_over_late_by_a_voter_change_is_not_a_renewal(cluster, l
 @pytest.mark.parametrize(("lease_s", "wait_limit_s"), [(2, 1.2), (10, 6.0), (51, 15.0)])
 def test_a_holder_without_a_lease_gets_time_for_its_first_renewal(cluster, lease_s, wait_limit_s):
     n2_holds(cluster)
-    job = NIGHTLY._replace(bounds=Bounds.of_lease(lease_s))
-    assert wait_limit_s < acquire(cluster, job).confirmed_s < wait_limit_s + 3.5
+    spec = NIGHTLY._replace(bounds=Bounds.of_lease(lease_s))
+    assert wait_limit_s < acquire(cluster, spec).confirmed_s < wait_limit_s + 3.5
 
 
 def test_a_takeover_fails_if_the_holder_uses_the_slot_just_before_the_transfer(cluster):
@@ -309,7 +311,7 @@ def test_the_table_of_the_role_applies_to_each_seat(cluster, tmp_path):
     with pytest.raises(NotFit):
         acquire(
             cluster,
-            Job("job", CommandSpec(("true",)), seats=2),
+            RunSpec("job", CommandSpec(("true",)), seats=2),
             only_if=("test", "-e", str(tmp_path / "fit")),
         )
     assert n2.who("job#2").tenure[:2] == (4, None)
@@ -450,8 +452,8 @@ def test_a_waiter_polls_while_a_suspended_waiter_on_its_node_would_get_the_notif
     _, stopped = lock_number("polity", "n1", "job", agent=cluster.folder)
     monkeypatch.setattr(Follower, "is_served", True)
     cluster.at(22.0, n2_holds(cluster, leased=False).recall, "job", released=True)
-    job = WAITER._replace(bounds=Bounds(check_s=60.0, grace_s=122.0))
+    spec = WAITER._replace(bounds=Bounds(check_s=60.0, grace_s=122.0))
     try:
-        assert acquire(cluster, job).confirmed_s < 22.6
+        assert acquire(cluster, spec).confirmed_s < 22.6
     finally:
         os.close(stopped)

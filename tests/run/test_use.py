@@ -8,11 +8,11 @@ from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.membership import voters
 from polity_cli.operations import uses
-from polity_cli.run.job import BlockSpec, CommandSpec, Job, Slot
+from polity_cli.run.spec import BlockSpec, CommandSpec, RunSpec, Slot
 from polity_cli.run.use import record_use, use_of
 from polity_cli.system.clock import Deadline
 
-LOCK = Job("web", CommandSpec(("true",)))
+LOCK = RunSpec("web", CommandSpec(("true",)))
 SERVICE = LOCK._replace(wait=True, takes_over=True)
 NIGHTLY = LOCK._replace(slot=Slot("2026-01-01T03:00Z", "0  3 * * *"))
 
@@ -23,11 +23,11 @@ def cluster(simulated, monkeypatch):
     return simulated(3, 4)
 
 
-def run(cluster, job, node="n1"):
+def run(cluster, spec, node="n1"):
     """Returns the number of records that the run has written."""
     session, before = cluster.session(node), len(cluster.done)
-    record_use(session, job.role, job, session.elect(job.role).tenure, 10)
-    session.recall(job.role)
+    record_use(session, spec.role, spec, session.elect(spec.role).tenure, 10)
+    session.recall(spec.role)
     cluster.sleep(1)
     return sum(done.order.purpose is Purpose.USE for done in cluster.done[before:])
 
@@ -37,7 +37,7 @@ def recorded(cluster, node="n2"):
 
 
 @pytest.mark.parametrize(
-    ("job", "use"),
+    ("spec", "use"),
     [
         (LOCK, None),
         (LOCK._replace(seats=3), RoleUse(Kind.LOCK, 3)),
@@ -50,9 +50,9 @@ def recorded(cluster, node="n2"):
         (NIGHTLY._replace(slot=Slot(NIGHTLY.slot.name)), RoleUse(Kind.JOB)),
     ],
 )
-def test_a_run_records_what_its_role_is_used_for(cluster, job, use):
-    run(cluster, job)
-    assert use_of(job) == recorded(cluster) == use
+def test_a_run_records_what_its_role_is_used_for(cluster, spec, use):
+    run(cluster, spec)
+    assert use_of(spec) == recorded(cluster) == use
 
 
 def test_a_schedule_that_is_too_long_is_left_out_of_the_usage_record(cluster):
@@ -66,8 +66,8 @@ def test_only_the_first_run_of_a_service_writes_the_usage_record(cluster):
 
 
 def test_the_usage_record_follows_the_latest_service_or_job_and_ignores_plain_locks(cluster):
-    for job, kind in (SERVICE, Kind.SERVICE), (NIGHTLY, Kind.JOB), (SERVICE, Kind.SERVICE):
-        run(cluster, job)
+    for spec, kind in (SERVICE, Kind.SERVICE), (NIGHTLY, Kind.JOB), (SERVICE, Kind.SERVICE):
+        run(cluster, spec)
         run(cluster, LOCK)
         run(cluster, LOCK._replace(seats=2))
         assert recorded(cluster).kind == kind

@@ -8,9 +8,9 @@ from polity_cli.consensus.history import ELECTED_BY_AGENT
 from polity_cli.consensus.tenure import MAX_REASON_BYTES
 from polity_cli.operations.user_reasons import user_reason
 from polity_cli.run import reasons
-from polity_cli.run.job import CommandSpec, Job, Slot
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.slots.slot_user import noted, split_note
+from polity_cli.run.spec import CommandSpec, RunSpec, Slot
 from polity_cli.testing import FakeCluster
 
 COMMENT = "unhealthy: bad input data"
@@ -26,11 +26,11 @@ CAUSES = [
 
 def test_a_user_reason_is_never_parsed_as_a_built_in_cause():
     assert {ending_of(text).cause for text in CAUSES} == set(Cause)
-    job = Job("backup", CommandSpec(("true",)), slot=Slot("1"))
+    spec = RunSpec("backup", CommandSpec(("true",)), slot=Slot("1"))
     for cause in [*CAUSES, "the lease of the office"]:
         for text in (cause, f"\n {cause}", f"{cause} {'ä' * 30}", f"{cause} {'x' * 200}"):
             stored = user_reason(text)
-            assert ending_of(stored).cause is ending_of(noted(job, stored)).cause is Cause.OTHER, text
+            assert ending_of(stored).cause is ending_of(noted(spec, stored)).cause is Cause.OTHER, text
             assert len(stored.encode()) <= MAX_REASON_BYTES
             assert user_reason(stored) == stored
 

@@ -44,10 +44,10 @@ from polity_cli.operations.reconfigure import reconfigure
 from polity_cli.run import reasons
 from polity_cli.run.abandoned_roles import release_abandoned
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.job import Bounds, CommandSpec, Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import lock_run
 from polity_cli.run.slots.runs import read_runs
+from polity_cli.run.spec import Bounds, CommandSpec, RunSpec
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import questions
 from polity_cli.transport.sightings import CONTACTS
@@ -523,8 +523,8 @@ def _start_waiter(group, node, results, bounds=None):
     def wait(session):
         frontend = Frontend()
         frontend.stop = session.stop
-        job = Job(node, CommandSpec(("true",)), bounds or Bounds(), wait=True, wait_for_s=600)
-        with closing(Run(job, Mock(), group.client(node), frontend)) as run:
+        spec = RunSpec(node, CommandSpec(("true",)), bounds or Bounds(), wait=True, wait_for_s=600)
+        with closing(Run(spec, Mock(), group.client(node), frontend)) as run:
             try:
                 results[node] = run.acquire().voter_list.polity
             except TwoPolities as error:

@@ -67,6 +67,7 @@ _RENAMED = {
     "ELECTORATE": "VOTER_LIST",
     "FOUNDED": "BOOTSTRAPPED",
     "UNFOUNDED": "NOT_BOOTSTRAPPED",
+    "run.job": "run.spec",
 }
 """Today's spelling of the names in the parts of a release that tests run next to today's modules."""
 

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli.errors import Unfit
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.system.unit_files import apply
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.interface import FenceTiming

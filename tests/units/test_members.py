@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from polity_cli.consensus.tenure import check_role
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.system.unit_files import args_of, command_line
 from polity_cli.units.fences.watchdog import feed_window_s, fenced_bounds
 from polity_cli.units.members.addresses import Address

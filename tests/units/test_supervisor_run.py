@@ -4,17 +4,17 @@ from contextlib import closing
 from logging import INFO
 from unittest.mock import Mock
 
-from polity_cli.run.job import CommandSpec, Job
 from polity_cli.run.reporter import Reporter
+from polity_cli.run.spec import CommandSpec, RunSpec
 from polity_cli.system.stop import Stop
 from polity_cli.units.supervisor.supervisor_run import ServiceRun
 
 
 def test_a_node_that_wins_a_seat_immediately_reports_no_wait(simulated, caplog):
     caplog.set_level(INFO, "polity")
-    job = Job("web", CommandSpec(("true",)), seats=2, wait=True)
+    spec = RunSpec("web", CommandSpec(("true",)), seats=2, wait=True)
     client = simulated(3).client("n1")
-    run = ServiceRun(Mock(job=job, client=client, load_settings=None), Reporter(client, job), Mock())
+    run = ServiceRun(Mock(spec=spec, client=client, load_settings=None), Reporter(client, spec), Mock())
     with closing(run.acquire(Stop()).lock):
         assert "may lose its quorum" in caplog.text
         assert run.news == ""

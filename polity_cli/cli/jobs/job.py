@@ -27,7 +27,7 @@ from polity_cli.consensus.tenure import check_role
 from polity_cli.errors import PolityError
 from polity_cli.jobs import install
 from polity_cli.jobs.output import KEPT_ATTEMPTS
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 
 _dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Show what would change, without changing anything."

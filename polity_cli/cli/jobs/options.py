@@ -23,9 +23,9 @@ from polity_cli.jobs.environment import check_assignment
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.operations.drains import check_unreserved
 from polity_cli.operations.seats import check_seats
-from polity_cli.run.job import Bounds, CommandSpec, Job, Slot
 from polity_cli.run.slots.cron import current_datetime, schedule_of, slot_of
 from polity_cli.run.slots.time_zone import zone_name
+from polity_cli.run.spec import Bounds, CommandSpec, RunSpec, Slot
 
 _RUN_OPTIONS = (
     "retries",
@@ -209,7 +209,7 @@ def _service_of(with_service: str | None, role: str) -> str:
     return service
 
 
-def run_of(definition: JobDefinition, given: Mapping[str, Any]) -> Job:
+def run_of(definition: JobDefinition, given: Mapping[str, Any]) -> RunSpec:
     """Return the run for the job's latest slot. Raises BadInput."""
     schedule = definition.schedule
     now = current_datetime(UTC)
@@ -221,7 +221,7 @@ def run_of(definition: JobDefinition, given: Mapping[str, Any]) -> Job:
     if given["lease"]:
         bounds = bounds_of(given["lease"])
     connection_options = Location(**definition.location).args()
-    job = Job(
+    job = RunSpec(
         definition.role,
         CommandSpec(definition.argv, connection_options, given["stop_signal"], given["linger"]),
         bounds,

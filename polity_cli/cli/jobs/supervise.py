@@ -13,27 +13,27 @@ from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.command import CapturedCommand
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.run.job import Job, slot_name
 from polity_cli.run.slots.cron import time_of
+from polity_cli.run.spec import RunSpec, slot_name
 
 
-def carry_out(definition: JobDefinition, job: Job, location: Location, *, is_manual: bool) -> int:
+def carry_out(definition: JobDefinition, spec: RunSpec, location: Location, *, is_manual: bool) -> int:
     """Run the job with its output captured, and return the exit code."""
-    if not is_manual and definition.is_newer_than(slot_name(job.slot)):
+    if not is_manual and definition.is_newer_than(slot_name(spec.slot)):
         return 0
     if definition.catches_up and not is_manual:
-        return _run_with_catch_up(definition, job, location)
-    return _run_captured(definition, job, location, is_manual=is_manual)
+        return _run_with_catch_up(definition, spec, location)
+    return _run_captured(definition, spec, location, is_manual=is_manual)
 
 
-def _run_with_catch_up(definition: JobDefinition, job: Job, location: Location) -> int:
+def _run_with_catch_up(definition: JobDefinition, spec: RunSpec, location: Location) -> int:
     """Run a job with --catch-up. Unless it exits with status 0, the next boot asks the voters again."""
-    assert job.slot is not None
-    units = JobUnits.of(job.role)
-    due_s = time_of(job.slot.name).timestamp()
+    assert spec.slot is not None
+    units = JobUnits.of(spec.role)
+    due_s = time_of(spec.slot.name).timestamp()
     _write_stamp(units, due_s - 1)
-    slot = job.slot._replace(is_catch_up=not timer_stamp.was_active_at(units, due_s))
-    code = _run_captured(definition, job._replace(slot=slot), location, is_manual=False)
+    slot = spec.slot._replace(is_catch_up=not timer_stamp.was_active_at(units, due_s))
+    code = _run_captured(definition, spec._replace(slot=slot), location, is_manual=False)
     if code == 0:
         _write_stamp(units, due_s)
     return code
@@ -47,17 +47,17 @@ def _write_stamp(units: JobUnits, at_s: float) -> None:
         terminal.say(f"polity: {error}")
 
 
-def _run_captured(definition: JobDefinition, job: Job, location: Location, *, is_manual: bool) -> int:
+def _run_captured(definition: JobDefinition, spec: RunSpec, location: Location, *, is_manual: bool) -> int:
     os.environ["CRON_TZ"] = definition.schedule.zone
     journal = os.dup(1)
     destinations = [journal]
     if is_manual:
-        destinations += manual.connect_to_terminal(job.role)
+        destinations += manual.connect_to_terminal(spec.role)
     capture = Capture(destinations)
     for fd in (1, 2):
         os.dup2(capture.input, fd)
     try:
-        return _run(definition, job, Options(location=location), capture, is_manual=is_manual)
+        return _run(definition, spec, Options(location=location), capture, is_manual=is_manual)
     except PolityError as error:
         terminal.print_error(error)
         return error.exit_code
@@ -67,22 +67,24 @@ def _run_captured(definition: JobDefinition, job: Job, location: Location, *, is
         os.dup2(journal, 2)
 
 
-def _run(definition: JobDefinition, job: Job, options: Options, capture: Capture, *, is_manual: bool) -> int:
-    report = manual.report_path(job.role) if is_manual else None
+def _run(
+    definition: JobDefinition, spec: RunSpec, options: Options, capture: Capture, *, is_manual: bool
+) -> int:
+    report = manual.report_path(spec.role) if is_manual else None
     terminal.log_to_terminal()
-    with run_report.report_start_failure(report, job.role):
+    with run_report.report_start_failure(report, spec.role):
         if not definition.with_service:
             program.check_startable(definition)
-        job = job._replace(work=job.command._replace(argv=program.command_of(definition)))
-        run_command.check(job._replace(slot=None), options)  # without the warnings about cron
+        spec = spec._replace(work=spec.command._replace(argv=program.command_of(definition)))
+        run_command.check(spec._replace(slot=None), options)  # without the warnings about cron
         # Scripts write to /dev/stderr, which only the owner of a pipe can open.
         os.fchown(capture.input, program.account_of(definition.user).pw_uid, -1)
         if is_manual:
-            job = manual.as_manual_run(job, options.location.settings())
+            spec = manual.as_manual_run(spec, options.location.settings())
     state_dir = options.location.settings().state_dir
     terminal.never_wait_for_stderr()
     return run_command.execute(
-        job,
+        spec,
         options,
         conflict_exit_code=SlotTaken.exit_code if is_manual else 0,
         report=report,

@@ -16,33 +16,33 @@ from polity_cli.errors import LostElection, OutcomeUnknown, PolityError, SlotTak
 from polity_cli.operations.seats import check_seats
 from polity_cli.run.command_runs import CommandRuns, RunOutcome, check_machine, leaves_work_undone, result_of
 from polity_cli.run.frontend import not_started
-from polity_cli.run.job import Job, slot_name
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.slots.cron import warnings_about
 from polity_cli.run.slots.retries import Attempts, described
 from polity_cli.run.slots.runs import SlotPaused
+from polity_cli.run.spec import RunSpec, slot_name
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import monotonic
 
 _FAILURES = (PolityError, Interrupted)
 
 
-def check(job: Job, options: Options) -> None:
+def check(spec: RunSpec, options: Options) -> None:
     """Raise PolityError if the run cannot succeed, before it acquires a role and uses up a slot."""
-    check_seats(job.role, job.seats, slot_name(job.slot))
+    check_seats(spec.role, spec.seats, slot_name(spec.slot))
     settings = options.location.settings()
-    job.bounds.check()
-    if warning := table_warning(settings, job.role):
+    spec.bounds.check()
+    if warning := table_warning(settings, spec.role):
         terminal.say(f"polity: {warning}")
-    if job.slot and job.slot.line:
-        for warning in warnings_about(job.slot.line):
+    if spec.slot and spec.slot.line:
+        for warning in warnings_about(spec.slot.line):
             terminal.say(f"polity: {warning}")
-    check_machine(job, settings)
+    check_machine(spec, settings)
 
 
 def execute(
-    job: Job,
+    spec: RunSpec,
     options: Options,
     *,
     conflict_exit_code: int = 3,
@@ -51,34 +51,34 @@ def execute(
 ) -> int:
     """Run the job, write its report to the file `report`, and return the exit code."""
     started = monotonic()
-    frontend = TerminalFrontend(job, verbose=options.verbose)
+    frontend = TerminalFrontend(spec, verbose=options.verbose)
     client = Client(options.location.settings())
     new_work = partial(new_command or SupervisedCommand, cancelled_by=lambda: frontend.interruption.signal)
     runs = CommandRuns(client, frontend, new_work, options.location.settings, _FAILURES)
     attempts = None
-    if job.slot:
-        attempts = Attempts(job, job.slot, client, frontend, is_silent=not conflict_exit_code)
+    if spec.slot:
+        attempts = Attempts(spec, spec.slot, client, frontend, is_silent=not conflict_exit_code)
     try:
-        ended = attempts.make(runs.execute) if attempts else runs.execute(job)
+        ended = attempts.make(runs.execute) if attempts else runs.execute(spec)
     except _FAILURES as error:
         if runs.is_working:  # a report that says "not_started" would invite a second run
             raise
         offer_demo(error, client.settings)
-        code, reason = _report_failure(error, frontend.interruption, runs, job, conflict_exit_code)
+        code, reason = _report_failure(error, frontend.interruption, runs, spec, conflict_exit_code)
         if attempts and attempts.own_latest is not None and not frontend.interruption.signal:
             code = result_of(attempts.own_latest).code
     else:
         _, code, reason = result_of(ended)
-        _report_end(ended, runs, job)
+        _report_end(ended, runs, spec)
     if report is not None:
-        run_report.write(report, _build_report(job, runs, attempts, code, reason, monotonic() - started))
+        run_report.write(report, _build_report(spec, runs, attempts, code, reason, monotonic() - started))
     with suppress(Interrupted):  # a signal no longer changes the exit code
         client.close()
     return code
 
 
 def _build_report(
-    job: Job, runs: CommandRuns, attempts: Attempts | None, code: int, reason: str, seconds: float
+    spec: RunSpec, runs: CommandRuns, attempts: Attempts | None, code: int, reason: str, seconds: float
 ) -> dict[str, object]:
     """Return the report on the last run that started the command, or on the latest run if none did."""
     run = runs.latest
@@ -92,12 +92,12 @@ def _build_report(
     recorded = attempts.progress.runs if attempts else ()
     by_number = {slot_run.attempt: slot_run for slot_run in (*recorded, *runs.slot_runs)}
     return run_report.content(
-        held.job.role if held is not None and held.job.seat > 1 else job.role,
+        held.spec.role if held is not None and held.spec.seat > 1 else spec.role,
         outcome,
         code,
         node="" if run is None else run.node,
         term=None if held is None else held.tenure.term,
-        slot=slot_name(job.slot),
+        slot=slot_name(spec.slot),
         attempt=runs.slot_runs[-1].attempt if runs.slot_runs else None,
         attempts=[by_number[number] for number in sorted(by_number)],
         was_released=run is not None and run.was_released,
@@ -107,12 +107,12 @@ def _build_report(
     )
 
 
-def _report_end(ended: Ended, runs: CommandRuns, job: Job) -> None:
+def _report_end(ended: Ended, runs: CommandRuns, spec: RunSpec) -> None:
     """Print the details of the last run that its exit code does not convey."""
     if ended.unstarted:
         _report_unused_slot(runs)
-    elif job.has_retries and ended.has_failed:  # cron mails output, not exit codes
-        terminal.say(f"polity: {described(job.role, runs.slot_runs[-1])}")
+    elif spec.has_retries and ended.has_failed:  # cron mails output, not exit codes
+        terminal.say(f"polity: {described(spec.role, runs.slot_runs[-1])}")
 
 
 def _report_unused_slot(runs: CommandRuns) -> None:
@@ -124,7 +124,7 @@ def _report_failure(
     raised: PolityError | Interrupted,
     interruption: Interruption,
     runs: CommandRuns,
-    job: Job,
+    spec: RunSpec,
     conflict_code: int,
 ) -> tuple[int, str]:
     """Print why the command was not started. Returns the exit code and the reason."""
@@ -135,7 +135,7 @@ def _report_failure(
     code = 128 + number if number else error.exit_code
     # With --retries, a job that was not completed keeps a nonzero exit code, because some wrappers hide the
     # output of a successful command. A pause is deliberate, so it is no failure.
-    has_failed = is_undone and job.has_retries and not isinstance(error, SlotPaused)
+    has_failed = is_undone and spec.has_retries and not isinstance(error, SlotPaused)
     if code == LostElection.exit_code and not has_failed:
         code = conflict_code
     # With --conflict-exit-code 0, a conflict is reported only if no node runs the command.

@@ -14,7 +14,7 @@ from polity_cli.client.session import Session
 from polity_cli.errors import PolityError
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import Job
+from polity_cli.run.spec import RunSpec
 from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
 
@@ -22,7 +22,7 @@ from polity_cli.system.stop import Stop
 class TerminalFrontend(Frontend):
     """Shows progress on stderr, and stops the run at a signal."""
 
-    def __init__(self, job: Job, *, verbose: bool) -> None:
+    def __init__(self, spec: RunSpec, *, verbose: bool) -> None:
         # SIGUSR1 and SIGUSR2 are meant for the command, which does not run yet.
         self.interruption = Interruption(signal.SIGUSR1, signal.SIGUSR2)
         super().__init__(self.interruption)
@@ -30,9 +30,9 @@ class TerminalFrontend(Frontend):
         self._rolled_back: set[str] = set()
         self._progress = ProgressLine(verbose=verbose, started=monotonic())
         # cron mails every line of output, so a run for a slot is quiet unless stderr is a terminal.
-        self._is_quiet = bool(job.slot) and not verbose and not os.isatty(2)
+        self._is_quiet = bool(spec.slot) and not verbose and not os.isatty(2)
         # A run that waits looks at the holder again and again, and rarely reports it.
-        self._reads_start_times = not (job.wait or self._is_quiet)
+        self._reads_start_times = not (spec.wait or self._is_quiet)
 
     @property
     def was_signalled(self) -> bool:
@@ -62,7 +62,7 @@ class TerminalFrontend(Frontend):
     @contextmanager
     def releasing_role(self, held: HeldRole) -> Iterator[Stop]:
         slow_message = (
-            f"still releasing {held.job.role}; press Ctrl-C to let polity on {held.node} release it later"
+            f"still releasing {held.spec.role}; press Ctrl-C to let polity on {held.node} release it later"
         )
         interruption = Interruption()
         self._current_interruption = interruption

@@ -36,11 +36,11 @@ from polity_cli.cli.runs.option_groups import (
 from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
 from polity_cli.consensus.slot import check_slot
 from polity_cli.errors import BadInput
-from polity_cli.run.job import LINGER_S, RETRY_DELAY_S, Bounds, CommandSpec, Job, Slot
 from polity_cli.run.process.privileges import renounce
 from polity_cli.run.process.terminal import reserve_terminal_signals
 from polity_cli.run.slots.attempts import MAX_JOB_RETRIES, check_id_for_attempts
 from polity_cli.run.slots.cron import slot_of
+from polity_cli.run.spec import LINGER_S, RETRY_DELAY_S, Bounds, CommandSpec, RunSpec, Slot
 from polity_cli.run.use import is_service
 
 
@@ -292,7 +292,7 @@ def run(
         slot = _slot(slots.line, slots.slot_id, holding.keep)
         health_check = health_of(*health)
         linger_s = _linger_s(process.linger, slot)
-        job = Job(
+        spec = RunSpec(
             role,
             CommandSpec(argv, options.location.args(), process.stop_signal, linger_s, process.leave_running),
             bounds,
@@ -308,15 +308,15 @@ def run(
             seats=holding.seats,
         )
         if process.leave_running:
-            _check_leave_running(job)
-        job = with_attempts(job, slots.retries, slots.retry_delay, slots.rerun, slots.start_within)
+            _check_leave_running(spec)
+        spec = with_attempts(spec, slots.retries, slots.retry_delay, slots.rerun, slots.start_within)
         with suggesting_shell(argv):
-            run_command.check(job, options)
+            run_command.check(spec, options)
         if process.no_new_privileges:
             renounce(argv[0])
     terminal.never_wait_for_stderr()
     return run_command.execute(
-        job, options, conflict_exit_code=result.conflict_exit_code, report=result.report
+        spec, options, conflict_exit_code=result.conflict_exit_code, report=result.report
     )
 
 
@@ -332,9 +332,11 @@ def bounds_of(lease_s: int) -> Bounds:
     return Bounds.of_lease(lease_s)
 
 
-def with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s: float | None) -> Job:
+def with_attempts(
+    spec: RunSpec, retries: int, delay_s: float, rerun: bool, within_s: float | None
+) -> RunSpec:
     """Return the job with its retry, rerun and start time options applied. Raises BadInput."""
-    slot = job.slot
+    slot = spec.slot
     has_delay = click.get_current_context().get_parameter_source("retry_delay") is not ParameterSource.DEFAULT
     if has_delay and not retries:
         raise BadInput("--retry-delay has no effect without --retries", hint="add --retries N, such as 2")
@@ -346,16 +348,16 @@ def with_attempts(job: Job, retries: int, delay_s: float, rerun: bool, within_s:
     if retries or rerun:
         _check_attempts(slot, "--rerun" if rerun else "--retries")
     if not slot:
-        return job
+        return spec
     if rerun:  # the user has added --rerun to the job's usual command
-        return job._replace(slot=slot._replace(is_rerun=True))
-    if retries and not job.takes_over:
+        return spec._replace(slot=slot._replace(is_rerun=True))
+    if retries and not spec.takes_over:
         raise BadInput(
             "--retries and --no-take-over cannot be used together",
             hint="omit one of them: a retry must be able to take the role over from a node that has died",
         )
     slot = slot._replace(retries=retries, retry_delay_s=delay_s, start_within_s=within_s or inf)
-    return job._replace(slot=slot)
+    return spec._replace(slot=slot)
 
 
 def _check_attempts(slot: Slot | None, option: str) -> None:
@@ -381,14 +383,14 @@ def _linger_s(linger: float, slot: Slot | None) -> float:
     return 0.0
 
 
-def _check_leave_running(job: Job) -> None:
+def _check_leave_running(spec: RunSpec) -> None:
     """Raise BadInput unless the job is a plain lock."""
-    if job.slot:
+    if spec.slot:
         raise BadInput(
             "--leave-running cannot be used with --slot or --slot-id",
             hint="use --linger DURATION to give a job's background processes time to finish",
         )
-    if is_service(job):
+    if is_service(spec):
         raise BadInput(
             "--leave-running cannot be used for a service (--wait with --lease or --take-over), because the "
             "server would start on every node",

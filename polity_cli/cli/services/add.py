@@ -27,7 +27,7 @@ from polity_cli.config.environment import variable
 from polity_cli.config.paths import expanded
 from polity_cli.config.settings import environment_warnings
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
-from polity_cli.run.job import Job
+from polity_cli.run.spec import RunSpec
 from polity_cli.system.programs import own_program
 from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.system.systemd import State
@@ -99,7 +99,7 @@ _PATH_OPTIONS = ("rpc_auth_file", "state_dir", "config")
 @json_option
 @with_location
 def add(
-    job: Job,
+    spec: RunSpec,
     definition: Definition,
     drop: tuple[str, ...],
     timeout: float,
@@ -138,13 +138,13 @@ def add(
     """
     with open_invocation("service add", Options(timeout, as_json=as_json, location=location)) as invocation:
         dropped = [unit_named(name) for name in drop]
-        answer = _add_service(invocation, job, definition, dropped, dry_run=dry_run, verbose=verbose)
+        answer = _add_service(invocation, spec, definition, dropped, dry_run=dry_run, verbose=verbose)
         return invocation.report(answer)
 
 
 def _add_service(
     invocation: Invocation,
-    job: Job,
+    spec: RunSpec,
     definition: Definition,
     dropped: Sequence[str],
     *,
@@ -156,10 +156,10 @@ def _add_service(
     inspection.check_systemd(as_root=not dry_run)
     state_dir = invocation.settings.state_dir
     with nullcontext() if dry_run else layout.changing():
-        service, definition, states = admission.admit(definition, job.seats, dropped, state_dir)
-        job = job._replace(role=definition.role)
+        service, definition, states = admission.admit(definition, spec.seats, dropped, state_dir)
+        spec = spec._replace(role=definition.role)
         command = SupervisorCommand.for_add(
-            own_program(), job, definition, location_to_store(invocation.options.location)
+            own_program(), spec, definition, location_to_store(invocation.options.location)
         )
         _warn(definition, states, command.options)
         for warning in environment_warnings(invocation.settings, "the service"):
@@ -169,10 +169,10 @@ def _add_service(
             uninstall.settle(service, definition)
             states = inspection.look(definition.units)
         plan = plan_for(
-            service, command.command, states, lambda: Adoption(job).obstacle(session) if session else ""
+            service, command.command, states, lambda: Adoption(spec).obstacle(session) if session else ""
         )
         if session is not None and not dry_run and health_precheck.is_due(service, command, plan):
-            for warning in health_precheck.run(session, service, job, definition, plan):
+            for warning in health_precheck.run(session, service, spec, definition, plan):
                 terminal.say(f"warning: {warning}")
         if session is not None and not dry_run:  # an adoption may have begun during the checks
             _await_other_adoptions(session, service, definition, invocation.options.timeout)
@@ -180,13 +180,13 @@ def _add_service(
         changes = layout.plan(service, layout.wanted_files(service, command.command))
         data = {
             **facts_of(definition),
-            "role": job.role,
+            "role": spec.role,
             "files": changes.paths,
             "interrupts": plan.interrupts,
             "adopts": plan.way is ApplyMethod.ADOPT,
             "holds": plan.holds,
         }
-        note = "\n".join(stop_times(service, definition, job.bounds, states))
+        note = "\n".join(stop_times(service, definition, spec.bounds, states))
         if dry_run or session is None:
             return preview(data, changes, _describe_effects(plan, service, definition, "would"))._replace(
                 note=note
@@ -211,7 +211,8 @@ def _add_service(
         data |= {"interrupts": True, "adopts": False}
         stopped = ", ".join(plan.running)
         terminal.say(
-            f"warning: {stopped} was stopped after all, because this node did not acquire the role {job.role}"
+            f"warning: {stopped} was stopped after all, because this node did not acquire the role "
+            f"{spec.role}"
         )
     if verbose:
         written = [f"wrote {path}" for path in changes.written]

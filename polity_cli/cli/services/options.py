@@ -15,7 +15,7 @@ from polity_cli.cli.common.options import (
 )
 from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
 from polity_cli.operations.seats import check_seats
-from polity_cli.run.job import Bounds, Job, ServiceSpec
+from polity_cli.run.spec import Bounds, RunSpec, ServiceSpec
 from polity_cli.system.clock import DAY_S
 from polity_cli.units.definition import SHORTEST_LEASE_S, Definition
 from polity_cli.units.managed_service import HEALTH_OPTIONS, unit_named
@@ -34,7 +34,7 @@ dry_run_option = click.option(
 
 
 def with_service_definition(function: Function) -> Function:
-    """Add the arguments that define a service, passed as `job` and `definition`. The role may be empty."""
+    """Add the arguments that define a service, passed as `spec` and `definition`. The role may be empty."""
 
     @wraps(function)
     def wrapped(
@@ -55,9 +55,9 @@ def with_service_definition(function: Function) -> Function:
         )
         admission.check_definition(definition, lease, seats)
         work = ServiceSpec(definition.text)
-        job = Job(role or "", work, Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
-        job = job._replace(seats=seats, prefer=definition.prefer or "")
-        return function(job=job, definition=definition, **given)
+        spec = RunSpec(role or "", work, Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
+        spec = spec._replace(seats=seats, prefer=definition.prefer or "")
+        return function(spec=spec, definition=definition, **given)
 
     return add_options(
         wrapped,

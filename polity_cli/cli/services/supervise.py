@@ -8,7 +8,7 @@ from polity_cli.cli.common.options import (
     with_location,
 )
 from polity_cli.cli.services.options import with_service_definition
-from polity_cli.run.job import Job
+from polity_cli.run.spec import RunSpec
 from polity_cli.units.definition import Definition
 from polity_cli.units.supervisor import program
 
@@ -16,9 +16,9 @@ from polity_cli.units.supervisor import program
 @click.command(hidden=True)
 @with_service_definition
 @with_location
-def supervise(job: Job, definition: Definition, location: Location) -> int:
+def supervise(spec: RunSpec, definition: Definition, location: Location) -> int:
     """Supervise one service. Installed units survive upgrades, so the options must not change."""
     terminal.log_to_terminal(prefix="")
     terminal.never_wait_for_stderr()
-    program.supervise(job, definition, location.settings)
+    program.supervise(spec, definition, location.settings)
     return 0

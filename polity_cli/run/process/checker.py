@@ -20,11 +20,11 @@ from os.path import basename
 from typing import NoReturn
 from warnings import catch_warnings
 
-from polity_cli.run.job import HealthCheck
 from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand, exit_code_of
 from polity_cli.run.process.forking import Mask, fork
 from polity_cli.run.process.launch import launch
 from polity_cli.run.process.watchdog import POLL_S
+from polity_cli.run.spec import HealthCheck
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s, sleep
 from polity_cli.system.output import KEPT_BYTES, PIPE_BYTES, last_line

@@ -21,7 +21,7 @@
                      ◄────      ended STATUS       all is over; the status is that of waitpid(2)
     done             ────►                         the watchdog may exit
 
-Wherever the command would get TERM, it gets the job's stop signal. Background processes of a job's command
+Wherever the command would get TERM, it gets the run's stop signal. Background processes of a job's command
 may keep running for `linger_s` after it exits, under the same deadline and the same orders. With
 `leaves_running`, those of a command that exits by itself are no longer supervised at all.
 

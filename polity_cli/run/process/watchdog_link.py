@@ -11,11 +11,11 @@ import sys
 from contextlib import ExitStack, suppress
 from functools import partial
 
-from polity_cli.run.job import Job
 from polity_cli.run.process import watchdog
 from polity_cli.run.process.forking import fork
 from polity_cli.run.reasons import KILLED
 from polity_cli.run.run_locks import RunInvocation, RunLock
+from polity_cli.run.spec import RunSpec
 from polity_cli.run.survivors import INVOCATION_VARIABLE
 from polity_cli.system.process_exit import foreground_group
 
@@ -32,12 +32,12 @@ class WatchdogLink:
         self.events = -1
         self._assignment: watchdog.Assignment | None = None
 
-    def prepare(self, job: Job, node: str, lock: RunLock) -> None:
-        """Fork a watchdog for this job, unless one is already waiting. Raises OSError."""
+    def prepare(self, spec: RunSpec, node: str, lock: RunLock) -> None:
+        """Fork a watchdog for this run, unless one is already waiting. Raises OSError."""
         lock.is_on_terminal = foreground_group() is not None
         if lock.is_on_terminal and lock.invocation is None:
             lock.invocation = RunInvocation(secrets.token_hex(8), os.getsid(0))
-        assignment = assignment_of(job, node, lock)
+        assignment = assignment_of(spec, node, lock)
         if assignment != self._assignment or self._is_in_state(os.WEXITED | os.WSTOPPED):
             self.dismiss()
             self._fork(assignment)
@@ -94,34 +94,34 @@ class WatchdogLink:
         self._assignment = assignment
 
 
-def environment_of(job: Job, node: str) -> dict[str, str]:
+def environment_of(spec: RunSpec, node: str) -> dict[str, str]:
     """Return the environment variables for a command and its health check, except POLITY_TERM."""
     return {
-        "POLITY_ROLE": job.role,
+        "POLITY_ROLE": spec.role,
         "POLITY_NODE": node,
-        "POLITY_SLOT": job.slot.plain_name if job.slot else "",
-        "POLITY_ATTEMPT": str(job.slot.attempt if job.slot else 1),
-        "POLITY_SEAT": str(job.seat),
+        "POLITY_SLOT": spec.slot.plain_name if spec.slot else "",
+        "POLITY_ATTEMPT": str(spec.slot.attempt if spec.slot else 1),
+        "POLITY_SEAT": str(spec.seat),
     }
 
 
-def assignment_of(job: Job, node: str, lock: RunLock) -> watchdog.Assignment:
+def assignment_of(spec: RunSpec, node: str, lock: RunLock) -> watchdog.Assignment:
     # The watchdog has no connection to the voters, so it runs `polity resign` to release the role.
-    resign = [sys.executable, "-P", "-m", "polity_cli", "resign", *job.command.connection_options]
-    environment = environment_of(job, node)
+    resign = [sys.executable, "-P", "-m", "polity_cli", "resign", *spec.command.connection_options]
+    environment = environment_of(spec, node)
     if lock.invocation is not None:
         environment[INVOCATION_VARIABLE] = lock.invocation.id
     return watchdog.Assignment(
-        role=job.role,
-        argv=job.command.argv,
+        role=spec.role,
+        argv=spec.command.argv,
         environment=environment,
-        kill_grace_s=job.bounds.kill_grace_s,
+        kill_grace_s=spec.bounds.kill_grace_s,
         locks=lock.fds,
         resign=[*resign, "--released", "--reason", KILLED, "--timeout", "60", "--wait"],
-        stop_signal=job.command.stop_signal,
+        stop_signal=spec.command.stop_signal,
         lock_name=lock.name,
-        linger_s=job.command.linger_s,
-        leaves_running=job.command.leaves_running,
+        linger_s=spec.command.linger_s,
+        leaves_running=spec.command.leaves_running,
         is_on_terminal=lock.is_on_terminal,
         invocation_id=lock.invocation.id if lock.invocation else "",
     )

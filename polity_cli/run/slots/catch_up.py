@@ -7,8 +7,8 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import MAX_TERM, PAUSED, Tenure
 from polity_cli.errors import NotFounded, SlotTaken
-from polity_cli.run.job import Job
 from polity_cli.run.slots.cron import time_of
+from polity_cli.run.spec import RunSpec
 from polity_cli.system.clock import Deadline
 
 _FIRST_READ = 8
@@ -27,10 +27,10 @@ class CatchUpCheck:
     NothingToCatchUp, or another PolityError if the voters do not answer.
     """
 
-    def __init__(self, job: Job) -> None:
-        slot = job.slot
+    def __init__(self, spec: RunSpec) -> None:
+        slot = spec.slot
         self._slot = slot.name if slot and slot.is_catch_up and slot.attempt == 1 else None
-        self._timeout_s = job.query_timeout_s
+        self._timeout_s = spec.query_timeout_s
         self._checked_term: int | None = None
 
     def before_waiting(self, session: Session, role: str) -> None:

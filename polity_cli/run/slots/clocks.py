@@ -9,9 +9,9 @@ from datetime import timedelta
 from polity_cli.client.session import Session
 from polity_cli.consensus.slot import is_after
 from polity_cli.errors import SerfError, Unfit
-from polity_cli.run.job import Slot
 from polity_cli.run.slots.cron import cron_zone, slot_of, time_of
 from polity_cli.run.slots.runs import MAY_TAKE_S
+from polity_cli.run.spec import Slot
 from polity_cli.system.clock import Deadline, utc
 from polity_cli.wire.report import REPORT, NodeReport
 

@@ -44,7 +44,6 @@ from polity_cli.operations.gate import Caller, admitted
 from polity_cli.operations.rescue_wait import RescueUnderWay, recognising_rescues
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.held_role import check_released
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job, Slot
 from polity_cli.run.reasons import Cause, ending_of, lease_over
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.catch_up import NothingToCatchUp
@@ -60,6 +59,7 @@ from polity_cli.run.slots.runs import (
     slot_runs,
     with_lease_expiry,
 )
+from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec, Slot
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 
@@ -131,9 +131,9 @@ def _may_lack_end(run: SlotRun, tenure: Tenure, log: Sequence[HistoryEntry]) -> 
     return any(term > (run.term or 0) for term in gaps)
 
 
-def _wait_limit_s(job: Job, conflict: PolityError) -> float:
+def _wait_limit_s(spec: RunSpec, conflict: PolityError) -> float:
     """Return how long a run that has not started waits for another node to use the slot."""
-    if job.wait or not isinstance(conflict, NotFit):
+    if spec.wait or not isinstance(conflict, NotFit):
         return 0.0
     return MAY_TAKE_S if isinstance(conflict, Drained) else _WAIT_FOR_OTHERS_S
 
@@ -144,15 +144,17 @@ class Attempts:
     `progress` is the latest state from a quorum, and `own` contains the attempts that this process started.
     """
 
-    def __init__(self, job: Job, slot: Slot, client: Client, frontend: Frontend, *, is_silent: bool) -> None:
+    def __init__(
+        self, spec: RunSpec, slot: Slot, client: Client, frontend: Frontend, *, is_silent: bool
+    ) -> None:
         self.progress = SlotProgress()
         self.own: dict[int, Ended] = {}
-        self._job = job
+        self._spec = spec
         self._slot = slot
         self._client = client
         self._frontend = frontend
         self._is_silent = is_silent
-        self._role = job.role
+        self._role = spec.role
         self._follower: Follower | None = None
         self._asked_s = -inf
         self._ended_s: dict[int, float] = {}
@@ -166,20 +168,20 @@ class Attempts:
         attempts = [*self.own, *(run.attempt for run in self.progress.runs)]
         return self.own.get(max(attempts, default=0))
 
-    def make(self, execute: Callable[[Job], Ended]) -> Ended:
+    def make(self, execute: Callable[[RunSpec], Ended]) -> Ended:
         """Call `execute` for each attempt until this process has nothing more to do.
 
         Return the result of the final attempt. Raises PolityError if this process did not make it.
         """
         slot = self._slot_for_rerun() if self._slot.is_rerun else self._slot
-        job = self._job._replace(slot=slot)
+        spec = self._spec._replace(slot=slot)
         while True:
             try:
-                ended = execute(job)
+                ended = execute(spec)
             except PolityError as error:
                 if error.exit_code != SlotTaken.exit_code or isinstance(error, NothingToCatchUp):
                     raise
-                self._after_conflict(job, error)
+                self._after_conflict(spec, error)
             else:
                 if ended.unstarted:
                     return ended  # the slot is free again, so other nodes can request it
@@ -189,9 +191,9 @@ class Attempts:
                     return ended
             slot = self._await_next_attempt()
             # A later attempt waits through outages, and for a role that is held.
-            job = job._replace(slot=slot, wait=True, wait_for_s=min(self._job.wait_for_s, self._left_s()))
+            spec = spec._replace(slot=slot, wait=True, wait_for_s=min(self._spec.wait_for_s, self._left_s()))
 
-    def _after_conflict(self, job: Job, error: PolityError) -> None:
+    def _after_conflict(self, spec: RunSpec, error: PolityError) -> None:
         """Return if another node is running the slot and it should be monitored.
 
         Otherwise raise the final error.
@@ -202,11 +204,11 @@ class Attempts:
         if self._slot.is_rerun:
             raise SlotTaken(str(error), is_news=True, hint=error.hint)
         if not isinstance(error, SlotTaken):
-            error = self._await_slot_use(job, error, min(_wait_limit_s(job, error), self._left_s()))
+            error = self._await_slot_use(spec, error, min(_wait_limit_s(spec, error), self._left_s()))
         if error.is_news or isinstance(error, SlotPaused) or not self._slot.retries:
             raise error
 
-    def _await_slot_use(self, job: Job, why: PolityError, wait_limit_s: float) -> SlotTaken:
+    def _await_slot_use(self, spec: RunSpec, why: PolityError, wait_limit_s: float) -> SlotTaken:
         """Wait for another node to use the slot. Return an error that says whether one did."""
         until_s = monotonic() + wait_limit_s
         if wait_limit_s > 0:
@@ -215,11 +217,11 @@ class Attempts:
             while True:
                 # If the query keeps failing, the slot is reported as not started.
                 with suppress(*_TRANSIENT_ERRORS), self._session() as session:
-                    if used := refusal(session, job._replace(role=self._role)):
+                    if used := refusal(session, spec._replace(role=self._role)):
                         return used
                 if monotonic() >= until_s:
                     return SlotTaken(
-                        f"nothing was started for the slot {self._slot.plain_name} of {job.role}: {why}",
+                        f"nothing was started for the slot {self._slot.plain_name} of {spec.role}: {why}",
                         is_news=True,
                         hint=why.hint if isinstance(why, NotFit) else self._hint(),
                     )
@@ -235,7 +237,7 @@ class Attempts:
             return slot
         why = self._why_superseded()
         if runs and (runs[0].exit_code == 0 or runs[0].fate is SlotOutcome.RUNNING):
-            why = described(self._job.role, runs[0])
+            why = described(self._spec.role, runs[0])
         elif runs and slot.line and runs[0].has_other_schedule(slot.line):
             why = f"{runs[0].user} has used the slot"
         if why:
@@ -271,7 +273,7 @@ class Attempts:
 
     def _next_delay_s(self, session: Session) -> float:
         """Return how long to sleep, or 0 if the next attempt is due. Raises SlotTaken if none will come."""
-        job = self._job
+        spec = self._spec
         tenure, runs = self.progress
         left_s = self._left_s()
         if not tenure.has_had(self._slot.name):
@@ -280,12 +282,12 @@ class Attempts:
             raise SlotTaken(f"nothing was started: {self._why_superseded()}", is_news=True, hint=self._hint())
         latest = runs[0]
         if latest.exit_code == 0:
-            raise SlotTaken(described(job.role, latest))
+            raise SlotTaken(described(spec.role, latest))
         if latest.fate is not SlotOutcome.RUNNING:
             return self._delay_after_failure_s(latest, left_s, has_agent=session.has_agent)
         if left_s <= 0:
-            raise SlotTaken(described(job.role, latest), is_news=latest.attempt in self.own)
-        return max(_POLL_S, job.bounds.lease_s / 4)
+            raise SlotTaken(described(spec.role, latest), is_news=latest.attempt in self.own)
+        return max(_POLL_S, spec.bounds.lease_s / 4)
 
     def _delay_after_failure_s(self, latest: SlotRun, left_s: float, *, has_agent: bool) -> float:
         """Return the delay before retrying a failed attempt. Raises SlotTaken if there is no retry."""
@@ -308,13 +310,13 @@ class Attempts:
             # that node may be down.
             raise self._final_error(latest, "it is too late for another attempt", is_reported=is_new)
         if is_new:
-            self._frontend.report(f"{described(self._job.role, latest)}; retrying in {delay_s:g} s")
+            self._frontend.report(f"{described(self._spec.role, latest)}; retrying in {delay_s:g} s")
         penalty_s = len(self.own) * (_AGENTS_PENALTY_S if has_agent else _HOOKS_PENALTY_S)
         return max(0.0, delay_s + penalty_s - ended_ago_s)
 
     def _final_error(self, latest: SlotRun, why: str, *, is_reported: bool) -> SlotTaken:
         """Return the final error. With `is_reported`, only the best-informed node reports it."""
-        text = described(self._job.role, latest)
+        text = described(self._spec.role, latest)
         if why:
             text += f"; {why}"
         is_own = latest.attempt in self.own or latest.attempt == self._recalled_attempt
@@ -326,14 +328,14 @@ class Attempts:
 
     def _refresh_progress(self, session: Session) -> None:
         """Refresh `progress`, and recall the role if the attempt's lease has expired. Raises PolityError."""
-        deadline = Deadline(self._job.timeout_s)
+        deadline = Deadline(self._spec.timeout_s)
         tenure = session.tenure_of(self._role, deadline=deadline)
         if not tenure.has_had(self._slot.name):
             self.progress = SlotProgress(tenure)
         elif not self._is_progress_current(tenure):
             self.progress = self._read_progress(session, tenure, deadline)
         self._asked_s = monotonic()
-        if not self._job.takes_over:
+        if not self._spec.takes_over:
             return
         runs = list(self.progress.runs)
         is_lease_over = with_lease_expiry(session, self._role, tenure, runs, deadline=deadline) != runs
@@ -366,7 +368,7 @@ class Attempts:
             self._role,
             holder=tenure.holder,
             term=tenure.term,
-            deadline=Deadline(self._job.timeout_s),
+            deadline=Deadline(self._spec.timeout_s),
             reason=lease_over(tenure.holder),
         )
         if outcome.verdict in (Verdict.VACANT, Verdict.GUARD, Verdict.NO_QUORUM):
@@ -388,14 +390,14 @@ class Attempts:
     @contextmanager
     def _session(self) -> Iterator[Session]:
         """Borrow a session, and begin to follow the role. Use this within `_closing_follower`."""
-        job = self._job
+        spec = self._spec
         with (
-            self._frontend.session(self._client, job.timeout_s) as session,
+            self._frontend.session(self._client, spec.timeout_s) as session,
             recognising_rescues(session, was_waiting=self._follower is not None),
-            admitted(session, Caller.OTHER, job.timeout_s),
+            admitted(session, Caller.OTHER, spec.timeout_s),
         ):
             if self._follower is None:
-                self._role = session.name_of(job.role, deadline=Deadline(job.timeout_s))
+                self._role = session.name_of(spec.role, deadline=Deadline(spec.timeout_s))
                 self._follower = self._client.follow(session.node, [self._role], self._frontend.stop)
                 self._follower.wait(0)  # the first call reports the role in any case
             yield session
@@ -436,7 +438,7 @@ class Attempts:
         current = split_attempt(self.progress.tenure.slot)[0]
         if current == self._slot.name:
             return ""
-        return f"{self._job.role} has already moved on to the slot {current}"
+        return f"{self._spec.role} has already moved on to the slot {current}"
 
     def _hint(self) -> str:
-        return f"run `polity slots {shell_word(self._job.role)}` to see past and current runs"
+        return f"run `polity slots {shell_word(self._spec.role)}` to see past and current runs"

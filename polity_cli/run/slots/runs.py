@@ -21,11 +21,11 @@ from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
 from polity_cli.hints import ITS_COMMAND, Hint
 from polity_cli.operations import own_voter
 from polity_cli.operations.waiters import has_voting_ledger
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job, Slot, slot_name
 from polity_cli.run.reasons import Cause, ending_of
 from polity_cli.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.run.slots.cron import cron_zone, latest_slots, time_of
 from polity_cli.run.slots.slot_user import SlotUser, command_digest, split_note
+from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec, Slot, slot_name
 from polity_cli.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, time, utc
 
@@ -49,14 +49,14 @@ class SlotPaused(SlotTaken):
     """The role is paused, so the slot is skipped and is not retried."""
 
 
-def slot_paused_error(job: Job, tenure: Tenure) -> SlotPaused | None:
+def slot_paused_error(spec: RunSpec, tenure: Tenure) -> SlotPaused | None:
     """Return the error for a slot that is skipped because `tenure` is a pause."""
-    if not job.slot or not job.is_skipped_in(tenure):
+    if not spec.slot or not spec.is_skipped_in(tenure):
         return None
     return SlotPaused(
-        f"nothing was started for the slot {job.slot.plain_name}: {job.role} is paused",
+        f"nothing was started for the slot {spec.slot.plain_name}: {spec.role} is paused",
         # A schedule has a next time after the pause, but nothing brings an ID back.
-        is_news=job.slot.is_rerun or not job.slot.line,
+        is_news=spec.slot.is_rerun or not spec.slot.line,
         hint="run `polity status` to see when and why it was paused",
     )
 
@@ -320,38 +320,38 @@ def _latest_for(runs: Sequence[SlotRun], slot: str) -> SlotRun | None:
     return next((run for run in runs if run.slot == slot), None)
 
 
-def finished_slot_error(session: Session, job: Job) -> SlotTaken | None:
+def finished_slot_error(session: Session, spec: RunSpec) -> SlotTaken | None:
     """Return the error for a slot whose command has ended, if this node's own ledger proves that.
 
     Once a vacancy has been committed, its slot stays used in every later tenure, so no quorum is needed. A
     tenure that has a holder may still free its slot.
     """
-    slot = job.slot
+    slot = spec.slot
     if not slot or slot.attempt > 1:
         return None
-    vacancy = own_voter.confirmed(session, job.role)
+    vacancy = own_voter.confirmed(session, spec.role)
     if not vacancy.is_vacant or vacancy.slot != slot.name:
         return None
-    runs = _known_runs(session, job.role, slot, vacancy)
+    runs = _known_runs(session, spec.role, slot, vacancy)
     if not runs:
         return None
-    return _used_slot_error(runs, job, slot, session.node) or slot_taken(job.role, vacancy)
+    return _used_slot_error(runs, spec, slot, session.node) or slot_taken(spec.role, vacancy)
 
 
-def refusal(session: Session, job: Job) -> SlotTaken | None:
+def refusal(session: Session, spec: RunSpec) -> SlotTaken | None:
     """Ask a quorum whether the job's slot is used or paused, and return the error. Raises PolityError."""
-    current = session.tenure_of(job.role, deadline=Deadline(job.query_timeout_s))
-    if not current.has_had(slot_name(job.slot)):
-        return slot_paused_error(job, current)
-    return slot_not_run_error(session, job, current) or slot_taken(job.role, current)
+    current = session.tenure_of(spec.role, deadline=Deadline(spec.query_timeout_s))
+    if not current.has_had(slot_name(spec.slot)):
+        return slot_paused_error(spec, current)
+    return slot_not_run_error(session, spec, current) or slot_taken(spec.role, current)
 
 
-def slot_not_run_error(session: Session, job: Job, current: Tenure | None = None) -> SlotTaken | None:
+def slot_not_run_error(session: Session, spec: RunSpec, current: Tenure | None = None) -> SlotTaken | None:
     """Return the error for a used slot in which the job's command did not run, or may not have.
 
     `current` is the role's tenure, if a quorum has just reported it.
     """
-    slot = job.slot
+    slot = spec.slot
     if not slot or slot.attempt > 1:
         return None  # `retries.py` handles later attempts.
     deadline = Deadline(QUERY_TIMEOUT_S)
@@ -361,16 +361,16 @@ def slot_not_run_error(session: Session, job: Job, current: Tenure | None = None
 
     try:
         if current is None:
-            runs = read_runs(session, job.role, 1, deadline=deadline, counts=counts)
+            runs = read_runs(session, spec.role, 1, deadline=deadline, counts=counts)
         else:
-            runs = _known_runs(session, job.role, slot, current)
+            runs = _known_runs(session, spec.role, slot, current)
             if not runs:
-                log = read_log(session, job.role, current, 1, deadline=deadline, counts=counts)
+                log = read_log(session, spec.role, current, 1, deadline=deadline, counts=counts)
                 runs = slot_runs(log, current)
-            runs = with_lease_expiry(session, job.role, current, runs, deadline=deadline)
+            runs = with_lease_expiry(session, spec.role, current, runs, deadline=deadline)
     except (NoQuorum, SerfError):
         runs = [] if current is None else slot_runs([], current)
-    return _used_slot_error(runs, job, slot, session.node)
+    return _used_slot_error(runs, spec, slot, session.node)
 
 
 def _known_runs(session: Session, role: str, slot: Slot, current: Tenure) -> list[SlotRun]:
@@ -387,23 +387,23 @@ def _known_runs(session: Session, role: str, slot: Slot, current: Tenure) -> lis
     return [run for run in slot_runs(log) if run.user and run.slot == slot.name and run.fate is fate]
 
 
-def _used_slot_error(runs: Sequence[SlotRun], job: Job, slot: Slot, node: str) -> SlotTaken | None:
+def _used_slot_error(runs: Sequence[SlotRun], spec: RunSpec, slot: Slot, node: str) -> SlotTaken | None:
     """Return the error to report for a used slot, or None if the job simply ran on another node."""
     if not runs or is_after(slot.name, runs[0].recorded):
         return None
     run = _latest_for(runs, slot.name)
     if run is None:
-        return _incomplete_slot_error(runs, job.role, slot) or _later_slot_error(runs, job.role, slot)
+        return _incomplete_slot_error(runs, spec.role, slot) or _later_slot_error(runs, spec.role, slot)
     # With retries, an interrupted attempt is not the final result.
-    if not slot.retries and (lost := _incomplete_slot_error(runs, job.role, slot)):
+    if not slot.retries and (lost := _incomplete_slot_error(runs, spec.role, slot)):
         return lost
-    if _is_another_job(run, job, slot, node):
-        return _other_job_error(run, job.role, slot)
+    if _is_another_job(run, spec, slot, node):
+        return _other_job_error(run, spec.role, slot)
     may_be_retried = slot.retries and run.exit_code != 0
     # Finding another node's old run is normal for a deliberately late start. Finding this node's own run from
     # hours ago means that cron starts the job at times that --slot does not include.
     if run.node == node and not may_be_retried:
-        return _stale_slot_error(job.role, slot)
+        return _stale_slot_error(spec.role, slot)
     return None
 
 
@@ -468,14 +468,14 @@ def _stale_slot_error(role: str, slot: Slot) -> SlotTaken | None:
     )
 
 
-def _is_another_job(run: SlotRun, job: Job, slot: Slot, node: str) -> bool:
+def _is_another_job(run: SlotRun, spec: RunSpec, slot: Slot, node: str) -> bool:
     """Return whether another job has used the slot.
 
     One cron line may expand to a different command on each node, for example with `$(hostname)`. If the
     schedules are the same, only the node that ran the command can therefore detect a second job. That node
     has both jobs, provided that all nodes share a crontab.
     """
-    if run.user is None or run.user.command == command_digest(job.work):
+    if run.user is None or run.user.command == command_digest(spec.work):
         return False
     return run.node == node or not run.user.has_times_of(slot.line)
 

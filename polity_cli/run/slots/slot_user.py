@@ -11,8 +11,8 @@ from typing import NamedTuple
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, usable_reason
 from polity_cli.errors import BadInput
 from polity_cli.operations.user_reasons import JOB_NOTE
-from polity_cli.run.job import BlockSpec, CommandSpec, Job, ServiceSpec, Slot
 from polity_cli.run.slots.cron import times_of
+from polity_cli.run.spec import BlockSpec, CommandSpec, RunSpec, ServiceSpec, Slot
 
 _MAX_SCHEDULE_LENGTH = 28
 """A longer schedule is recorded as `#` and a digest, which leaves room for the reason."""
@@ -39,17 +39,19 @@ def command_digest(work: CommandSpec | BlockSpec | ServiceSpec) -> str:
     return hashlib.sha256(b"\0".join(map(os.fsencode, argv))).hexdigest()[:4]
 
 
-def user_of(job: Job, slot: Slot) -> SlotUser:
+def user_of(spec: RunSpec, slot: Slot) -> SlotUser:
     """Return the identity under which this job is recorded in the log."""
     line = " ".join(slot.line.split())
-    return SlotUser(line if len(line) <= _MAX_SCHEDULE_LENGTH else _digest_of(line), command_digest(job.work))
+    return SlotUser(
+        line if len(line) <= _MAX_SCHEDULE_LENGTH else _digest_of(line), command_digest(spec.work)
+    )
 
 
-def noted(job: Job, reason: str) -> str:
+def noted(spec: RunSpec, reason: str) -> str:
     """Return `reason`, followed by a note that identifies the job if it has a slot."""
-    if not job.slot:
+    if not spec.slot:
         return reason
-    user = user_of(job, job.slot)
+    user = user_of(spec, spec.slot)
     cron = f"cron {user.line}; " if user.line else ""
     note = f" [{cron}command {user.command}]"
     max_bytes = MAX_REASON_BYTES - len(note.encode())

@@ -6,9 +6,9 @@ from polity_cli.errors import (
     SlotTaken,
 )
 from polity_cli.hints import ANOTHER_RUN
-from polity_cli.run.job import Job
 from polity_cli.run.slots.runs import SHARED_ROLE_HINT
 from polity_cli.run.slots.slot_lock import SlotLock, slot_lock_of
+from polity_cli.run.spec import RunSpec
 
 
 class WaitingSlot:
@@ -18,12 +18,12 @@ class WaitingSlot:
         self._client = client
         self._slot_lock: SlotLock | None = None
 
-    def check(self, job: Job, why: PolityError | None, *, has_role: bool) -> None:
+    def check(self, spec: RunSpec, why: PolityError | None, *, has_role: bool) -> None:
         """Raise SlotTaken if another run on this node is waiting for the same or a later slot."""
-        if has_role or not job.wait or not job.slot or not job.slot.line:
+        if has_role or not spec.wait or not spec.slot or not spec.slot.line:
             return
-        role = job.role
-        slot = job.slot.plain_name
+        role = spec.role
+        slot = spec.slot.plain_name
         try:
             if self._slot_lock is None:
                 self._slot_lock = slot_lock_of(self._client.settings, role, slot)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.system import systemd
 from polity_cli.wire.managed_services import ServiceProblem
 

@@ -1,6 +1,6 @@
 """Implements `--fence manual`: failover waits until the holder is back or an operator unblocks the role."""
 
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.units.fences.interface import Fencing
 
 

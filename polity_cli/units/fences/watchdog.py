@@ -14,7 +14,7 @@ from math import ceil
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
-from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, Bounds
+from polity_cli.run.spec import MAX_CLOCK_RATE_RATIO, Bounds
 from polity_cli.system import files, systemd
 from polity_cli.system.log import logger
 from polity_cli.system.unit_files import command_line

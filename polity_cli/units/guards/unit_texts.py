@@ -8,7 +8,7 @@ A *guard* is the part of a drop-in that makes the permit a start condition.
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.system.systemd import FOLDER, SESSION_CLEANUP, State
 from polity_cli.system.unit_files import DROP_IN, command_line, read, script_line
 from polity_cli.units.definition import Definition

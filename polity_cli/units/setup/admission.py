@@ -12,7 +12,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.operations.drains import check_unreserved
 from polity_cli.operations.seats import check_seats
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop

@@ -7,7 +7,7 @@ from polity_cli.client.session import Session
 from polity_cli.errors import PolityError, StillWorking, Unfit
 from polity_cli.operations.reports import read_reports
 from polity_cli.operations.retirement import silent_nodes
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
 from polity_cli.units.definition import Definition

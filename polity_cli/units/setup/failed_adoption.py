@@ -14,7 +14,7 @@ from polity_cli.client.session import Session
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.operations.reports import read_reports
 from polity_cli.operations.retirement import retire_if_last
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.waits import waiting_for
 from polity_cli.units import pending_change

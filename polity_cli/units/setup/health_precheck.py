@@ -3,9 +3,9 @@
 from polity_cli.client.session import Session
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.operations.seats import seat_names
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job
 from polity_cli.run.process.checker import check_once
 from polity_cli.run.reasons import cannot_run
+from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.system import precedence, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import ActiveState
@@ -35,17 +35,17 @@ def is_due(service: ManagedService, command: SupervisorCommand, plan: ServicePla
 
 @waiting_for("the service's health check")
 def run(
-    session: Session, service: ManagedService, job: Job, definition: Definition, plan: ServicePlan
+    session: Session, service: ManagedService, spec: RunSpec, definition: Definition, plan: ServicePlan
 ) -> list[str]:
     """Run the check once, and raise BadInput if it fails. Returns warnings. Raises PolityError.
 
     The check may depend on a resource that has not started yet. A failure is then only a warning, provided
     that this is an adoption or the check has a start period.
     """
-    assert job.health is not None
-    environment = _environment_of_unit(service) | _role_variables(session, service, job)
+    assert spec.health is not None
+    environment = _environment_of_unit(service) | _role_variables(session, service, spec)
     try:
-        failure = check_once(job.health, environment)
+        failure = check_once(spec.health, environment)
     except OSError as error:
         raise Unfit(f"cannot run the health check: {error.strerror}", hint="run this command again") from None
     if not failure:
@@ -56,17 +56,17 @@ def run(
         resource for resource in definition.members if resource.partition("/")[0] not in running
     )
     if missing and not cannot_run(failure):
-        if plan.way is ApplyMethod.ADOPT or job.health.start_period_s:
+        if plan.way is ApplyMethod.ADOPT or spec.health.start_period_s:
             return [f"{failure}. If the check still fails once {missing} is up, polity will stop the service"]
         hint += f". If it needs {missing}, first run this command without the health check"
     raise BadInput(f"nothing was changed, because the new health check fails here: {failure}", hint=hint)
 
 
-def _role_variables(session: Session, service: ManagedService, job: Job) -> dict[str, str]:
+def _role_variables(session: Session, service: ManagedService, spec: RunSpec) -> dict[str, str]:
     """Return the POLITY_ variables that the supervisor passes to a health check. Raises PolityError."""
     seat = state_of(service).seat
     deadline = Deadline(QUERY_TIMEOUT_S)
-    name = seat_names(session, job.role, seat, deadline)[-1]
+    name = seat_names(session, spec.role, seat, deadline)[-1]
     tenure = session.tenure_of(name, deadline=deadline)
     return {
         "POLITY_ROLE": name,

@@ -5,7 +5,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import PolityError
 from polity_cli.operations import uses
 from polity_cli.operations.retirement import other_users, retire_if_last
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.units.managed_service import SupervisorCommand
 from polity_cli.units.setup.supervisor_state import session_for

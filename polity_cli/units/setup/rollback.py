@@ -7,7 +7,7 @@ For a change that adopts running resources, see `failed_adoption.py`.
 import os
 
 from polity_cli.errors import PolityError, Unfit
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.units import pending_change

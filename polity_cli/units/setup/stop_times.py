@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from math import inf
 
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.system.systemd import State, seconds_in
 from polity_cli.units.definition import FAILED_STOP_S, SHUTDOWN_STOP_S, Definition
 from polity_cli.units.fences.registry import fence_of

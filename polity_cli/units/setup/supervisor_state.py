@@ -11,7 +11,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.operations.seats import seat_names
 from polity_cli.run import pins
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline, monotonic, sleep
 from polity_cli.system.disks import HUNG_S

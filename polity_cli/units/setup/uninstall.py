@@ -16,7 +16,7 @@ from polity_cli.errors import BadInput, PolityError, Unfit
 from polity_cli.operations.retirement import other_users
 from polity_cli.operations.seats import seat_names
 from polity_cli.run import pins, reasons, work_lock
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.unit_files import FileChanges, apply, args_of, command_line, read

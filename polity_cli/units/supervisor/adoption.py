@@ -17,7 +17,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
 from polity_cli.operations.seats import seat_names
-from polity_cli.run.job import QUERY_TIMEOUT_S, Job
+from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.run.work_lock import node_with_work
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -37,8 +37,8 @@ Until then the resources keep running without a lease.
 class Adoption:
     """One attempt to adopt the running resources of a service."""
 
-    def __init__(self, job: Job) -> None:
-        self._job = job
+    def __init__(self, spec: RunSpec) -> None:
+        self._spec = spec
         self._free_locks: dict[str, Tenure] = {}
         """The tenure at which each lock was first seen to be unused by other nodes."""
         self._deadline = Deadline(LIMIT_S)
@@ -69,10 +69,10 @@ class Adoption:
 
     def obstacle(self, session: Session) -> str:
         """Return why this node cannot have the role without waiting, or "". Raises PolityError."""
-        job = self._job
+        spec = self._spec
         if not session.tenure_of(mark_of(session.node), deadline=_query_deadline()).is_vacant:
             return f"{session.node} is drained"
-        seats = seat_names(session, job.role, job.seats, _query_deadline())
+        seats = seat_names(session, spec.role, spec.seats, _query_deadline())
         obstacles = [self._obstacle_of(session, seat) for seat in seats]
         return obstacles[0] if all(obstacles) else ""
 

@@ -41,7 +41,7 @@ class ChangeWatcher:
         elif (failure := decision.rolls_back) and not self._facts.failure:
             self._facts = self._facts._replace(since_s=boottime_s(), failure=failure)
             if self._facts.is_adoption:
-                logger.error("the adoption of %s has failed: %s", node.job.role, failure)
+                logger.error("the adoption of %s has failed: %s", node.spec.role, failure)
             else:
-                logger.error("rolling back the change to %s: %s", node.job.role, failure)
+                logger.error("rolling back the change to %s: %s", node.spec.role, failure)
                 self._rollback = node.in_background("rollback", partial(node.control.roll_back, failure))

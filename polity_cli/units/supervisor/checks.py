@@ -39,7 +39,7 @@ class Checks:
             if holder.has_come_up or self.facts.is_passing:
                 self.passed_s = wanted.changed_s
             self._node.waker.wake()
-        health = self._node.job.health
+        health = self._node.spec.health
         if health is None:
             return
         if wanted.probes and not self._has_probed and health.interval_s > PROBE_INTERVAL_S:

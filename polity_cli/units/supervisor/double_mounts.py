@@ -11,8 +11,8 @@ from math import inf
 from polity_cli.client.session import Session
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
-from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, QUERY_TIMEOUT_S
 from polity_cli.run.reporter import Reporter
+from polity_cli.run.spec import MAX_CLOCK_RATE_RATIO, QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -70,13 +70,13 @@ class DoubleMounts:
             return
         other = None
         with suppress(PolityError), node.client.session(stop, QUERY_TIMEOUT_S) as session:
-            other = _other_active_node(session, lock_of(node.job.role), lock)
+            other = _other_active_node(session, lock_of(node.spec.role), lock)
         if other is not None and self._is_suspect(lock):
             text = (
                 "%s: the disk was mounted here while the service was active on %s, so its file system may "
                 "be damaged"
             )
-            logger.error(text, node.job.role, other)
+            logger.error(text, node.spec.role, other)
             self._reporter.describe(mounted_beside=other)
             self._is_reported = True
 

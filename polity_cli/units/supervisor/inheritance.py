@@ -13,9 +13,9 @@ from polity_cli.client.client import Client
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, QUERY_TIMEOUT_S, Bounds, Job
 from polity_cli.run.renewals import Renewals
 from polity_cli.run.run_locks import RunLock
+from polity_cli.run.spec import MAX_CLOCK_RATE_RATIO, QUERY_TIMEOUT_S, Bounds, RunSpec
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import ANSWER_S
@@ -34,7 +34,7 @@ class InheritedLease(NamedTuple):
 
     @staticmethod
     def of(renewals: Renewals) -> "InheritedLease":
-        return InheritedLease(renewals.held.job.role, renewals.held.tenure, renewals.holder.lease_ends_s)
+        return InheritedLease(renewals.held.spec.role, renewals.held.tenure, renewals.holder.lease_ends_s)
 
 
 class InheritedRole(NamedTuple):
@@ -58,11 +58,11 @@ class InheritedRole(NamedTuple):
     readiness: Readiness | None = None
     """Version 0.2.0 hands over neither this nor `marks`."""
 
-    def held(self, lease: InheritedLease, job: Job, client: Client) -> HeldRole:
-        """Return the role or the lock under the bounds of the new `job`."""
-        job = job._replace(role=lease.name, seat=self.seat)
-        confirmed_s = as_confirmed_s(lease.lease_ends_s, job.bounds)
-        return HeldRole(job, client, self.node, lease.tenure, self.electorate, self.run_lock, confirmed_s)
+    def held(self, lease: InheritedLease, spec: RunSpec, client: Client) -> HeldRole:
+        """Return the role or the lock under the bounds of the new `spec`."""
+        spec = spec._replace(role=lease.name, seat=self.seat)
+        confirmed_s = as_confirmed_s(lease.lease_ends_s, spec.bounds)
+        return HeldRole(spec, client, self.node, lease.tenure, self.electorate, self.run_lock, confirmed_s)
 
 
 class HandoverState(NamedTuple):
@@ -80,10 +80,10 @@ def as_confirmed_s(lease_ends_s: float, bounds: Bounds) -> float:
 def prolong(order: Replace, renewals: Renewals) -> None:
     """Confirm a lease that outlasts the replacement, and tell the holder. Raises PolityError."""
     held = renewals.held
-    bounds = held.job.bounds
+    bounds = held.spec.bounds
     added_s = ceil(MAX_CLOCK_RATE_RATIO * (request_rules.needed_s(order, bounds) + ANSWER_S))
     longer = bounds._replace(added_lease_s=bounds.added_lease_s + added_s)
-    prolonged = held._replace(job=held.job._replace(bounds=longer))
+    prolonged = held._replace(spec=held.spec._replace(bounds=longer))
     with held.session(QUERY_TIMEOUT_S, Stop()) as session:
         lease_ends_s = boottime_s() + longer.lease_s / MAX_CLOCK_RATE_RATIO
         tenure = prolonged.confirm(session, Deadline(QUERY_TIMEOUT_S))

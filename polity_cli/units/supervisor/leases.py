@@ -9,10 +9,10 @@ def lease_of(renewals: Renewals) -> LeaseFacts:
     held = renewals.held
     holder = renewals.holder
     return LeaseFacts(
-        name=held.job.role,
-        seat=held.job.seat,
+        name=held.spec.role,
+        seat=held.spec.seat,
         tenure=held.tenure,
-        bounds=held.job.bounds,
+        bounds=held.spec.bounds,
         deadline_s=holder.deadline_s,
         has_deadline=not holder.is_pinned,
         is_fresh=holder.is_fresh(boottime_s()),

@@ -7,7 +7,7 @@ from typing import NamedTuple, TypeVar
 
 from polity_cli.client.client import Client
 from polity_cli.config.settings import Settings
-from polity_cli.run.job import Job
+from polity_cli.run.spec import RunSpec
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import complete, shared_future
 from polity_cli.system.waker import Waker
@@ -25,7 +25,7 @@ T = TypeVar("T")
 class NodeParts(NamedTuple):
     """The dependencies of a supervisor. `notify` sends a state to systemd, and may raise OSError."""
 
-    job: Job
+    spec: RunSpec
     definition: Definition
     client: Client
     load_settings: Callable[[], Settings]

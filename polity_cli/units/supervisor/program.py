@@ -10,7 +10,7 @@ from polity_cli.client.client import Client
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
 from polity_cli.errors import BadInput, Unfit
-from polity_cli.run.job import Job
+from polity_cli.run.spec import RunSpec
 from polity_cli.system import systemd
 from polity_cli.system.log import set_level
 from polity_cli.system.signals import SERVICE_STOP_SIGNALS, StopSignal
@@ -29,7 +29,7 @@ from polity_cli.units.supervisor.supervisor import Supervisor
 from polity_cli.wire.report import described
 
 
-def supervise(job: Job, definition: Definition, load_settings: Callable[[], Settings]) -> None:
+def supervise(spec: RunSpec, definition: Definition, load_settings: Callable[[], Settings]) -> None:
     """Run the supervisor until it receives a stop signal. Raises PolityError."""
     service = _own_service()
     if replacement.TRIAL_VARIABLE in os.environ:
@@ -54,7 +54,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
         waker = Waker()
         control = Control(service, command, notify_socket, package)
         node = NodeParts(
-            job=job,
+            spec=spec,
             definition=definition,
             client=client,
             load_settings=load_settings,
@@ -65,7 +65,7 @@ def supervise(job: Job, definition: Definition, load_settings: Callable[[], Sett
             waker=waker,
             notify=partial(systemd.notify, notify_socket),
             ending=ending,
-            kill_log_file=file_of(client.settings.state_dir, "service", job.role, "kills"),
+            kill_log_file=file_of(client.settings.state_dir, "service", spec.role, "kills"),
             options=described(command.shared_options()),
             change=control.own_change(),
         )

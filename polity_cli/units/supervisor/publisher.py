@@ -11,8 +11,8 @@ from polity_cli.errors import PolityError
 from polity_cli.run import pins
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.reporter import Reporter
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.run.unfit import UnfitStandby
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -35,7 +35,7 @@ _RUNNING_MODES = (Mode.RUNNING, Mode.PINNED)
 class StatusPublisher:
     def __init__(self, node: NodeParts) -> None:
         definition = node.definition
-        self.reporter = Reporter(node.client, node.job, definition.members, definition.fence_kind)
+        self.reporter = Reporter(node.client, node.spec, definition.members, definition.fence_kind)
         self.reporter.describe(
             can_reload=True,
             can_pin_disk=True,
@@ -102,7 +102,7 @@ class StatusPublisher:
             role, _ = facts.leases
             self.reporter.report_phase(Phase.STARTING, term=role.tenure.term)
         if self._status.phase is Phase.UP and status.phase is Phase.STARTING:
-            logger.info("%s is no longer up: %s", facts.job.role, status.why)
+            logger.info("%s is no longer up: %s", facts.spec.role, status.why)
         if status.phase is not None:
             self.reporter.report_phase(status.phase, "" if is_running else status.why)
 
@@ -161,7 +161,7 @@ class StatusPublisher:
             return
         self._has_withdrawn = True
         with suppress(PolityError), node.client.session(node.ending, QUERY_TIMEOUT_S) as session:
-            self._unfit.withdraw_earlier(session, node.job.role)
+            self._unfit.withdraw_earlier(session, node.spec.role)
 
     def keep_unfit_note_current(self, stop: Stop) -> None:
         """Keep the voters informed of why this node is not a standby, and release seats transferred to it.
@@ -179,11 +179,11 @@ class StatusPublisher:
 
     def _notify_voters(self, note: str, *, is_new: bool) -> None:
         with suppress(PolityError), self._node.client.session(limit_s=QUERY_TIMEOUT_S) as session:
-            self.reporter.connect(session, self._node.job.role)
+            self.reporter.connect(session, self._node.spec.role)
             if is_new:
                 self._unfit.withdraw(session)
             if note:
-                self._unfit.on_unfit(session, self._node.job, note)
+                self._unfit.on_unfit(session, self._node.spec, note)
 
 
 def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:

@@ -10,10 +10,10 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.run import disk_pins
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.relapse import RetryDelayed
 from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.run_locks import showing_command
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -54,10 +54,10 @@ class RoleKeeper:
         if self.renewals is None:
             return {}
         return {
-            "POLITY_ROLE": self.held.job.role,
+            "POLITY_ROLE": self.held.spec.role,
             "POLITY_NODE": self.held.node,
             "POLITY_TERM": str(self.work_term),
-            "POLITY_SEAT": str(self.held.job.seat),
+            "POLITY_SEAT": str(self.held.spec.seat),
         }
 
     def facts(self) -> OwnRoleFacts:
@@ -139,7 +139,7 @@ class RoleKeeper:
     def _on_reacquired(self, tenure: Tenure | None) -> None:
         if tenure is not None and self.renewals is not None:
             logger.info(
-                "%s reacquired %s, because the service is pinned to it", tenure.holder, self.held.job.role
+                "%s reacquired %s, because the service is pinned to it", tenure.holder, self.held.spec.role
             )
             self.renewals = self.renewals.continued_in(tenure)
 
@@ -161,7 +161,7 @@ class RoleKeeper:
             except PolityError:
                 stop.wait(RETRY_S)
 
-        logger.debug("%s: releasing the role early, because the stop is blocked", held.job.role)
+        logger.debug("%s: releasing the role early, because the stop is blocked", held.spec.role)
         return Task(drop)
 
     def releasing(self, ended: Ended, *, to_pause: bool = False) -> Task:
@@ -191,12 +191,12 @@ class RoleKeeper:
 def _restore_pause(held: HeldRole) -> None:
     """Pause the role if this node still has it, as after `polity unpin` of an earlier version."""
     with suppress(PolityError), held.session(QUERY_TIMEOUT_S, Stop()) as session:
-        disk_pins.restore_pause(session, held.job.role, held.tenure, Deadline(QUERY_TIMEOUT_S))
+        disk_pins.restore_pause(session, held.spec.role, held.tenure, Deadline(QUERY_TIMEOUT_S))
 
 
 def _reacquire(held: HeldRole, other: Tenure, stop: Stop) -> Tenure | None:
     """Try to reacquire the role, and return the new tenure. On failure, wait briefly and return None."""
-    role = held.job.role
+    role = held.spec.role
     logger.debug(
         "%s: requesting the role, because term %d moved it away from the pinned service", role, other.term
     )

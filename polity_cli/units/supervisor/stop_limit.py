@@ -8,7 +8,7 @@ from contextlib import suppress
 from polity_cli.errors import PolityError
 from polity_cli.run import pins
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -30,16 +30,16 @@ class StopLimit:
         while not stop.wait(pause_s):
             with suppress(PolityError):
                 self._extend(stop)
-            pause_s = self._held.job.bounds.check_s
+            pause_s = self._held.spec.bounds.check_s
 
     def _extend(self, stop: Stop) -> None:
         """Renew the lease before checking the standbys, so that one that appears later has to wait for it."""
         held = self._held
-        role = held.job.role
+        role = held.spec.role
         asked_s = boottime_s()
         deadline = Deadline(QUERY_TIMEOUT_S)
         with held.client.session(stop, QUERY_TIMEOUT_S) as session:
-            session.leases.renew(role, held.tenure.term, held.job.bounds.lease_s, deadline=deadline)
+            session.leases.renew(role, held.tenure.term, held.spec.bounds.lease_s, deadline=deadline)
             unknown = pins.contenders(session, role, deadline) - self._compatible_nodes
             ignorers = pins.nodes_ignoring_work_lock(session, role, unknown, deadline)
         self._compatible_nodes |= unknown.difference(ignorers)
@@ -47,4 +47,4 @@ class StopLimit:
             logger.debug("%s: the stop gets no more time, because %s may ignore the lock", role, ignorers)
             return
         logger.debug("%s: the stop gets more time, because all standbys respect the work lock", role)
-        self.covered_s = asked_s + held.job.bounds.longest_s
+        self.covered_s = asked_s + held.spec.bounds.longest_s

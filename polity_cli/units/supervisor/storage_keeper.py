@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from polity_cli.errors import Busy, NoQuorum, PolityError, Unfit
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
@@ -229,7 +229,7 @@ def confirm(lock: HeldRole, over: Stop) -> None:
     """
     try:
         with lock.session(QUERY_TIMEOUT_S, over) as session:
-            tenure = session.tenure_of(lock.job.role, deadline=Deadline(QUERY_TIMEOUT_S))
+            tenure = session.tenure_of(lock.spec.role, deadline=Deadline(QUERY_TIMEOUT_S))
     except Unfit as error:
         raise NoQuorum(str(error)) from None
     if tenure.holder != lock.node or over.is_set():

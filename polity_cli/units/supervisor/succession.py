@@ -85,7 +85,7 @@ class SupervisorReplacement:
             if error and self._pending is not None and self._pending.order is request:
                 self._pending = self._pending._replace(error=error)
 
-        role = self._node.job.role
+        role = self._node.spec.role
         logger.debug(
             "%s: extending the lease, because the new program needs %.1f s to start", role, request.start_s
         )
@@ -104,7 +104,7 @@ class SupervisorReplacement:
         held = self._role.held
         voter_list = self._node.client.newest(held.voter_list)
         inherited_role = InheritedRole(
-            held.node, held.job.seat, voter_list, held.lock, InheritedLease.of(self._role.renewals)
+            held.node, held.spec.seat, voter_list, held.lock, InheritedLease.of(self._role.renewals)
         )
         if self._lock_manager.renewals is None:
             return inherited_role
@@ -133,13 +133,13 @@ class SupervisorReplacement:
             phase, seat=inherited_role.role.name, term=inherited_role.role.tenure.term
         )
         self._reporter.describe(is_pinned=inherited_role.is_pinned)
-        role = inherited_role.held(inherited_role.role, node.job, node.client)
+        role = inherited_role.held(inherited_role.role, node.spec, node.client)
         self._role.inherit(role, inherited_role.work_term, is_pinned=inherited_role.is_pinned)
         if inherited_role.lock is None:
             return state._replace(mode=Mode.AWAITING_LOCK)
         self._lock_manager.use_fence(node.fence, inherited_role.timeout_s)
-        job = node.job._replace(bounds=self._lock_manager.bounds, health=None)
-        lock = inherited_role.held(inherited_role.lock, job, node.client)
+        spec = node.spec._replace(bounds=self._lock_manager.bounds, health=None)
+        lock = inherited_role.held(inherited_role.lock, spec, node.client)
         self._lock_manager.hold(lock, is_inherited=True, is_pinned=inherited_role.is_pinned)
         mode = Mode.PINNED if inherited_role.is_pinned else Mode.RUNNING
         return state._replace(

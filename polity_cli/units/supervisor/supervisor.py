@@ -102,7 +102,7 @@ class Supervisor:
         if inherited is not None:
             state = self._replacement.inherit(state, inherited)
         elif adopts:
-            self._adoption = Adoption(node.job)
+            self._adoption = Adoption(node.spec)
             state = RuleState(
                 Mode.ADOPTING, state.since_s, StartProgress.all_due(node.definition.units, monotonic())
             )
@@ -110,9 +110,9 @@ class Supervisor:
         if state.stopped_s and self._role.renewals is None:
             self._reporter.report_phase(Phase.STOPPED)
         if inherited is not None or state.stopped_s:
-            has_first_seat = self._role.renewals is not None and self._role.held.job.seat == 1
+            has_first_seat = self._role.renewals is not None and self._role.held.spec.seat == 1
             # Use the voters' spelling of the name.
-            role = self._role.held.job.role if has_first_seat else node.job.role
+            role = self._role.held.spec.role if has_first_seat else node.spec.role
             connect = partial(self._publisher.connect, role, has_replaced=inherited is not None)
             node.in_background("connect", connect)
 
@@ -140,7 +140,7 @@ class Supervisor:
         return Facts(
             role=self._role.facts(),
             now_s=boottime_s(),
-            job=node.job,
+            spec=node.spec,
             definition=node.definition,
             must_end=node.ending.is_set(),
             members=resources._replace(stop=self._storage.with_storage_release(resources.stop)),
@@ -231,14 +231,14 @@ class Supervisor:
                 assert self._adoption is not None
                 return Task(partial(self._adoption.check, self._node.client))
             case BackgroundTask.TAKE_LOCK:
-                return lock_manager.taking(role.held.job.role, self._eligibility.timeout_s)
+                return lock_manager.taking(role.held.spec.role, self._eligibility.timeout_s)
             case BackgroundTask.RESUME_LOCK:
                 return lock_manager.resuming()
             case BackgroundTask.RESTORE_LEASE:
                 return lock_manager.restoring_lease()
             case BackgroundTask.READ_PIN:
                 assert lock_manager.renewals is not None
-                return self._publisher.reading_pin(role.held.job.role, lock_manager.renewals.held)
+                return self._publisher.reading_pin(role.held.spec.role, lock_manager.renewals.held)
             case BackgroundTask.REGAIN_ROLE:
                 return role.regaining()
             case BackgroundTask.PROLONG:

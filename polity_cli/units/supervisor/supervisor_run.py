@@ -9,9 +9,9 @@ from polity_cli.errors import NotFounded, PolityError
 from polity_cli.run import disk_pins
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import Job
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.reporter import Reporter
+from polity_cli.run.spec import RunSpec
 from polity_cli.run.work import RunWork
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -26,7 +26,7 @@ class ServiceRun(Frontend, RunWork):
     def __init__(self, node: NodeParts, reporter: Reporter, lock_manager: WorkLockManager) -> None:
         super().__init__()
         self.news = ""
-        self.steps = Run(node.job, self, node.client, self, node.load_settings, reporter)
+        self.steps = Run(node.spec, self, node.client, self, node.load_settings, reporter)
         self._wake = node.waker.wake
         self._lock_manager = lock_manager
 
@@ -45,18 +45,18 @@ class ServiceRun(Frontend, RunWork):
             held.note_survivors()
         return held
 
-    def check_may_request(self, session: Session, job: Job) -> None:
+    def check_may_request(self, session: Session, spec: RunSpec) -> None:
         """Check that this node may request the role, and accept a pending disk pin immediately.
 
         Otherwise the node would release the role after an election with an unknown outcome.
         """
-        self._lock_manager.check_may_request(session, job.role)
+        self._lock_manager.check_may_request(session, spec.role)
         if not session.has_agent:  # hook nodes get no disk pins, and their queries are slow
             return
         with suppress(NotFounded):
-            role = session.tenure_of(job.role, deadline=Deadline(job.query_timeout_s))
+            role = session.tenure_of(spec.role, deadline=Deadline(spec.query_timeout_s))
             if role.holder == session.node:
-                self.before_own_term(session, job.role, role)
+                self.before_own_term(session, spec.role, role)
 
     def before_own_term(self, session: Session, seat: str, given: Tenure) -> None:
         if disk_pins.is_request(given):

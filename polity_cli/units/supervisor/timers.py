@@ -58,7 +58,7 @@ class TimerSetter:
 
     def _set_systemd_watchdog(self, at_s: float) -> None:
         """Have systemd kill this process, and then the units, soon after this time."""
-        left_s = at_s + _WATCHDOG_LATE_SHARE * self._node.job.bounds.lease_s - boottime_s()
+        left_s = at_s + _WATCHDOG_LATE_SHARE * self._node.spec.bounds.lease_s - boottime_s()
         with suppress(OSError):  # the next step tries again
             self._node.notify(f"WATCHDOG_USEC={0 if at_s == inf else max(1, int(left_s * 1e6))}")
             self._systemd_deadline_s = at_s

@@ -10,8 +10,8 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import Busy, NotFounded, PolityError
 from polity_cli.run import pins, reasons
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import QUERY_TIMEOUT_S
 from polity_cli.run.renewals import Renewals
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.run.work_lock import WorkLock
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
@@ -49,8 +49,8 @@ class WorkLockManager:
         """Make the next lock's lease long enough for a watchdog with this timeout to reset the node."""
         node = self._node
         self.timeout_s = timeout_s
-        self.bounds = fence.lock_bounds(node.job.bounds, timeout_s)
-        self._lock = WorkLock(node.job, node.client, self.bounds, lapses=node.fence.lapses)
+        self.bounds = fence.lock_bounds(node.spec.bounds, timeout_s)
+        self._lock = WorkLock(node.spec, node.client, self.bounds, lapses=node.fence.lapses)
 
     def cover(self, deadline_s: float) -> FenceTiming:
         """Return the timing with which to arm or extend the fence, given the lock's deadline."""
@@ -116,7 +116,7 @@ class WorkLockManager:
             return
         if later.is_pinned and role is not None and self._may_have_moved(role, later):
             return
-        logger.debug("%s: the work lock continues as %s", self._node.job.role, later)
+        logger.debug("%s: the work lock continues as %s", self._node.spec.role, later)
         self.renewals = renewals.continued_in(later)
 
     def _may_have_moved(self, role: Renewals, pin: Tenure) -> bool:
@@ -169,7 +169,7 @@ class WorkLockManager:
                 if lost and removal and self._lock.was_unblocked(lost.held, stop):
                     logger.debug(
                         "%s: skipping the failed stop commands, because the role was unblocked",
-                        self._node.job.role,
+                        self._node.spec.role,
                     )
                     removal.forgive()
                 self._double_mounts.watch(lease_of(lost) if lost else None, stop)
@@ -188,14 +188,14 @@ class WorkLockManager:
 
         def propose(stop: Stop) -> None:
             with suppress(PolityError), held.session(QUERY_TIMEOUT_S, Stop()) as session:
-                outcome = pins.lease_again(session, held.job.role, held.tenure, Deadline(QUERY_TIMEOUT_S))
+                outcome = pins.lease_again(session, held.spec.role, held.tenure, Deadline(QUERY_TIMEOUT_S))
                 if outcome.tenure is not None:
                     renewals.put(-inf, outcome.tenure)
             stop.wait(RETRY_S)
 
         logger.debug(
             "%s: proposing a work lock that can expire, because all timers are running again",
-            self._node.job.role,
+            self._node.spec.role,
         )
         return Task(propose)
 
@@ -251,7 +251,7 @@ class WorkLockManager:
         def is_found(stop: Stop) -> bool:
             while not stop.wait(RETRY_S):
                 with suppress(PolityError), self._node.client.session(stop, QUERY_TIMEOUT_S) as session:
-                    session.tenure_of(lock_of(self._node.job.role), deadline=Deadline(QUERY_TIMEOUT_S))
+                    session.tenure_of(lock_of(self._node.spec.role), deadline=Deadline(QUERY_TIMEOUT_S))
                     return True
             return False
 

@@ -14,12 +14,12 @@ from polity_cli.run.process.watchdog_link import WatchdogLink
 from polity_cli.run.run_locks import lock_run
 from polity_cli.run.runner import Runner
 from polity_cli.system.processes import state_of
-from tests.run.jobs import held_role, run
+from tests.run.specs import held_role, run
 
 
 def prepared(folder, *argv):
     held, link = held_role(folder, *argv), WatchdogLink()
-    link.prepare(held.job, held.node, held.lock)
+    link.prepare(held.spec, held.node, held.lock)
     return held, link
 
 
@@ -57,7 +57,7 @@ def test_a_watchdog_that_was_killed_or_stopped_meanwhile_is_replaced(tmp_path, n
 
 def test_a_watchdog_for_another_form_of_the_name_is_replaced(tmp_path):
     held, link = prepared(tmp_path, *showing(tmp_path))
-    assert output_of(held._replace(job=held.job._replace(role="other")), link, tmp_path)[1] == "other"
+    assert output_of(held._replace(spec=held.spec._replace(role="other")), link, tmp_path)[1] == "other"
 
 
 def test_a_dismissed_watchdog_has_released_the_lock(tmp_path):
@@ -102,6 +102,6 @@ def test_a_failed_fork_leaves_no_descriptor_open(tmp_path, monkeypatch):
     monkeypatch.setattr(os, "fork", refuse)
     before = set(os.listdir("/proc/self/fd"))
     with pytest.raises(BlockingIOError):
-        link.prepare(held.job, held.node, held.lock)
+        link.prepare(held.spec, held.node, held.lock)
     assert set(os.listdir("/proc/self/fd")) <= before
     held.lock.close()

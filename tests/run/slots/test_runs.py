@@ -10,7 +10,6 @@ import pytest
 from polity_cli.consensus.slot import is_after
 from polity_cli.consensus.tenure import MAX_REASON_BYTES, VACANT, usable_reason
 from polity_cli.errors import SerfError
-from polity_cli.run.job import CommandSpec, Job, Slot, slot_name
 from polity_cli.run.reasons import KILLED, NOT_STARTED, ended_with
 from polity_cli.run.slots import cron
 from polity_cli.run.slots import runs as slots
@@ -21,6 +20,7 @@ from polity_cli.run.slots.runs import (
     with_missed,
 )
 from polity_cli.run.slots.slot_user import noted, split_note, user_of
+from polity_cli.run.spec import CommandSpec, RunSpec, Slot, slot_name
 from polity_cli.system.clock import Deadline
 from tests.run.slots.logs import log
 from tests.simulator.source import replace_source
@@ -119,17 +119,19 @@ def hours_ago(hours: int) -> str:
     return (NOW - timedelta(hours=hours)).strftime("%Y-%m-%dT%H:%MZ")
 
 
-BACKUP = Job("repo", CommandSpec(("backup",)), slot=Slot(hours_ago(0), "0 0 * * *"))
+BACKUP = RunSpec("repo", CommandSpec(("backup",)), slot=Slot(hours_ago(0), "0 0 * * *"))
 
 
-def backup_with(**slot: str) -> Job:
+def backup_with(**slot: str) -> RunSpec:
     return BACKUP._replace(slot=BACKUP.slot._replace(**slot))
 
 
-def ran(cluster, job: Job, end: str = ended_with(0), *, is_noted: bool = True) -> None:
+def ran(cluster, spec: RunSpec, end: str = ended_with(0), *, is_noted: bool = True) -> None:
     """Log a run of the job on n1."""
-    cluster.session("n1").elect(job.role, slot=slot_name(job.slot), reason=noted(job, "") if is_noted else "")
-    cluster.session("n1").recall(job.role, reason=end)
+    cluster.session("n1").elect(
+        spec.role, slot=slot_name(spec.slot), reason=noted(spec, "") if is_noted else ""
+    )
+    cluster.session("n1").recall(spec.role, reason=end)
 
 
 def fates(cluster, count: int = 1) -> list[str]:
@@ -140,7 +142,7 @@ def fates(cluster, count: int = 1) -> list[str]:
 def test_a_slot_is_found_behind_any_number_of_plain_runs(cluster) -> None:
     ran(cluster, BACKUP)
     for _ in range(40):
-        ran(cluster, Job("repo", CommandSpec(("true",))), ended_with(1))
+        ran(cluster, RunSpec("repo", CommandSpec(("true",))), ended_with(1))
         assert fates(cluster) == ["exited with status 0 after 0 s"]
 
 
@@ -175,8 +177,8 @@ def test_a_run_counts_as_interrupted_even_if_no_voter_still_has_its_lease(cluste
 )
 def test_a_slot_used_by_another_job_is_reported(cluster, node, line, command, is_news) -> None:
     ran(cluster, BACKUP)
-    job = backup_with(line=line)._replace(work=CommandSpec((command,)))
-    news = slots.slot_not_run_error(cluster.session(node), job)
+    spec = backup_with(line=line)._replace(work=CommandSpec((command,)))
+    news = slots.slot_not_run_error(cluster.session(node), spec)
     assert (news is not None and news.is_news) == is_news
     assert not news or str(news).endswith("used on n1 for another command, by the cron line '0 0 * * *'")
 
@@ -200,13 +202,13 @@ def test_a_slot_used_by_another_schedule_counts_as_missed(cluster) -> None:
 @pytest.mark.parametrize("line", ["", "@daily", f"{','.join(map(str, range(0, 60, 2)))} * * * *"])
 @pytest.mark.parametrize("reason", ["", "nightly", "\N{SNOWMAN}" * 100])
 def test_a_reason_is_shortened_to_leave_room_for_the_job_identifier(line: str, reason: str) -> None:
-    job = backup_with(line=line)
-    stored = usable_reason(noted(job, reason))
+    spec = backup_with(line=line)
+    stored = usable_reason(noted(spec, reason))
     text, user = split_note(stored)
     assert len(stored.encode()) <= MAX_REASON_BYTES
     assert reason.startswith(text.removesuffix("..."))
     assert bool(text) == bool(reason)
-    assert user == user_of(job, job.slot)
+    assert user == user_of(spec, spec.slot)
     assert (user.has_times_of(line), user.has_times_of("1 1 * * *")) == (True, False)
 
 
@@ -222,9 +224,9 @@ def test_an_interrupted_slot_is_reported_and_a_failed_one_is_not(cluster) -> Non
 
 def test_a_slot_that_is_hours_old_is_reported_only_on_the_node_that_ran_it(cluster) -> None:
     """Other nodes may start late on purpose. But this node's cron fires at times that the line lacks."""
-    ran(cluster, job := backup_with(name=hours_ago(21)))
-    assert slots.slot_not_run_error(cluster.session("n2"), job) is None
-    news = slots.slot_not_run_error(cluster.session("n1"), job)
+    ran(cluster, spec := backup_with(name=hours_ago(21)))
+    assert slots.slot_not_run_error(cluster.session("n2"), spec) is None
+    news = slots.slot_not_run_error(cluster.session("n1"), spec)
     assert str(news) == "nothing was started for repo: its most recent scheduled time was 21 h ago"
 
 

@@ -8,9 +8,9 @@ from polity_cli.client.client import Client
 from polity_cli.errors import PolityError
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.holder import HolderOrder
-from polity_cli.run.job import BlockSpec, Job, slot_name
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.renewals import Renewals
+from polity_cli.run.spec import BlockSpec, RunSpec, slot_name
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.stop import Stop
 from tests.checkers.runs import Event
@@ -45,9 +45,9 @@ class Block(Call):
         self._stop.set()
         self.process.wake()
 
-    def _execute(self, job: Job, options: Options) -> int:
+    def _execute(self, spec: RunSpec, options: Options) -> int:
         with Client(self._environment.settings(self.plan.node)) as client:
-            run = self._run = Run(job._replace(work=BlockSpec()), RunWork(), client, Frontend(self._stop))
+            run = self._run = Run(spec._replace(work=BlockSpec()), RunWork(), client, Frontend(self._stop))
             try:
                 held = run.acquire()
             except PolityError as error:
@@ -87,8 +87,8 @@ class Block(Call):
         """A block on a paused node has done nothing since."""
         if (held := self._held) is not None:
             self._held, at_s = None, min(self._environment.net.now_s, self._last_s())
-            slot = slot_name(held.job.slot)
-            self._note(Event("end", held.job.role, held.tenure.term, held.node, self.name, at_s, slot))
+            slot = slot_name(held.spec.slot)
+            self._note(Event("end", held.spec.role, held.tenure.term, held.node, self.name, at_s, slot))
 
     def _check_end(self) -> None:
         self._end()

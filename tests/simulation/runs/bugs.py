@@ -119,7 +119,7 @@ def a_new_term_does_not_wait_for_the_term_before(patch: Patch) -> None:
     def win(self, *arguments):
         held = shipped(self, *arguments)
         if held is not None:
-            self._ended_up_to[held.job.role] = held.tenure.term - 2  # a transfer skips a term
+            self._ended_up_to[held.spec.role] = held.tenure.term - 2  # a transfer skips a term
         return held
 
     patch.setattr(Run, "_win", win)

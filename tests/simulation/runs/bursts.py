@@ -11,7 +11,7 @@ from itertools import product
 from random import Random
 from tempfile import TemporaryDirectory
 
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.transport.serf_queries import QUERY_LIFETIME_S
 from tests.simulation.runs.plan import RunPlan, Schedule
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from polity_cli.cli.common.options import Location, Options
 from polity_cli.cli.runs.execution import execute
-from polity_cli.run.job import CommandSpec, Job, Slot, slot_name
 from polity_cli.run.lifecycle import Run
+from polity_cli.run.spec import CommandSpec, RunSpec, Slot, slot_name
 from tests.checkers.runs import Event
 from tests.simulation.runs.command import FakeRunner, FakeWatchdog
 from tests.simulation.runs.process import Process, current
@@ -76,21 +76,21 @@ class Call:
             ),
         )
         command = CommandSpec((name,), options.location.args())
-        job = Job(plan.role, command, plan.bounds, Slot(plan.slot) if plan.slot else None)
-        job = job._replace(timeout_s=plan.timeout_s, wait=plan.wait, keep=plan.keep)
-        job = job._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s, seats=plan.seats)
-        job = job._replace(health=plan.health, max_runtime_s=plan.max_runtime_s)
+        spec = RunSpec(plan.role, command, plan.bounds, Slot(plan.slot) if plan.slot else None)
+        spec = spec._replace(timeout_s=plan.timeout_s, wait=plan.wait, keep=plan.keep)
+        spec = spec._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s, seats=plan.seats)
+        spec = spec._replace(health=plan.health, max_runtime_s=plan.max_runtime_s)
         self.stall = Stalls(environment, name, plan.stalls)
         self._run = None
         self._signal = 0
 
         def work():
-            environment.exit_codes[name] = self._execute(job, options)
+            environment.exit_codes[name] = self._execute(spec, options)
 
         self.process = Process(environment.net, name, plan.node, work, self._check_end)
 
-    def _execute(self, job: Job, options: Options) -> int:
-        return execute(job, options, conflict_exit_code=self.plan.conflict_exit_code)
+    def _execute(self, spec: RunSpec, options: Options) -> int:
+        return execute(spec, options, conflict_exit_code=self.plan.conflict_exit_code)
 
     def make_run(self, *arguments, **options):
         """Make the shipped run, and keep it for signals and for its lock."""
@@ -154,7 +154,7 @@ class Call:
         now_s = self._environment.net.now_s
         self._note(
             Event(
-                kind, held.job.role, held.tenure.term, held.node, self.name, now_s, slot_name(held.job.slot)
+                kind, held.spec.role, held.tenure.term, held.node, self.name, now_s, slot_name(held.spec.slot)
             )
         )
 

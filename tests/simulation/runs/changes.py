@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from polity_cli.consensus import lease_list, reconfiguration
 from polity_cli.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.consensus.tenure import VOTER_LIST
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.voter import leases
 from tests.simulation.runs.bugs import plan_of
 from tests.simulation.runs.plan import LONG_BOUNDS, Incident, Kind, RunPlan, Schedule

@@ -55,7 +55,7 @@ class FakeWatchdog:
 
     def command(self) -> tuple[str, int, float]:
         """The role, the term, and the time until which the command may run without another confirmation."""
-        job = self._held.job
+        job = self._held.spec
         return job.role, self._held.tenure.term, self._deadline_s + job.bounds.kill_grace_s / self._rate
 
     def obey(self, order: str, until_s: str = "") -> None:
@@ -80,7 +80,7 @@ class FakeWatchdog:
         self._await({"done", "orphan"})
         if "done" not in self._orders:
             held = self._held
-            words = assignment_of(held.job, held.node, held.lock).release_command(str(held.tenure.term))
+            words = assignment_of(held.spec, held.node, held.lock).release_command(str(held.tenure.term))
             resign.main(words[5:], standalone_mode=False)
 
     def _run(self) -> None:
@@ -96,7 +96,7 @@ class FakeWatchdog:
             if not is_asked:
                 self._report("stopping")
             killed_s = (
-                min(self._net.now_s, self._deadline_s) + self._held.job.bounds.kill_grace_s / self._rate
+                min(self._net.now_s, self._deadline_s) + self._held.spec.bounds.kill_grace_s / self._rate
             )
             ends_s = min(killed_s, self._net.now_s + self.plan.obeys_s, ends_s)
             self._await(set(), lambda: ends_s)

@@ -26,8 +26,8 @@ from polity_cli.errors import PolityError
 from polity_cli.maintenance.drain import Drain, undrain
 from polity_cli.maintenance.retry_loop import RetryLoop, operation_deadline
 from polity_cli.operations.reports import clear_role
-from polity_cli.run.job import Bounds, HealthCheck
 from polity_cli.run.slots.cron import slot_of
+from polity_cli.run.spec import Bounds, HealthCheck
 from polity_cli.status.status import Status
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop

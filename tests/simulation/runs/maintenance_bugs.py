@@ -331,11 +331,11 @@ def the_winner_of_a_seat_does_not_read_the_first(patch: Patch) -> None:
     shipped = Run._release_if_drained_or_paused
 
     def as_first_seat(self: Run, session: Session, held) -> None:
-        job, self.job = self.job, self.job._replace(seat=1)
+        spec, self.spec = self.spec, self.spec._replace(seat=1)
         try:
             shipped(self, session, held)
         finally:
-            self.job = job
+            self.spec = spec
 
     patch.setattr(Run, "_release_if_drained_or_paused", as_first_seat)
 

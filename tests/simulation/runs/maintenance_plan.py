@@ -8,7 +8,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from polity_cli.config.failover import FailoverPolicy
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from tests.simulation.runs import plan as plans
 from tests.simulation.runs.plan import BOUNDS, SPAN_S, Incident, Kind, RunPlan, Schedule, Stall
 from tests.simulator.voter_lists import ROLE

@@ -32,7 +32,7 @@ from polity_cli.maintenance.pin import Pinning, Unpinning
 from polity_cli.maintenance.retry_loop import RetryLoop
 from polity_cli.membership import rescue
 from polity_cli.run import disk_pins, pins, work_lock
-from polity_cli.run.job import HealthCheck
+from polity_cli.run.spec import HealthCheck
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.units.setup import unblocking

@@ -6,7 +6,7 @@
 import sys
 from random import Random
 
-from polity_cli.run.job import HealthCheck
+from polity_cli.run.spec import HealthCheck
 from polity_cli.units.definition import is_mount
 from tests.simulation.runs.managed.deeds import Backup, Change, Deed
 from tests.simulation.runs.managed.program import START_S

@@ -15,7 +15,7 @@ from random import Random
 from typing import NamedTuple
 
 from polity_cli.config.failover import FailoverPolicy
-from polity_cli.run.job import Bounds, HealthCheck
+from polity_cli.run.spec import Bounds, HealthCheck
 from polity_cli.wire import codec
 from tests.simulator.faults import Parcel
 from tests.simulator.voter_lists import ROLE

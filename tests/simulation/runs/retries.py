@@ -27,9 +27,9 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import NotFit
 from polity_cli.run import lifecycle
-from polity_cli.run.job import Bounds, slot_name
 from polity_cli.run.reasons import ended_with
 from polity_cli.run.slots.attempts import split_attempt
+from polity_cli.run.spec import Bounds, slot_name
 from tests.checkers.operation import Violation
 from tests.checkers.runs import Event, check_runs
 from tests.simulation.runs import call as call_module
@@ -134,7 +134,7 @@ class Retries(Simulation):
         start, wait = FakeRunner.start, FakeRunner.wait
 
         def is_attempt(runner: FakeRunner) -> bool:
-            slot = runner._held.job.slot
+            slot = runner._held.spec.slot
             return slot is not None and slot.plain_name == SLOT
 
         def start_unless_broken(runner: FakeRunner, cancelled_by) -> None:

@@ -52,7 +52,7 @@ def _no_own_slot(patch: Patch) -> None:
     patch.setattr(
         HeldRole,
         "use_slot",
-        lambda self, *rest: (HeldRole.confirm if self.job.slot.attempt > 1 else shipped)(self, *rest),
+        lambda self, *rest: (HeldRole.confirm if self.spec.slot.attempt > 1 else shipped)(self, *rest),
     )
 
 

@@ -14,7 +14,7 @@ from random import Random
 
 from polity_cli.errors import PolityError
 from polity_cli.operations.reports import clear_role
-from polity_cli.run.job import HealthCheck
+from polity_cli.run.spec import HealthCheck
 from polity_cli.system.clock import Deadline
 from polity_cli.units.managed_service import SupervisorCommand
 from polity_cli.units.pending_change import PendingChange
@@ -89,7 +89,7 @@ class Rollbacks(ServiceSimulation):
 
         machine.stored_units += (APPENDED,)
         definition = machine.definition._replace(units=machine.stored_units)
-        command = SupervisorCommand.for_add(["polity"], machine.job, definition, {})
+        command = SupervisorCommand.for_add(["polity"], machine.spec, definition, {})
         machine.change = PendingChange(command.command, [], list(_RUNNING), restarts=False)
         machine.is_add_waiting = True
         super()._add_service(machine)

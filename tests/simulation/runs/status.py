@@ -23,8 +23,8 @@ from typing import NamedTuple
 import pytest
 
 from polity_cli.config.settings import load
-from polity_cli.run.job import Bounds
 from polity_cli.run.slots.cron import slot_of
+from polity_cli.run.spec import Bounds
 from polity_cli.status import schedules, status
 from polity_cli.status.work import Level
 from polity_cli.view.role_uses import HAND_OVER_S

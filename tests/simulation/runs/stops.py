@@ -18,8 +18,8 @@ from random import Random
 from unittest import mock
 
 from polity_cli.maintenance.pin import Pinning, Unpinning
-from polity_cli.run.job import HealthCheck
 from polity_cli.run.reporter import Reporter
+from polity_cli.run.spec import HealthCheck
 from polity_cli.system import clock
 from polity_cli.units import job_lock
 from polity_cli.units.members.states import was_main_killed

@@ -16,7 +16,7 @@ from polity_cli.run.candidacy import Candidacy
 from polity_cli.run.handover import Wait
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import Holder
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.voter import leases
 from tests.model.takeover.rules import Bug
 from tests.simulation.runs import changes
@@ -353,7 +353,7 @@ def _(patch: Patch) -> None:
     shipped = HeldRole.confirm
 
     def confirm(self: HeldRole, session: Session, deadline) -> Tenure:
-        before = session.who(self.job.role, deadline=deadline).tenure
+        before = session.who(self.spec.role, deadline=deadline).tenure
         after = shipped(self, session, deadline)
         return before or after
 

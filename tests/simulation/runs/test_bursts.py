@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.operations import gate
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from tests.simulation.runs.bursts import burst, crontab
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Stall
 

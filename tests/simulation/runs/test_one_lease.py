@@ -9,7 +9,7 @@ import pytest
 
 from polity_cli.consensus import lease_list
 from polity_cli.run import takeover
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.voter import leases
 from tests.checkers.operation import Violation
 from tests.checkers.runs import spans

@@ -2,8 +2,8 @@
 
 import pytest
 
-from polity_cli.run.job import HealthCheck
 from polity_cli.run.reporter import Reporter
+from polity_cli.run.spec import HealthCheck
 from polity_cli.system import clock
 from tests.simulation.runs.managed import stand_ins
 from tests.simulation.runs.managed.deeds import Deed

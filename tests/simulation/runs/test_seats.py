@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from polity_cli.run import lifecycle
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from tests.checkers.runs import check_runs
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation

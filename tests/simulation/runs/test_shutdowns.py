@@ -7,8 +7,8 @@ import pytest
 from polity_cli.reports import store
 from polity_cli.reports.store import ReportStore
 from polity_cli.run import lifecycle
-from polity_cli.run.job import HealthCheck
 from polity_cli.run.reporter import Reporter
+from polity_cli.run.spec import HealthCheck
 from polity_cli.shutdown import rules
 from polity_cli.shutdown.rules import QuorumHold
 from polity_cli.units.definition import Definition

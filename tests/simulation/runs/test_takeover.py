@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from polity_cli.run import candidacy
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from tests.checkers.operation import Violation
 from tests.checkers.runs import Span, spans
 from tests.model.takeover.rules import Bug

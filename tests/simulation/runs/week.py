@@ -19,9 +19,9 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, NamedTuple
 from zoneinfo import ZoneInfo
 
-from polity_cli.run.job import Bounds
 from polity_cli.run.slots.cron import slot_of, time_of
 from polity_cli.run.slots.runs import slot_runs, with_missed
+from polity_cli.run.spec import Bounds
 from tests.checkers.operation import Violation
 from tests.checkers.runs import spans
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule

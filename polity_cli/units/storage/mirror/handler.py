@@ -14,7 +14,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError, Unfit
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline, backoff_s
 from polity_cli.system.stop import Stop

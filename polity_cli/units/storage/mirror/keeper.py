@@ -12,7 +12,7 @@ from math import inf
 from polity_cli.client.client import Client
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.operations.drains import is_drained
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.units.storage.mirror import (

@@ -15,7 +15,7 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import Busy
-from polity_cli.run.job import QUERY_TIMEOUT_S
+from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.units.storage.mirror.rules import Current
 

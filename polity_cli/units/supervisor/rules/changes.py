@@ -36,7 +36,7 @@ def failure_to_roll_back(facts: Facts, step: StartStep) -> str:
         return change.failure if is_rolling_back(facts) else ""
     if step.end is not None and step.end.ending is not UnitEnding.STOPPED:
         return step.end.why
-    health = facts.job.health
+    health = facts.spec.health
     is_check_due = change.must_stay_healthy and facts.now_s >= change.since_s + STEADY_S
     if is_check_due and health is not None and facts.checks.failures >= health.retries:
         return facts.checks.last_failure
@@ -68,7 +68,7 @@ def with_change_verdict(decision: Decision, facts: Facts) -> Decision:
         return decision._replace(rolls_back=facts.eligibility_problem.why)
     if state.mode is not Mode.RUNNING:  # the service was moved, stopped or pinned for an unrelated reason
         return decision._replace(keeps_change=True)
-    is_healthy = facts.job.health is None or facts.checks.is_passing
+    is_healthy = facts.spec.health is None or facts.checks.is_passing
     if decision.status.phase is not Phase.UP or not is_healthy:
         return decision
     up_s = min(facts.members.now_s - state.readiness.up_since_s, facts.now_s - change.since_s)

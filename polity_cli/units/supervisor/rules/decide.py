@@ -39,7 +39,7 @@ def decide(state: RuleState, facts: Facts) -> Decision:
     log_lines: list[LogLine] = []
     result = RULES[state.mode](idle.after_manual_start(state, facts), facts)
     while isinstance(result, Transition):
-        log_lines += [LogLine(DEBUG, f"{facts.job.role}: {result.why}"), *result.log_lines]
+        log_lines += [LogLine(DEBUG, f"{facts.spec.role}: {result.why}"), *result.log_lines]
         result = RULES[result.mode](result.state._replace(mode=result.mode, since_s=facts.now_s), facts)
     decision = result._replace(log_lines=(*log_lines, *result.log_lines))
     return request_rules.refuse_overdue_request(changes.with_change_verdict(decision, facts), facts)

@@ -65,7 +65,7 @@ def lost(why: str) -> Ended:
 def clear(state: RuleState, facts: Facts, why: str, ended: Ended = _WITHOUT_START) -> Transition:
     """Stop any resources that are active although this process has not started them."""
     # An armed fence means that the previous supervisor died while running, so a reset is imminent.
-    limit_s = 0 if facts.timers.is_armed else facts.job.bounds.longest_s
+    limit_s = 0 if facts.timers.is_armed else facts.spec.bounds.longest_s
     stopping = Stopping(ended, facts.now_s, facts.now_s + limit_s)
     return Transition(
         Mode.STOPPING, state._replace(stopping=stopping), f"stops any leftover resources, because {why}"

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.run.job import Bounds, Job
+from polity_cli.run.spec import Bounds, RunSpec
 from polity_cli.units.definition import Definition
 from polity_cli.units.members.goals import MemberFacts
 from polity_cli.units.supervisor.orders import AnyOrder
@@ -123,7 +123,7 @@ class ChangeFacts(NamedTuple):
 
 class Facts(NamedTuple):
     now_s: float
-    job: Job
+    spec: RunSpec
     definition: Definition
     must_end: bool
     members: MemberFacts

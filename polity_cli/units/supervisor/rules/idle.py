@@ -78,7 +78,7 @@ def standing_by(state: RuleState, facts: Facts) -> Decision | Transition:
         return Transition(Mode.AWAITING_LOCK, state, "waits for the work lock, because it has the role")
     if why := _why_withdraw(facts):
         return Transition(Mode.WITHDRAWING, state, f"stops standing by, because {why}")
-    text = facts.role.news or f"requests the role {facts.job.role}"
+    text = facts.role.news or f"requests the role {facts.spec.role}"
     return _monitoring(state, facts, SupervisorStatus(text)).with_task(BackgroundTask.STAND)
 
 

@@ -1,6 +1,6 @@
 """Decides when a supervisor carries out or refuses a request. No mode keeps a request waiting for long."""
 
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.units.supervisor.orders import Replace, StepDown
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import RETRY_S, BackgroundTask, Decision

@@ -216,7 +216,7 @@ def _readiness(earlier: Readiness, step: StartStep, facts: Facts) -> Readiness:
     started_s = max(earlier.started_s, asked_s, snapshot.latest_s("Condition", "ActiveEnter"))
     # A restart begins with a stop, during which the checks fail already.
     changed_s = max(earlier.changed_s, started_s, snapshot.latest_s("ActiveExit"))
-    passed_s = changed_s if facts.job.health is None else max(earlier.passed_s, facts.passed_s)
+    passed_s = changed_s if facts.spec.health is None else max(earlier.passed_s, facts.passed_s)
     up_since_s = earlier.up_since_s if started_s == earlier.started_s else inf
     return Readiness(changed_s, passed_s, started_s, up_since_s)
 
@@ -292,7 +292,7 @@ def _handle_pending_request(decision: Decision, facts: Facts) -> Decision | Tran
     if not cause:
         return request_rules.replacing(decision, facts, *facts.leases)
     if state.mode is Mode.PINNED:
-        error = f"{facts.job.role} is pinned to this node, so polity will not move or stop it"
+        error = f"{facts.spec.role} is pinned to this node, so polity will not move or stop it"
     if error:
         return decision._replace(answer=error)
     if isinstance(order, StepDown):

@@ -155,7 +155,7 @@ class MemberChecker:
     def _on_service_start(self, service):
         for mount in self._missing_mounts(service):
             self._accuse("M1", f"{service.name} starts without {mount.name}")
-        if health := self._machine.job.health:
+        if health := self._machine.spec.health:
             fastest_rate = 1.1
             self._period_ends_s = self._systemd.now() + health.start_period_s / fastest_rate
         self._kept_running.discard(service)
@@ -174,7 +174,7 @@ class MemberChecker:
 
     def on_releasing(self, reason):
         for number, (failure, _) in enumerate(self._failures, 1):
-            counted = self._failures[:number][-self._machine.job.health.retries :]
+            counted = self._failures[:number][-self._machine.spec.health.retries :]
             if failure in reason and any(is_early for _, is_early in counted):
                 self._accuse("M2", "a check within the start period costs the role")
 
@@ -193,7 +193,7 @@ class MemberChecker:
         self._limit("M4", "an order gets no answer", order is not None and not may_wait, _ORDER_S)
 
     def on_reload(self, lease_s):
-        longest_s = max(lease_s, self._machine.job.bounds.lease_s) + _PROLONGED_S
+        longest_s = max(lease_s, self._machine.spec.bounds.lease_s) + _PROLONGED_S
         self._prolonged_until_s = max(self._prolonged_until_s, self._systemd.now() + _ORDER_S + longest_s)
 
     def _check_timer(self):
@@ -202,7 +202,7 @@ class MemberChecker:
         is_needless = self._is_working and self._report.is_pinned and at_s < inf
         self._limit("M5", "systemd's watchdog runs during a pin", is_needless, _LOOK_S)
         has_deadline = self._is_working and self._report.phase in (Phase.STARTING, Phase.UP)
-        latest_s = max(self._systemd.now() + machine.job.bounds.lease_s, self._prolonged_until_s)
+        latest_s = max(self._systemd.now() + machine.spec.bounds.lease_s, self._prolonged_until_s)
         is_late = has_deadline and not self._report.is_pinned and at_s > latest_s
         self._limit("M5", "systemd's watchdog outlasts the lease", is_late, _LOOK_S)
         self._limit("M5", "awake", True, inf)

@@ -77,7 +77,7 @@ def do(machine, deed, target=""):
         case Deed.APPEND if APPENDED not in machine.stored_units and machine.program.takes_orders:
             machine.stored_units += (APPENDED,)
             machine.write_units()
-            reload(machine, machine.job.bounds.lease_s)
+            reload(machine, machine.spec.bounds.lease_s)
         case Deed.LET_GO if machine.program.takes_orders:
             machine.may_run_unmanaged = True
             machine.program.submit(Unmanage(), partial(_add_service_again, machine))
@@ -113,7 +113,7 @@ def add_broken_unit(machine, rollback_s):
 
 
 def append_with_rollback(machine):
-    previous = SupervisorCommand.for_add(["polity"], machine.job, machine.definition, {})
+    previous = SupervisorCommand.for_add(["polity"], machine.spec, machine.definition, {})
     line = previous._replace(units=[*previous.units, APPENDED])
     machine.change = PendingChange(line.command, previous.command, previous.units, restarts=False)
     do(machine, Deed.APPEND)

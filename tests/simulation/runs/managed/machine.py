@@ -8,7 +8,7 @@ from math import inf
 from pathlib import Path
 from signal import SIGKILL
 
-from polity_cli.run.job import Bounds, Job, ServiceSpec
+from polity_cli.run.spec import Bounds, RunSpec, ServiceSpec
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import unit_texts
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
@@ -48,7 +48,7 @@ class Machine:
         """Those of the stored line, which the next program reads."""
         bounds = Bounds.of_lease(script.lease_s)
         service = ServiceSpec("db.service")
-        self.job = Job(ROLE, service, bounds, wait=True, takes_over=True, health=script.health)
+        self.spec = RunSpec(ROLE, service, bounds, wait=True, takes_over=True, health=script.health)
         self.service = _Service("db.service")
         self.service.runtime_folder = f"{world.environment.folder}/run-{node}/db"
         self.change = None
@@ -159,7 +159,7 @@ class Machine:
 
     def write_units(self):
         definition = self.definition._replace(units=self.stored_units)
-        command = SupervisorCommand.for_add(["polity"], self.job, definition, {}).command
+        command = SupervisorCommand.for_add(["polity"], self.spec, definition, {}).command
         texts = {self.service.supervisor: [unit_texts.supervisor(self.service, command, [])]}
         for name in definition.units:
             state = defaultdict(str, self.systemd.units[name].properties())
@@ -269,7 +269,7 @@ class Machine:
         self.program.on_answer()
         listing = Path(self.service.members_file)
         names = listing.read_text().split() if listing.exists() else []
-        kill_at_s = self._net.now_s + self.job.bounds.kill_grace_s
+        kill_at_s = self._net.now_s + self.spec.bounds.kill_grace_s
         jobs = []
 
         def finish():

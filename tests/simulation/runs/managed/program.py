@@ -8,7 +8,7 @@ from signal import SIGTERM
 
 from polity_cli.client.client import Client
 from polity_cli.errors import PolityError
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from polity_cli.system.stop import Stop
 from polity_cli.units.fences.registry import fences_of
 from polity_cli.units.fences.watchdog import WatchdogFence
@@ -104,7 +104,7 @@ class Program:
                 setattr(holding.run_lock, name, os.dup(getattr(holding.run_lock, name)))
         self.kill()
         machine = self._machine
-        machine.job = machine.job._replace(bounds=Bounds.of_lease(order.lease_s))
+        machine.spec = machine.spec._replace(bounds=Bounds.of_lease(order.lease_s))
         machine.definition = machine.definition._replace(fence=order.fence)
         machine.write_units()
         self._world.replacements += 1
@@ -138,7 +138,7 @@ class Program:
         self._control = Control(self, machine)
         with suppress(PolityError), Client(settings) as client:
             node = NodeParts(
-                job=machine.job,
+                spec=machine.spec,
                 definition=machine.definition,
                 client=client,
                 load_settings=lambda: settings,

@@ -60,7 +60,7 @@ class Control:
             return
         machine.stored_units = tuple(change.previous_supervisor_command.units)
         machine.write_units()
-        lease_s = machine.job.bounds.lease_s
+        lease_s = machine.spec.bounds.lease_s
         machine.checker.on_reload(lease_s)
         self.orders.submit(Replace(("polity",), 1.2, lease_s, fence=machine.fence))
 

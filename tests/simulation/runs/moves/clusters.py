@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.run import disk_pins
-from polity_cli.run.job import Bounds
+from polity_cli.run.spec import Bounds
 from tests.checkers.operation import Violation
 from tests.checkers.runs import check_runs
 from tests.simulation.runs.managed.units import Habits
@@ -214,7 +214,7 @@ class SupervisedService(MoveSimulation, ServiceSimulation):
         super().__init__(script, schedule, folder)
         self.prepare(scenario, outage)
         for machine in self._machines.values():
-            machine.job = machine.job._replace(prefer=scenario.prefer)
+            machine.spec = machine.spec._replace(prefer=scenario.prefer)
 
     def serving_nodes(self):
         return [

@@ -105,7 +105,7 @@ class Bounds(NamedTuple):
 
 
 class HealthCheck(NamedTuple):
-    """A shell command that succeeds while the job's command is healthy. The defaults are Docker's."""
+    """A shell command that succeeds while the run's command is healthy. The defaults are Docker's."""
 
     command: str
     interval_s: float = 30.0
@@ -173,7 +173,7 @@ def slot_name(slot: Slot | None) -> str:
     return slot.name if slot else NO_SLOT
 
 
-class Job(NamedTuple):
+class RunSpec(NamedTuple):
     """The options of one run: its work, and how it acquires and holds the role, whatever that work is."""
 
     role: str

@@ -13,9 +13,9 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.run import run_locks
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.job import Bounds, CommandSpec, Job, Slot
 from polity_cli.run.process.watchdog_link import WatchdogLink
 from polity_cli.run.runner import Runner
+from polity_cli.run.spec import Bounds, CommandSpec, RunSpec, Slot
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import boottime_s
 
@@ -30,14 +30,14 @@ def held_role(
     bounds: Bounds = Bounds(),  # noqa: B008
     ago_s: float = 0.0,
     stop_signal: int = SIGTERM,
-    **job: object,
+    **spec: object,
 ) -> HeldRole:
-    """The role `job`, whose term was confirmed `ago_s` seconds ago."""
+    """The role `spec`, whose term was confirmed `ago_s` seconds ago."""
     lock = run_locks.lock_run(str(folder), "polity", "n1", "job", agent=str(folder))
     assert lock is not None
     command = CommandSpec(argv, ("--state-dir", str(folder)), stop_signal)
     return HeldRole(
-        job=Job("job", command, bounds, Slot(slot) if slot else None, **job),
+        spec=RunSpec("job", command, bounds, Slot(slot) if slot else None, **spec),
         client=Client(SETTINGS._replace(state_dir=str(folder))),
         node="n1",
         tenure=Tenure(7, "n1", b"claim---", slot="2026-W9"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.errors import BadInput
-from polity_cli.run.job import MAX_CLOCK_RATE_RATIO, Bounds
+from polity_cli.run.spec import MAX_CLOCK_RATE_RATIO, Bounds
 
 
 @pytest.mark.parametrize("lease_s", [1, 2, 3, 10, 86_400])
