@@ -40,7 +40,7 @@ ROOMS = [
     "supervisor",
     "guards",
     "storage",
-    "members",
+    "resources",
     "fences",
     "job_lock",
     "pending_change",
@@ -177,8 +177,8 @@ def test_the_routing_rules_have_no_clock_and_no_input_or_output():
 
 def test_the_rules_of_a_supervisor_have_no_clock_and_no_input_or_output():
     units = PACKAGE / "units"
-    of_members = [units / "members" / f"{name}.py" for name in ("starts", "unit_verdicts", "snapshot")]
-    for path in [*(units / "supervisor" / "rules").glob("*.py"), *of_members]:
+    of_resources = [units / "resources" / f"{name}.py" for name in ("starts", "unit_verdicts", "snapshot")]
+    for path in [*(units / "supervisor" / "rules").glob("*.py"), *of_resources]:
         modules = set(imports_of(path))
         foreign = {name for name in modules if not name.startswith("polity_cli.")}
         of_system = {name for name in modules if name.startswith(("polity_cli.system", "polity_cli.client"))}

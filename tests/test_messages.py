@@ -24,7 +24,7 @@ EXCEPTIONS = {
         "membership/tag_keeper.py:_apply",
         "serf/tags.py:change_tags",
         "system/shortage.py:shortage",
-        "units/members/containers.py:_inspect",
+        "units/resources/containers.py:_inspect",
         "voter/events.py:take",
         "voter/schema.py:ledger_error",
     ],

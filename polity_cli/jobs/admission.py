@@ -24,7 +24,7 @@ from polity_cli.run.slots.cron import current_datetime, slot_at
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.units.managed_service import service_of_role
-from polity_cli.units.members import starters
+from polity_cli.units.resources import starters
 from polity_cli.wire.managed_services import managed_services_by_role
 from polity_cli.wire.report import WorkReport
 

@@ -12,7 +12,7 @@ from polity_cli.errors import BadInput
 from polity_cli.jobs.inventory import added_jobs, catches_up
 from polity_cli.jobs.schedule import Schedule
 from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.operations.reports import read_reports, remaining_members
+from polity_cli.operations.reports import read_reports, remaining_resources
 from polity_cli.run.slots.cron import current_datetime
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.wire.report import Origin, WorkReport
@@ -59,7 +59,7 @@ def list_jobs(session: Session, settings: Settings) -> JobListing:
     work_by_node = {node: report.work for node, report in read_reports(session).items()}
     if session.node not in work_by_node:
         work_by_node[session.node] = tuple(added_jobs(settings))
-    members = {member.name for member in remaining_members(session) if member.status != MemberStatus.LEFT}
+    members = {member.name for member in remaining_resources(session) if member.status != MemberStatus.LEFT}
     all_work = [work for listed in work_by_node.values() for work in listed]
     variants = sorted(_variants_in(work_by_node).items())
     return JobListing(

@@ -3,7 +3,7 @@
 Each node asks its own `polity agent` for the state of the service. That only decides which node requests the
 job's role. As with any job, the voters allow each attempt only once.
 
-Without a mount to wait for it (`units/members/disk_jobs.py`), a job can run until the next poll after its
+Without a mount to wait for it (`units/resources/disk_jobs.py`), a job can run until the next poll after its
 service has stopped. While the agent is down, a job does not start, but one that has started continues.
 """
 
@@ -25,8 +25,8 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.units import job_lock
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members import disk_jobs
-from polity_cli.units.members.mounts import point_of
+from polity_cli.units.resources import disk_jobs
+from polity_cli.units.resources.mounts import point_of
 from polity_cli.view.progress import progress_of_report
 from polity_cli.wire.report import NodeReport, Phase
 

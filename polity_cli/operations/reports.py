@@ -64,10 +64,10 @@ def alive_nodes(session: Session) -> list[str]:
 
 def active_nodes(session: Session) -> list[str]:
     """Return the live nodes that may have services or jobs."""
-    return [node.name for node in remaining_members(session) if node.status == MemberStatus.ALIVE]
+    return [node.name for node in remaining_resources(session) if node.status == MemberStatus.ALIVE]
 
 
-def remaining_members(session: Session) -> list[Node]:
+def remaining_resources(session: Session) -> list[Node]:
     """Return Serf's members, except for other nodes on which `polity leave` has succeeded."""
     return [node for node in session.members() if not node.is_retired or node.name == session.node]
 

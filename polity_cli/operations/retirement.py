@@ -7,7 +7,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.operations import uses
-from polity_cli.operations.reports import clear_role, read_reports, remaining_members
+from polity_cli.operations.reports import clear_role, read_reports, remaining_resources
 from polity_cli.operations.seats import seat_name
 from polity_cli.system.clock import Deadline
 from polity_cli.system.disks import HUNG_S
@@ -67,7 +67,7 @@ def other_users(session: Session, role: str, deadline: Deadline, *, but: str = "
 def silent_nodes(session: Session, reports: Mapping[str, NodeReport], deadline: Deadline) -> list[str]:
     """Return the other nodes for which there is no usable report. Raises PolityError."""
     # A node that has left may only be rebooting. A node whose disk hangs cannot list its jobs.
-    known = {member.name for member in remaining_members(session)}
+    known = {member.name for member in remaining_resources(session)}
     known |= {voter.node for voter in session.voter_list(deadline=deadline).voters}
     heard = {session.node, *(node for node, report in reports.items() if report.pending_s < HUNG_S)}
     return sorted(known - heard)

@@ -3,8 +3,7 @@
 Start with `managed_service.py`, which explains what systemd guarantees. Identifiers in this package use these
 terms:
 
-- A *managed service* is a role together with its resources on this node.
-- Its `members` are those resources, which are systemd units and virtual IPs.
+- A *managed service* is a role together with its *resources* on this node: systemd units and virtual IPs.
 - Its *definition* is stored as the command line of its supervisor. The units in it are the *listed* units.
 - The *work lock* is a second role, which a node keeps until all resources are confirmed to have stopped.
 - A *stray* is a resource that is active on a node that does not hold the role.
@@ -16,7 +15,7 @@ Each subpackage imports only from those listed after it:
 - `supervisor/` is the process that waits for the role and runs the service while it holds it.
 - `guards/` generates, inspects and repairs the files that prevent a unit from starting without the role.
 - `storage/` makes the disks reject every node but the holder, for `--fence disk`.
-- `members/` monitors and stops the resources, and verifies that they have stopped.
+- `resources/` monitors and stops the resources, and verifies that they have stopped.
 - `fences/` decides when another node may start while the holder is unreachable. `watchdog_owner.py` belongs
   to it, but stays here because installed units refer to its module name.
 - `managed_service.py` and `definition.py` define a service's paths and definition. `job_lock.py` lets a job

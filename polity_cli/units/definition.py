@@ -1,6 +1,6 @@
 """Defines the resources and options that `polity service add` has assigned to a role.
 
-A service's *members* are its resources: its units and virtual IPs.
+A service's *resources* are its units and virtual IPs.
 """
 
 from math import inf
@@ -71,18 +71,18 @@ class Definition(NamedTuple):
         return [earlier for earlier in self.units[: self.units.index(unit)] if is_mount(earlier)]
 
     @property
-    def members(self) -> tuple[str, ...]:
+    def resources(self) -> tuple[str, ...]:
         return *self.addresses, *self.units
 
     def has_any_of(self, *resources: str) -> bool:
         """Return whether the service has any of these units or addresses. Prefix lengths are ignored."""
-        own = {resource.partition("/")[0] for resource in self.members}
+        own = {resource.partition("/")[0] for resource in self.resources}
         return any(resource.partition("/")[0] in own for resource in resources)
 
     @property
     def text(self) -> str:
         """The resources as a comma-separated list, for messages."""
-        return ", ".join(self.members)
+        return ", ".join(self.resources)
 
     @property
     def is_plain(self) -> bool:

@@ -257,7 +257,7 @@ class ManagedService(NamedTuple):
         return f"{self.runtime_folder}/turn-{number}"
 
     @property
-    def members_file(self) -> str:
+    def resources_file(self) -> str:
         """The file that lists the units to kill if the supervisor dies."""
         return f"{self.runtime_folder}/units"
 

@@ -15,10 +15,10 @@ from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members import starts, unit_watcher
-from polity_cli.units.members.goals import ResourceGoal, ResourceRequest
-from polity_cli.units.members.group import Group
-from polity_cli.units.members.members import Members
+from polity_cli.units.resources import starts, unit_watcher
+from polity_cli.units.resources.goals import ResourceGoal, ResourceRequest
+from polity_cli.units.resources.group import Group
+from polity_cli.units.resources.resources import Resources
 
 SLEEPS = "[Service]\nExecStart=sleep infinity\n"
 ONESHOT = "[Service]\nType=oneshot\nRemainAfterExit=yes\n"
@@ -205,7 +205,7 @@ def a_restart_ends_the_remains_first_and_is_not_repeated_if_it_fails():
 
 
 @trial
-def a_pin_leaves_the_members_to_a_person():
+def a_pin_leaves_the_resources_to_a_person():
     needs_disk = f"{SLEEPS}ExecStartPre=mountpoint /var/pin\n"
     managed = ManagedGroup(
         {"var-pin.mount": tmpfs("/var/pin"), "one.service": needs_disk, "two.service": SLEEPS}
@@ -348,7 +348,7 @@ def systemd_is_asked_only_after_a_change_also_when_it_has_executed_itself_again(
         reloads.clear()
         sh(f"systemctl {verb}")
         until(lambda: reloads, verb)
-    members = Members(ManagedService.of("chatty-1"), Definition("role", ("chatty-1.service",)))
+    members = Resources(ManagedService.of("chatty-1"), Definition("role", ("chatty-1.service",)))
     watching = unit_watcher.UnitWatcher(members, systemd_signals.listener)
 
     def is_calm():

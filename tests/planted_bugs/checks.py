@@ -22,8 +22,8 @@ from tests.model.search import explore
 from tests.simulation.random_schedule import Ledgers, run_schedule
 from tests.simulation.random_script import run_script
 from tests.simulation.runs import double_mounts, managed_services, reserved, rollbacks, stops
-from tests.simulation.runs.member_schedules import draw_members
 from tests.simulation.runs.plan import Schedule
+from tests.simulation.runs.resource_schedules import draw_resources
 from tests.simulation.runs.schedule import simulate
 from tests.simulation.scripted import Scenario
 from tests.simulation.shrink import shorten
@@ -253,7 +253,7 @@ class RandomServices:
     breaks: str
     first: int = 0
     most: int = 400
-    draw: Callable = draw_members
+    draw: Callable = draw_resources
 
     name: ClassVar = "random ties"
 

@@ -8,7 +8,7 @@ from polity_cli.run import work_lock
 from polity_cli.run.handover import Wait
 from polity_cli.run.work_lock import WorkLock
 from polity_cli.units.fences import watchdog
-from polity_cli.units.members.goals import StopFacts
+from polity_cli.units.resources.goals import StopFacts
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import BackgroundTask
 from polity_cli.units.supervisor.rules.facts import Facts
@@ -46,7 +46,7 @@ def a_new_supervisor_assumes_that_nothing_is_here(patch):
     def assume(facts):
         if facts.role.lease is not None or not facts.lock.is_owed:
             return facts
-        return facts._replace(members=facts.members._replace(stop=StopFacts(is_gone=True)))
+        return facts._replace(resources=facts.resources._replace(stop=StopFacts(is_gone=True)))
 
     alter_facts(patch, Mode.STOPPING, assume)
     # A resource that it did notice would be "stopped" again and again, without any simulated time passing.
@@ -62,7 +62,7 @@ def each_node_has_a_work_lock_of_its_own(patch):
 @bug(_finds("G3", RECALL, Incident(19.0, "n1", Act.PAUSE), Incident(30.0, "n1", Kind.PAUSE, ("12",))))
 def the_role_is_not_checked_after_the_lock(patch):
     def until_the_first_start(facts):
-        snapshot = facts.members.snapshot
+        snapshot = facts.resources.snapshot
         return facts if snapshot and not snapshot.is_stopped else _with_role_as_good_as_the_lock(facts)
 
     alter_facts(patch, Mode.AWAITING_LOCK, _with_role_as_good_as_the_lock)

@@ -2,7 +2,7 @@
 
 from functools import cache
 
-from polity_cli.units.members.removal import Removal
+from polity_cli.units.resources.removal import Removal
 from polity_cli.units.storage.mirror import marks, nfs, peer, rules
 from polity_cli.units.storage.mirror.keeper import MirrorController
 from polity_cli.units.storage.mirror.rules import Current, PeerCopy

@@ -1,9 +1,9 @@
 """A bug for each way in which a worker in a login session, or a stack's container, could be overlooked."""
 
-from polity_cli.units.members import engines, login_sessions
-from polity_cli.units.members.kinds.service import ServiceKind
-from polity_cli.units.members.kinds.stack import StackKind
-from polity_cli.units.members.states import time_of
+from polity_cli.units.resources import engines, login_sessions
+from polity_cli.units.resources.kinds.service import ServiceKind
+from polity_cli.units.resources.kinds.stack import StackKind
+from polity_cli.units.resources.states import time_of
 from tests.planted_bugs.checks import ManagedRuns
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.managed.units import STACK, WITH_SESSION

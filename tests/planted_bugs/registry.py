@@ -65,7 +65,7 @@ def all_bugs() -> dict[str, Bug]:
         "rescues",
         "mirrors",
         "managed_services",
-        "members",
+        "resources",
         "reservations",
         "double_mounts",
     ):

@@ -46,7 +46,7 @@ from tests.simulation.runs import (
     status_bugs,
 )
 from tests.simulation.runs.heartbeats import DRAWS
-from tests.simulation.runs.member_schedules import draw_members
+from tests.simulation.runs.resource_schedules import draw_resources
 from tests.simulation.runs.retries import failure_of
 
 
@@ -214,7 +214,7 @@ def service_groups(count: int, *, jobs: int) -> Iterator[Row]:
         "faults": managed_services.draw,
         "pins and replacements": managed_services.draw_care,
         "disk pins": managed_services.draw_disk,
-        "members": draw_members,
+        "members": draw_resources,
     }
     for name, draw in draws.items():
         with multiprocessing.get_context("fork").Pool(jobs) as pool:

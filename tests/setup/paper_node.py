@@ -22,7 +22,7 @@ from polity_cli.system.unit_files import FileChanges, apply
 from polity_cli.units import managed_service
 from polity_cli.units.fences import watchdog
 from polity_cli.units.guards import layout
-from polity_cli.units.members import cgroup
+from polity_cli.units.resources import cgroup
 from polity_cli.units.setup import address_conflicts, supervisor_state
 from polity_cli.wire.report import described
 

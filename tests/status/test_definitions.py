@@ -32,7 +32,7 @@ def reported(tmp_path):
             options = described(SupervisorCommand.of(managed_service.command()).shared_options())
             definition = managed_service.definition()
             work = MANAGED_SERVICE._replace(
-                members=definition.members, prefer=definition.prefer or "", options=options
+                members=definition.resources, prefer=definition.prefer or "", options=options
             )
         return WorkReport.of(work.data())
 

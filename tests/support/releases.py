@@ -68,6 +68,7 @@ _RENAMED = {
     "FOUNDED": "BOOTSTRAPPED",
     "UNFOUNDED": "NOT_BOOTSTRAPPED",
     "run.job": "run.spec",
+    "units.members": "units.resources",
 }
 """Today's spelling of the names in the parts of a release that tests run next to today's modules."""
 

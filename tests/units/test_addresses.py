@@ -11,8 +11,8 @@ import pytest
 from polity_cli.errors import BadInput
 from polity_cli.system import clock, interfaces
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.address_keeper import AddressKeeper, lifetime_within
-from polity_cli.units.members.addresses import Address, NetworkInterfaces, NoInterface, addresses_of
+from polity_cli.units.resources.address_keeper import AddressKeeper, lifetime_within
+from polity_cli.units.resources.addresses import Address, NetworkInterfaces, NoInterface, addresses_of
 from polity_cli.units.setup import address_conflicts
 from tests.hosts.hosts import wait_for
 from tests.hosts.machine import obstacle

@@ -5,8 +5,8 @@ from collections import defaultdict
 
 import pytest
 
-from polity_cli.units.members.compose_command import ComposeCommand
-from polity_cli.units.members.compose_config import ComposeConfig
+from polity_cli.units.resources.compose_command import ComposeCommand
+from polity_cli.units.resources.compose_config import ComposeConfig
 from tests.hosts.docker_hosts import PLUGIN
 
 pytestmark = [pytest.mark.slow, pytest.mark.release]

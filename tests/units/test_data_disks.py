@@ -6,7 +6,7 @@ import pytest
 
 from polity_cli.units.guards import data_disks
 from polity_cli.units.guards.data_disks import DataDisk, DiskUsage, evaluate_usage
-from polity_cli.units.members import mount_table
+from polity_cli.units.resources import mount_table
 
 
 @pytest.fixture

@@ -3,7 +3,7 @@
 import subprocess
 
 from polity_cli.system import processes
-from polity_cli.units.members import disk_jobs
+from polity_cli.units.resources import disk_jobs
 
 
 def test_an_unmount_does_not_wait_for_a_job_that_survives_sigkill(monkeypatch):

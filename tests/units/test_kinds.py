@@ -11,9 +11,9 @@ from polity_cli.errors import Unfit
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import unit_texts
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members.containers import Container
-from polity_cli.units.members.members import Members
-from polity_cli.units.members.observation import ResourceObservation
+from polity_cli.units.resources.containers import Container
+from polity_cli.units.resources.observation import ResourceObservation
+from polity_cli.units.resources.resources import Resources
 from tests.setup.paper_node import paper_node
 
 SERVICE = ManagedService.of("web")
@@ -59,10 +59,10 @@ def test_a_service_can_be_dropped_although_it_is_part_of_the_mount(tmp_path):
 
 
 def test_only_a_listed_service_counts_as_lost_without_a_process():
-    members = Members(SERVICE, Definition("web", (WEB,)))
+    resources = Resources(SERVICE, Definition("web", (WEB,)))
     state = defaultdict(str, ActiveState="active", SubState="exited", Type="forking")
-    assert members.observe(WEB, state) == ResourceObservation(lost="web.service has no process left")
-    assert members.observe("follower.service", state) == ResourceObservation()
+    assert resources.observe(WEB, state) == ResourceObservation(lost="web.service has no process left")
+    assert resources.observe("follower.service", state) == ResourceObservation()
 
 
 def test_a_container_is_remembered_for_one_term(tmp_path, monkeypatch):
@@ -75,20 +75,20 @@ def test_a_container_is_remembered_for_one_term(tmp_path, monkeypatch):
             "Type": "oneshot",
             "ExecStart": start,
         }
-        members = Members(SERVICE, Definition("web", (WEB,)))
-        state = members.look()[WEB]
-        assert members.observe(WEB, state) == ResourceObservation()
-        assert members.observe(WEB, state).doubt
-        assert members.observe(WEB, state).lost
-        members.begin_term()
-        assert members.observe(WEB, state) == ResourceObservation(), (
+        resources = Resources(SERVICE, Definition("web", (WEB,)))
+        state = resources.look()[WEB]
+        assert resources.observe(WEB, state) == ResourceObservation()
+        assert resources.observe(WEB, state).doubt
+        assert resources.observe(WEB, state).lost
+        resources.begin_term()
+        assert resources.observe(WEB, state) == ResourceObservation(), (
             "one that was never seen to run has done its job"
         )
 
 
 HIDES = """
 import subprocess, sys
-from polity_cli.units.members.mounts import Mount
+from polity_cli.units.resources.mounts import Mount
 
 point, before, user, after = sys.argv[1:]
 subprocess.run(["sh", "-ec", before, point], check=True)

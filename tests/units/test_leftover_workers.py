@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 
-from polity_cli.units.members import login_sessions
+from polity_cli.units.resources import login_sessions
 from tests.simulator.source import replace_source
 
 

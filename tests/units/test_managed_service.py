@@ -11,7 +11,7 @@ from polity_cli.system import systemd
 from polity_cli.system.unit_files import command_line
 from polity_cli.units.guards.inspection import check_systemd
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members import cgroup
+from polity_cli.units.resources import cgroup
 
 
 @pytest.mark.parametrize(

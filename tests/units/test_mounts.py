@@ -5,9 +5,9 @@ from unittest.mock import patch
 
 import pytest
 
-from polity_cli.units.members import mount_table
-from polity_cli.units.members.mount_table import MountEntry, Namespace
-from polity_cli.units.members.mounts import Mount
+from polity_cli.units.resources import mount_table
+from polity_cli.units.resources.mount_table import MountEntry, Namespace
+from polity_cli.units.resources.mounts import Mount
 
 
 def entry(kind, source, point="/data"):

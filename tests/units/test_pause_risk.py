@@ -5,7 +5,7 @@ import pytest
 from polity_cli.status.setup_problems import find_setup_problems
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences import watchdog_devices
-from polity_cli.units.members.mounts import Mount
+from polity_cli.units.resources.mounts import Mount
 from polity_cli.units.setup.pause_risk import advice_on_pauses
 from polity_cli.wire.report import NodeReport, WorkReport
 

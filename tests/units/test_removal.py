@@ -3,7 +3,7 @@
 from unittest.mock import Mock
 
 from polity_cli.units.definition import Definition
-from polity_cli.units.members import removal
+from polity_cli.units.resources import removal
 from tests.simulator.source import replace_source
 
 
@@ -12,9 +12,9 @@ def test_a_long_stop_is_still_in_progress_between_two_resources(monkeypatch):
     replace_source(monkeypatch, monotonic=clock)
     monkeypatch.setattr(removal, "run_in_thread", Mock())
     monkeypatch.setattr(removal.Removal, "_remove_units", lambda *_: ["srv.mount is active"])
-    members = Mock(definition=Definition("db", ("srv.mount", "db.service")))
-    members.kind().is_stopping.return_value = False
-    stop = removal.Removal(members)
+    resources = Mock(definition=Definition("db", ("srv.mount", "db.service")))
+    resources.kind().is_stopping.return_value = False
+    stop = removal.Removal(resources)
     states = {
         "srv.mount": {"ActiveState": "active", "Result": "success"},
         "db.service": {"ActiveState": "inactive", "Result": "success"},

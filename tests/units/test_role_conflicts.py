@@ -9,10 +9,10 @@ from polity_cli.wire.managed_services import Disk, Effect, Findings, ServiceProb
 from polity_cli.wire.report import NodeReport, WorkReport
 
 
-def service(role, *members, fence="manual"):
-    names = tuple(member.unit if isinstance(member, Disk) else member for member in members)
+def service(role, *resources, fence="manual"):
+    names = tuple(resource.unit if isinstance(resource, Disk) else resource for resource in resources)
     work = WorkReport(role, "service", "tie", members=names, fence=fence, phase="standby")
-    disks = tuple(member for member in members if isinstance(member, Disk))
+    disks = tuple(resource for resource in resources if isinstance(resource, Disk))
     return Findings(disks=disks).added_to(work)
 
 

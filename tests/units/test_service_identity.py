@@ -21,7 +21,7 @@ def add(node, *lines):
 
 def services():
     return {
-        service.stem: (service.definition().role, *service.definition().members)
+        service.stem: (service.definition().role, *service.definition().resources)
         for service in ManagedService.all()
     }
 

@@ -13,14 +13,14 @@ from polity_cli.system import systemd
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import unit_texts
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members import cgroup, engines, login_sessions, stack_watch, stacks
-from polity_cli.units.members.compose_command import ComposeCommand
-from polity_cli.units.members.engines import DOCKER
-from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.members.members import Members, Unchecked
-from polity_cli.units.members.observation import ResourceObservation
-from polity_cli.units.members.stacks import LABEL
-from polity_cli.units.members.stop_commands import pending_commands_of
+from polity_cli.units.resources import cgroup, engines, login_sessions, stack_watch, stacks
+from polity_cli.units.resources.compose_command import ComposeCommand
+from polity_cli.units.resources.engines import DOCKER
+from polity_cli.units.resources.kinds.registry import kind_of
+from polity_cli.units.resources.observation import ResourceObservation
+from polity_cli.units.resources.resources import Resources, Unchecked
+from polity_cli.units.resources.stacks import LABEL
+from polity_cli.units.resources.stop_commands import pending_commands_of
 from polity_cli.wire.managed_services import Effect
 from tests.simulator.source import replace_source
 
@@ -96,8 +96,8 @@ def docker(monkeypatch, tmp_path):
 
 
 @pytest.fixture
-def members():
-    return Members(ManagedService.of("shop"), ALONE)
+def resources():
+    return Resources(ManagedService.of("shop"), ALONE)
 
 
 @pytest.mark.parametrize(
@@ -198,13 +198,13 @@ def test_roots_engine_is_not_asked_about_the_stack_of_another_engine(tmp_path):
     assert not ComposeCommand.of(unit(User="nobody"))
 
 
-def test_unrelated_containers_do_not_count_as_part_of_the_stack(docker, members):
+def test_unrelated_containers_do_not_count_as_part_of_the_stack(docker, resources):
     docker.put("blog", labels={f"{LABEL}project": "blog", f"{LABEL}project.working_dir": "/srv/blog"})
     docker.put("exporter", labels={f"{LABEL}project.config_files": "monitoring.yaml"})
-    assert not members.presence(SHOP, STOPPED)
+    assert not resources.presence(SHOP, STOPPED)
     docker.put("db")
-    assert members.presence(SHOP, STOPPED) == "the container db is running"
-    assert not members.presence(SHOP, STOPPED | {"ExecStart": command("docker compose up --no-deps web")})
+    assert resources.presence(SHOP, STOPPED) == "the container db is running"
+    assert not resources.presence(SHOP, STOPPED | {"ExecStart": command("docker compose up --no-deps web")})
 
 
 @pytest.mark.parametrize(
@@ -219,37 +219,39 @@ def test_unrelated_containers_do_not_count_as_part_of_the_stack(docker, members)
         ({"code": 1, "year": 2001}, False),
     ],
 )
-def test_a_one_off_container_may_exit_but_a_server_may_not(docker, members, ending, is_crash):
+def test_a_one_off_container_may_exit_but_a_server_may_not(docker, resources, ending, is_crash):
     docker.put("web")
     docker.put("other", "exited", **ending)
-    assert bool(members.observe(SHOP, unit()).lost) is is_crash
+    assert bool(resources.observe(SHOP, unit()).lost) is is_crash
 
 
-def test_a_container_exit_counts_as_a_crash_if_it_was_signalled_or_was_the_last_one_running(docker, members):
+def test_a_container_exit_counts_as_a_crash_if_it_was_signalled_or_was_the_last_one_running(
+    docker, resources
+):
     docker.put("web", "exited")
-    assert members.observe(SHOP, unit()).lost == "no container of shop.service runs"
+    assert resources.observe(SHOP, unit()).lost == "no container of shop.service runs"
     docker.put("web")
     docker.put("worker", "exited")
     docker.signalled = "worker"
-    assert "worker of shop.service has ended" in members.observe(SHOP, unit()).lost
+    assert "worker of shop.service has ended" in resources.observe(SHOP, unit()).lost
 
 
-def test_a_container_may_be_replaced_but_not_removed(docker, members, monkeypatch):
+def test_a_container_may_be_replaced_but_not_removed(docker, resources, monkeypatch):
     monkeypatch.setattr(stack_watch, "_REPLACEMENT_S", 600)
     docker.put("web")
-    assert members.observe(SHOP, unit(Type="simple")) == ResourceObservation()
+    assert resources.observe(SHOP, unit(Type="simple")) == ResourceObservation()
     docker.containers.clear()
     docker.leave_trace()
-    assert members.observe(SHOP, unit()).doubt
+    assert resources.observe(SHOP, unit()).doubt
     replace_source(monkeypatch, monotonic=lambda: monotonic() + 601)
-    assert "was removed" in members.observe(SHOP, unit()).lost
+    assert "was removed" in resources.observe(SHOP, unit()).lost
 
 
-def test_a_stack_is_not_up_before_its_containers_are(docker, members):
-    assert "cannot find any container" in members.observe(SHOP, unit()).doubt
+def test_a_stack_is_not_up_before_its_containers_are(docker, resources):
+    assert "cannot find any container" in resources.observe(SHOP, unit()).doubt
     docker.put("migrate")
     docker.put("web", "created", year=1)
-    assert "is created" in members.observe(SHOP, unit()).doubt
+    assert "is created" in resources.observe(SHOP, unit()).doubt
 
 
 def test_a_restart_policy_is_unguarded_unless_the_engine_moves_too(docker):
@@ -274,19 +276,19 @@ def test_the_engine_confirms_only_the_stop_of_this_stack(stop, counts):
     assert bool(pending_commands_of(unit(ExecStop=command(f"docker compose {stop}", 1)))) is counts
 
 
-def test_a_standby_asks_the_engine_only_after_a_change(docker, members):
+def test_a_standby_asks_the_engine_only_after_a_change(docker, resources):
     for _ in range(3):
-        assert not members.presence(SHOP, STOPPED, is_thorough=False)
+        assert not resources.presence(SHOP, STOPPED, is_thorough=False)
     assert docker.calls == 1
     docker.put("web")
     for _ in range(2):
-        assert members.presence(SHOP, STOPPED, is_thorough=False)
+        assert resources.presence(SHOP, STOPPED, is_thorough=False)
 
 
-def test_a_stop_never_relies_on_an_earlier_answer(docker, members):
-    assert not members.presence(SHOP, STOPPED)
+def test_a_stop_never_relies_on_an_earlier_answer(docker, resources):
+    assert not resources.presence(SHOP, STOPPED)
     docker.is_down = True
-    presence = members.presence(SHOP, STOPPED)
+    presence = resources.presence(SHOP, STOPPED)
     assert isinstance(presence, Unchecked)
     assert presence.startswith("cannot check")
 
@@ -294,24 +296,24 @@ def test_a_stop_never_relies_on_an_earlier_answer(docker, members):
 @pytest.mark.parametrize("line", ["docker compose up", "docker run --name web image"])
 def test_a_managed_engine_is_checked_by_its_processes(docker, monkeypatch, tmp_path, line):
     docker.is_down = True
-    members = Members(ManagedService.of("shop"), WITH_ENGINE)
-    assert not members.presence(SHOP, STOPPED | {"ExecStart": command(line)})
+    resources = Resources(ManagedService.of("shop"), WITH_ENGINE)
+    assert not resources.presence(SHOP, STOPPED | {"ExecStart": command(line)})
     container = "a" * 64
     (tmp_path / container).touch()
     group = tmp_path / "system.slice" / f"docker-{container}.scope"
     group.mkdir(parents=True)
     monkeypatch.setattr(engines, "_DOCKER_FOLDERS", (str(tmp_path),))
     monkeypatch.setattr(cgroup, "mount", lambda: str(tmp_path))
-    assert not members.presence(DOCKER, STOPPED)
+    assert not resources.presence(DOCKER, STOPPED)
     (group / "cgroup.procs").write_text(f"{os.getpid()}\n")
-    assert "have left" in members.presence(DOCKER, STOPPED)
+    assert "have left" in resources.presence(DOCKER, STOPPED)
 
 
-def test_the_restart_of_a_crashed_engine_does_not_wait_for_its_clients(members):
-    members.states = {DOCKER: STOPPED, SHOP: STOPPED}
-    assert "--job-mode=ignore-dependencies" in members.start_args(DOCKER, ("restart",))
-    assert members.start_args(DOCKER, ("start",)) == ("start",)
-    assert members.start_args(SHOP, ("restart",)) == ("restart",)
+def test_the_restart_of_a_crashed_engine_does_not_wait_for_its_clients(resources):
+    resources.states = {DOCKER: STOPPED, SHOP: STOPPED}
+    assert "--job-mode=ignore-dependencies" in resources.start_args(DOCKER, ("restart",))
+    assert resources.start_args(DOCKER, ("start",)) == ("start",)
+    assert resources.start_args(SHOP, ("restart",)) == ("restart",)
 
 
 def test_a_supervisor_does_not_wait_for_its_own_resource():

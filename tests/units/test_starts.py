@@ -5,10 +5,10 @@ from collections import defaultdict
 import pytest
 
 from polity_cli.units.definition import Definition
-from polity_cli.units.members import starts
-from polity_cli.units.members.goals import MemberFacts, ResourceGoal, Start, StopFacts
-from polity_cli.units.members.observation import ResourceObservation
-from polity_cli.units.members.snapshot import UnitSnapshot
+from polity_cli.units.resources import starts
+from polity_cli.units.resources.goals import ResourceFacts, ResourceGoal, Start, StopFacts
+from polity_cli.units.resources.observation import ResourceObservation
+from polity_cli.units.resources.snapshot import UnitSnapshot
 
 
 def unit(name, active="inactive", tried_s=0, **more):
@@ -25,7 +25,7 @@ def look_at(named, followers=()):
 
 
 def step_after(progress, snapshot, now_s):
-    facts = MemberFacts(ResourceGoal.RUN, now_s, snapshot, None, StopFacts(), True, False, True, "", {}, {})
+    facts = ResourceFacts(ResourceGoal.RUN, now_s, snapshot, None, StopFacts(), True, False, True, "", {}, {})
     return starts.next_step(progress, snapshot, facts)
 
 

@@ -11,7 +11,7 @@ from polity_cli.system import systemd
 from polity_cli.system.stop import Stop
 from polity_cli.units.definition import Definition
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members import disks, mount_table
+from polity_cli.units.resources import disks, mount_table
 from polity_cli.units.setup import disk_fence
 from polity_cli.units.storage import devices, reservations, scsi
 from polity_cli.units.storage.interface import Access

@@ -37,8 +37,8 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout, neighbours
 from polity_cli.units.guards.package_upgrades import upgrade_risks
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand, unit_named
-from polity_cli.units.members import starters
 from polity_cli.units.pending_change import PendingChange
+from polity_cli.units.resources import starters
 from polity_cli.units.setup import (
     admission,
     disk_fence,
@@ -345,7 +345,7 @@ def _describe_effects(
 def facts_of(definition: Definition) -> dict[str, Any]:
     """Return the JSON keys that list the service's resources."""
     units = definition.services or definition.mounts
-    return {"unit": units[-1] if units else "", "members": list(definition.members)}
+    return {"unit": units[-1] if units else "", "members": list(definition.resources)}
 
 
 def location_to_store(location: Location) -> dict[str, str]:

@@ -14,7 +14,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.uses import Kind
 from polity_cli.errors import PolityError
 from polity_cli.operations.drains import is_drained, seems_drained
-from polity_cli.operations.reports import read_reports, remaining_members
+from polity_cli.operations.reports import read_reports, remaining_resources
 from polity_cli.operations.work_locks import blocking_node
 from polity_cli.run.spread import is_preferred_node
 from polity_cli.serf.member_status import MemberStatus
@@ -56,7 +56,9 @@ def list_services(options: Options) -> int:
         session = invocation.connect()
         reports = read_reports(session, deadline=invocation.deadline)
         entries = _entries(reports, session.node)
-        members = [member.name for member in remaining_members(session) if member.status != MemberStatus.LEFT]
+        members = [
+            member.name for member in remaining_resources(session) if member.status != MemberStatus.LEFT
+        ]
         silent = sorted(node for node in members if node not in reports)
         rows = [_row(entry, _note(session, entry, invocation.deadline)) for entry in entries]
         lines = (
@@ -92,7 +94,7 @@ def _own_services() -> list[WorkReport]:
         WorkReport(
             definition.role,
             origin=Origin.TIE,
-            members=definition.members,
+            members=definition.resources,
             fence=definition.fence or Fence.NONE,
         )
         for definition in definitions

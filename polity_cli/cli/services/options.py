@@ -19,7 +19,7 @@ from polity_cli.run.spec import Bounds, RunSpec, ServiceSpec
 from polity_cli.system.clock import DAY_S
 from polity_cli.units.definition import SHORTEST_LEASE_S, Definition
 from polity_cli.units.managed_service import HEALTH_OPTIONS, unit_named
-from polity_cli.units.members.addresses import distinct
+from polity_cli.units.resources.addresses import distinct
 from polity_cli.units.setup import admission
 from polity_cli.wire.fence import Fence
 

@@ -111,7 +111,7 @@ def _check_still_running(definition: Definition) -> None:
 
 
 def _describe_kept_running(definition: Definition) -> Iterator[str]:
-    verbs = "keeps running, and is" if len(definition.members) == 1 else "keep running, and are"
+    verbs = "keeps running, and is" if len(definition.resources) == 1 else "keep running, and are"
     yield f"{definition.text} {verbs} no longer managed by polity."
     states = inspection.find(definition.units)
     disabled = [unit for unit, state in states.items() if state["UnitFileState"] != UnitFileState.ENABLED]
@@ -120,7 +120,7 @@ def _describe_kept_running(definition: Definition) -> Iterator[str]:
 
 
 def _describe_stopped(definition: Definition) -> Iterator[str]:
-    verbs = "is stopped, and is" if len(definition.members) == 1 else "are stopped, and are"
+    verbs = "is stopped, and is" if len(definition.resources) == 1 else "are stopped, and are"
     yield f"{definition.text} {verbs} no longer managed by polity on this node."
     for unit, state in inspection.find(definition.units).items():
         if state["UnitFileState"] == UnitFileState.ENABLED:

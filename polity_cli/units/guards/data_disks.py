@@ -14,8 +14,8 @@ from typing import NamedTuple
 from polity_cli.consensus.shell import shell_word
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
-from polity_cli.units.members import mount_table
-from polity_cli.units.members.mounts import point_of
+from polity_cli.units.resources import mount_table
+from polity_cli.units.resources.mounts import point_of
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 _TIMEOUT_S = 10.0

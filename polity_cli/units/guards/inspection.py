@@ -20,11 +20,11 @@ from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards.ordering import Ordering
 from polity_cli.units.guards.package_upgrades import upgrade_risks
 from polity_cli.units.managed_service import ManagedService, unit_named
-from polity_cli.units.members import cgroup, login_sessions
-from polity_cli.units.members.kinds.interface import related
-from polity_cli.units.members.kinds.mount import DISK_WRITERS
-from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.members.parts import is_umbrella, loosely_bound, parts_of
+from polity_cli.units.resources import cgroup, login_sessions
+from polity_cli.units.resources.kinds.interface import related
+from polity_cli.units.resources.kinds.mount import DISK_WRITERS
+from polity_cli.units.resources.kinds.registry import kind_of
+from polity_cli.units.resources.parts import is_umbrella, loosely_bound, parts_of
 from polity_cli.units.storage.registry import storage_of
 from polity_cli.wire.fence import Fence
 from polity_cli.wire.managed_services import Effect, ServiceProblem

@@ -17,7 +17,7 @@ from polity_cli.units.guards.accounts import account_ids
 from polity_cli.units.guards.data_disks import DataDisk
 from polity_cli.units.guards.repair import Repair
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members import disks
+from polity_cli.units.resources import disks
 from polity_cli.wire.managed_services import Disk, Effect, Findings, ServiceProblem
 
 _INSPECTION_INTERVAL_S = 120.0

@@ -20,7 +20,7 @@ from polity_cli.system.unit_files import DROP_IN, FileChanges, read
 from polity_cli.units.fences.registry import fence_of, fences_of
 from polity_cli.units.guards import inspection, unit_texts
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
-from polity_cli.units.members.kinds.registry import kind_of
+from polity_cli.units.resources.kinds.registry import kind_of
 
 FALLBACK_UNIT_FOLDER = "/usr/local/lib/systemd/system"
 _LOCK = "/run/polity-service.lock"

@@ -11,12 +11,12 @@ from polity_cli.system.systemd import LoadState, ServiceType, State
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import inspection
 from polity_cli.units.guards.ordering import Ordering
-from polity_cli.units.members import disks
-from polity_cli.units.members.engines import DOCKER
-from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.members.mounts import Mount, is_system_mount_point
-from polity_cli.units.members.parts import parts_of
-from polity_cli.units.members.states import is_task
+from polity_cli.units.resources import disks
+from polity_cli.units.resources.engines import DOCKER
+from polity_cli.units.resources.kinds.registry import kind_of
+from polity_cli.units.resources.mounts import Mount, is_system_mount_point
+from polity_cli.units.resources.parts import parts_of
+from polity_cli.units.resources.states import is_task
 
 _NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")
 _NEEDED_BY = ("RequiredBy", "RequisiteOf", "BoundBy")

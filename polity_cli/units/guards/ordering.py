@@ -14,9 +14,9 @@ from polity_cli.system import systemd
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
 from polity_cli.units.definition import Definition, is_mount
-from polity_cli.units.members.kinds.interface import related
-from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.members.parts import parts_of
+from polity_cli.units.resources.kinds.interface import related
+from polity_cli.units.resources.kinds.registry import kind_of
+from polity_cli.units.resources.parts import parts_of
 
 _BEFORE_SUPERVISOR = ("serf.service", "polity.service", "basic.target")
 _AFTER_SUPERVISOR = "multi-user.target"

@@ -14,8 +14,8 @@ from polity_cli.system.unit_files import DROP_IN, command_line, read, script_lin
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
-from polity_cli.units.members import cgroup, login_sessions
-from polity_cli.units.members.kinds.registry import kind_of
+from polity_cli.units.resources import cgroup, login_sessions
+from polity_cli.units.resources.kinds.registry import kind_of
 
 HEAD = "# Written by `polity service add`, and kept as it is. `polity service remove` deletes it.\n"
 _FIND_SESSIONS = Path(__file__).with_name("find_sessions.sh").read_text(encoding="utf-8")

@@ -16,22 +16,22 @@ from polity_cli.system.ethernet import IP
 from polity_cli.system.interfaces import Assigned
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.addresses import Address, NetworkInterfaces, addresses_of
+from polity_cli.units.resources.addresses import Address, NetworkInterfaces, addresses_of
 
 _MAX_REPORTED_RESOURCES = 64
 """A status report truncates the list of resources to this length."""
 
 
 class _OtherHolder(NamedTuple):
-    """Another node that holds the work lock. `members` is None if its report is missing or incomplete."""
+    """Another node that holds the work lock. `resources` is None if its report is missing or incomplete."""
 
     ip: IP | None
-    members: Sequence[str] | None
+    resources: Sequence[str] | None
 
     def may_have(self, address: Address) -> bool:
-        if self.members is None:
+        if self.resources is None:
             return True
-        return any(resource.startswith(f"{address.ip}/") for resource in self.members)
+        return any(resource.startswith(f"{address.ip}/") for resource in self.resources)
 
 
 def check_here(definition: Definition) -> None:

@@ -23,10 +23,10 @@ from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.guards import inspection
 from polity_cli.units.guards.ordering import Ordering
 from polity_cli.units.managed_service import ManagedService, service_of_role, services_with
-from polity_cli.units.members import disks
-from polity_cli.units.members.addresses import addresses_of
-from polity_cli.units.members.kinds.registry import kind_of
-from polity_cli.units.members.parts import parts_of
+from polity_cli.units.resources import disks
+from polity_cli.units.resources.addresses import addresses_of
+from polity_cli.units.resources.kinds.registry import kind_of
+from polity_cli.units.resources.parts import parts_of
 from polity_cli.units.setup import address_conflicts, disk_fence, role_conflicts
 from polity_cli.units.setup.supervisor_state import running_supervisor_commands
 from polity_cli.wire.fence import Fence
@@ -140,7 +140,7 @@ def choose_service(
         definition = definition._replace(
             role=ManagedService.named_after(definition).stem.removesuffix(".mount")
         )
-    overlapping = services_with(*definition.members)
+    overlapping = services_with(*definition.resources)
     role_owner = service_of_role(definition.role)
     if role_owner is not None and role_owner not in overlapping:
         if overlapping or not _replaces_all(role_owner.definition(), definition, dropped):
@@ -169,7 +169,7 @@ def _check_no_unfinished_drop(service: ManagedService, definition: Definition) -
     others = [other for other in ManagedService.all() if other != service]
     for other, command in running_supervisor_commands(others).items():
         running = command.definition(default_role=other.stem)
-        if running.has_any_of(*definition.members):
+        if running.has_any_of(*definition.resources):
             raise BadInput(
                 f"{running.text} still belongs to the role {running.role}, because a change to that role "
                 "has not finished",

@@ -20,9 +20,9 @@ from polity_cli.system.waits import waiting_for
 from polity_cli.units import pending_change
 from polity_cli.units.guards import inspection, layout
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members.addresses import Address
-from polity_cli.units.members.states import is_running
 from polity_cli.units.pending_change import PendingChange
+from polity_cli.units.resources.addresses import Address
+from polity_cli.units.resources.states import is_running
 from polity_cli.units.setup import rollback, uninstall
 from polity_cli.units.setup.supervisor_state import session_for
 from polity_cli.wire.fence import Fence

@@ -53,7 +53,7 @@ def run(
     hint = "correct the check. It runs as root, in /, and with systemd's PATH instead of your environment"
     running = {resource.partition("/")[0] for resource in plan.running}
     missing = ", ".join(
-        resource for resource in definition.members if resource.partition("/")[0] not in running
+        resource for resource in definition.resources if resource.partition("/")[0] not in running
     )
     if missing and not cannot_run(failure):
         if plan.way is ApplyMethod.ADOPT or spec.health.start_period_s:

@@ -15,7 +15,7 @@ from polity_cli.system.unit_files import FileChanges, apply, read
 from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members.members import Members
+from polity_cli.units.resources.resources import Resources
 from polity_cli.units.setup import reloading, stopping, uninstall
 from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
 from polity_cli.units.setup.supervisor_state import state_of
@@ -40,7 +40,7 @@ def add(service: ManagedService, definition: Definition, changes: FileChanges, p
     stopping.stop_unused_fences(service)
     (supervisor,) = systemd.show([service.supervisor], ["ActiveState"])
     if systemd.is_down(supervisor):
-        stopping.stop_resources(Members(service, definition))  # the supervisor reports what is left
+        stopping.stop_resources(Resources(service, definition))  # the supervisor reports what is left
     # A start would wait for a `systemctl reload`, which waits for the end of this command.
     if supervisor["ActiveState"] not in (ActiveState.ACTIVE, ActiveState.RELOADING):
         systemd.systemctl("start", "--", service.supervisor)
@@ -92,7 +92,7 @@ def _start_fence(service: ManagedService, definition: Definition) -> None:
 
 def _reset_failed_units(service: ManagedService, definition: Definition) -> None:
     """Reset failed units, so that a failure from before `add` is not mistaken for a failed stop."""
-    for name, state in Members(service, definition).look().items():
+    for name, state in Resources(service, definition).look().items():
         if state["ActiveState"] == ActiveState.FAILED:
             systemd.systemctl("reset-failed", "--", name)
 

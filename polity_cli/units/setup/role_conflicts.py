@@ -9,13 +9,13 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.operations import uses
-from polity_cli.operations.reports import read_reports, remaining_members
+from polity_cli.operations.reports import read_reports, remaining_resources
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards.accounts import account_ids
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members import disks
+from polity_cli.units.resources import disks
 from polity_cli.units.setup import mirrors
 from polity_cli.wire.accounts import SAME_IDS_HINT, describe_different_ids
 from polity_cli.wire.fence import Fence
@@ -53,7 +53,7 @@ def check(session: Session, service: ManagedService, definition: Definition, dea
     if difference := describe_different_ids(role, {**services.get(role, {}), session.node: own}):
         warnings.append(f"{difference}. To fix this, {SAME_IDS_HINT}")
     # A node that has left may only be rebooting.
-    silent = {node.name for node in remaining_members(session)} - {session.node, *reports}
+    silent = {node.name for node in remaining_resources(session)} - {session.node, *reports}
     if silent:
         warnings.append(
             f"{', '.join(sorted(silent))} sent no status report. Make sure that no role other than {role} "
@@ -90,7 +90,7 @@ def has_new_disk_or_address(definition: Definition, known: Collection[str]) -> b
 
 
 def _report_of(role: str, definition: Definition) -> WorkReport:
-    own = WorkReport(role=role, members=definition.members, fence=definition.fence or Fence.NONE)
+    own = WorkReport(role=role, members=definition.resources, fence=definition.fence or Fence.NONE)
     return Findings(disks=tuple(map(disks.disk_of, definition.mounts))).added_to(own)
 
 
@@ -98,7 +98,7 @@ def current_resources(service: ManagedService) -> set[str]:
     """Return the resources of the current definition. Other nodes see them in this node's report."""
     if not service.command():
         return set()
-    return {resource.partition("/")[0] for resource in service.definition().members}
+    return {resource.partition("/")[0] for resource in service.definition().resources}
 
 
 def _check_old_role_idle(session: Session, role: str, nodes: Collection[str], deadline: Deadline) -> None:

@@ -14,9 +14,9 @@ from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand, services_with
-from polity_cli.units.members.members import Members
-from polity_cli.units.members.states import is_running
 from polity_cli.units.pending_change import PendingChange
+from polity_cli.units.resources.resources import Resources
+from polity_cli.units.resources.states import is_running
 from polity_cli.units.setup import disk_fence, install, role_conflicts, stopping
 from polity_cli.units.setup.plan import ApplyMethod, ServicePlan
 from polity_cli.units.setup.supervisor_state import session_for, state_of
@@ -101,7 +101,7 @@ def _restore_definition(service: ManagedService, change: PendingChange) -> None:
 def _check_still_available(service: ManagedService, command: SupervisorCommand, previous: Definition) -> None:
     """Raise PolityError if a resource or fence that the change gave up can no longer be taken back."""
     failed = service.definition()
-    for other in services_with(*previous.members):
+    for other in services_with(*previous.resources):
         if other != service:
             raise Unfit(f"one of its previous resources now belongs to {other.definition().role}")
     if (previous.addresses, previous.fence) != (failed.addresses, failed.fence):
@@ -119,7 +119,7 @@ def stop_added_units(service: ManagedService, change: PendingChange) -> None:
     if not units:
         return
     added = Definition(service.definition().role, tuple(units), stop_timeout_s=_STOP_TIMEOUT_S)
-    if remaining := stopping.stop_resources(Members(service, added)):
+    if remaining := stopping.stop_resources(Resources(service, added)):
         if added.mounts:
             raise Unfit(remaining)
         # A broken unit often has a broken stop command too, which is no reason to stop the healthy units.

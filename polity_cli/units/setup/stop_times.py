@@ -8,7 +8,7 @@ from polity_cli.system.systemd import State, seconds_in
 from polity_cli.units.definition import FAILED_STOP_S, SHUTDOWN_STOP_S, Definition
 from polity_cli.units.fences.registry import fence_of
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members.states import has_no_stop_timeout
+from polity_cli.units.resources.states import has_no_stop_timeout
 
 _LONG_STOP_S = 120.0
 """A longer stop timeout deserves a warning. systemd's default is 90 s."""

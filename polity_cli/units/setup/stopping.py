@@ -14,8 +14,8 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.units.fences.registry import fences_of
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members.members import Members
-from polity_cli.units.members.removal import BLOCKED_S, Removal
+from polity_cli.units.resources.removal import BLOCKED_S, Removal
+from polity_cli.units.resources.resources import Resources
 from polity_cli.units.setup.supervisor_state import SupervisorState, blocked_error, state_of
 from polity_cli.units.supervisor import control
 from polity_cli.units.supervisor.rules import request_rules
@@ -35,7 +35,7 @@ def stop_supervisor(service: ManagedService, cause: str) -> None:
     If a resource does not stop, or the service was pinned in the meantime, the supervisor is started again to
     manage the work lock.
     """
-    resources = Members(service, service.definition())
+    resources = Resources(service, service.definition())
     before = state_of(service)
     before.check_unblocked()
     running = [unit for unit in resources.definition.units if is_active(unit)]
@@ -109,7 +109,7 @@ def _stop_unit(service: ManagedService) -> None:
     )
 
 
-def stop_resources(resources: Members) -> str:
+def stop_resources(resources: Resources) -> str:
     """Stop the resources while no supervisor is running. Return what is still active, or ""."""
     deadline = Deadline(resources.definition.wait_limit_s)
     with closing(Removal(resources)) as removal:

@@ -19,8 +19,8 @@ from polity_cli.system.systemd import ActiveState, State, SubState, is_down
 from polity_cli.system.unit_files import read
 from polity_cli.system.waits import waiting_for
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
-from polity_cli.units.members.addresses import Address
-from polity_cli.units.members.states import time_of
+from polity_cli.units.resources.addresses import Address
+from polity_cli.units.resources.states import time_of
 from polity_cli.units.setup import earlier_supervisors
 from polity_cli.units.supervisor import control
 from polity_cli.units.supervisor.record import Mode, Record

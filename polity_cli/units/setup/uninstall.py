@@ -23,7 +23,7 @@ from polity_cli.system.unit_files import FileChanges, apply, args_of, command_li
 from polity_cli.units.definition import Definition
 from polity_cli.units.guards import inspection, layout
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand, unit_named
-from polity_cli.units.members.members import Members
+from polity_cli.units.resources.resources import Resources
 from polity_cli.units.setup import reloading, stopping
 from polity_cli.units.setup.plan import runs_unguarded
 from polity_cli.units.setup.supervisor_state import blocked_error, session_for, state_of
@@ -75,13 +75,13 @@ def _match_target(name: str, targets: list[Target]) -> Target | None:
     result = []
     for target in targets:
         definition = target.definition
-        if name in definition.members:
+        if name in definition.resources:
             return target
         if name == definition.role or definition.has_any_of(name, f"{name}.service"):
             result.append(target)
     if len(result) > 1:
         definitions = [target.definition for target in result]
-        choices = [f"{shell_word(each.members[-1])} for the role {each.role}" for each in definitions]
+        choices = [f"{shell_word(each.resources[-1])} for the role {each.role}" for each in definitions]
         raise BadInput(
             f"{name} is ambiguous: it is the name of one role, and a resource of another",
             hint=f"use the full name of a unit or address: {', or '.join(choices)}",
@@ -142,7 +142,7 @@ def remove(target: Target, *, keeps_running: bool) -> None:
         apply(FileChanges({service.tombstone: command_line(service.command())}, []))
     _delete(service)
     if not (keeps_running or has_file) and (
-        remaining := stopping.stop_resources(Members(service, target.definition))
+        remaining := stopping.stop_resources(Resources(service, target.definition))
     ):
         raise blocked_error(remaining)
 
@@ -216,7 +216,7 @@ def settle(service: ManagedService, definition: Definition) -> None:
             remove(Target.of(service), keeps_running=True)
     for other in ManagedService.partly_removed():
         earlier = Target.of(other).definition
-        if other == service or earlier.role == definition.role or earlier.has_any_of(*definition.members):
+        if other == service or earlier.role == definition.role or earlier.has_any_of(*definition.resources):
             if other not in ManagedService.all():
                 _delete(other)
             delete_tombstone(other)

@@ -10,9 +10,9 @@ from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read
 from polity_cli.units.definition import Definition
-from polity_cli.units.members import disks, mount_table
-from polity_cli.units.members.disks import LUKS, LVM, Layer
-from polity_cli.units.members.mounts import point_of
+from polity_cli.units.resources import disks, mount_table
+from polity_cli.units.resources.disks import LUKS, LVM, Layer
+from polity_cli.units.resources.mounts import point_of
 
 SYS = "/sys"
 ANSWER_S = 10.0
@@ -31,10 +31,10 @@ def sources_of(definition: Definition) -> list[str]:
     sources = []
     for unit in definition.mounts:
         source = disks.source_of(unit)
-        is_on_member = any(mount_table.is_within(source, point) for point in points)
+        is_on_resource = any(mount_table.is_within(source, point) for point in points)
         if source.startswith("/dev/"):
             sources.append(source)
-        elif source != "tmpfs" and not is_on_member:
+        elif source != "tmpfs" and not is_on_resource:
             name = disks.common_name(source)
             raise Unfit(
                 f"--fence disk cannot protect {unit}: {name} is not a block device", hint=OTHER_FENCES
@@ -63,7 +63,7 @@ def disks_below(definition: Definition, sources: Sequence[str]) -> list[str]:
 
 
 def _layers_of(definition: Definition) -> list[Layer]:
-    """Return the layers that the sample units among the members open, the lowest first."""
+    """Return the layers that the sample units among the resources open, the lowest first."""
     kinds = {LVM.sample: LVM, LUKS.sample: LUKS}
     names = (unit.removesuffix(".service").partition("@") for unit in definition.before_mounts)
     return [Layer(kinds[template], instance) for template, _, instance in names if template in kinds]

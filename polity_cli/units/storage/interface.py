@@ -96,11 +96,11 @@ class Storage(ABC):
         """Check and maintain exclusive access. Raising Unfit stops the resources, unless they are pinned.
 
         A failure to inspect the storage must be returned as a problem, so that a healthy service keeps
-        running. A supervisor that has inherited running members calls this without `take`.
+        running. A supervisor that has inherited running resources calls this without `take`.
         """
 
     def assist_stop(self, client: Client, silence: Callable[[], None]) -> None:  # noqa: B027
-        """Do what the members need in order to stop. This is repeated until they are gone.
+        """Do what the resources need in order to stop. This is repeated until they are gone.
 
         For `silence`, see `Removal.silence`.
         """

@@ -2,7 +2,7 @@
 
 from polity_cli.system import systemd
 from polity_cli.units.definition import Definition
-from polity_cli.units.members import disks
+from polity_cli.units.resources import disks
 from polity_cli.units.storage.interface import Storage
 from polity_cli.units.storage.mirror import resources
 from polity_cli.units.storage.mirror.storage import MirrorStorage

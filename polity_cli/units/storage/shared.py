@@ -12,7 +12,7 @@ from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition
 from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.members.mounts import is_system_mount_point, point_of
+from polity_cli.units.resources.mounts import is_system_mount_point, point_of
 from polity_cli.units.storage import devices, reservations, scsi
 from polity_cli.units.storage.interface import Access, Condition, Storage
 from polity_cli.units.storage.reservations import Key, ReservationTaken

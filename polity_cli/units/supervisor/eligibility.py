@@ -1,7 +1,7 @@
 """Checks whether a standby is eligible to start the service."""
 
 from polity_cli.errors import Unfit
-from polity_cli.units.members.addresses import NoInterface
+from polity_cli.units.resources.addresses import NoInterface
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.rules.facts import EligibilityProblem
 from polity_cli.units.supervisor.storage_keeper import StorageKeeper

@@ -19,7 +19,7 @@ from polity_cli.run.spec import MAX_CLOCK_RATE_RATIO, QUERY_TIMEOUT_S, Bounds, R
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import ANSWER_S
-from polity_cli.units.members.starts import StartMark
+from polity_cli.units.resources.starts import StartMark
 from polity_cli.units.supervisor.orders import Replace
 from polity_cli.units.supervisor.rules import request_rules
 from polity_cli.units.supervisor.rules.decision import Readiness

@@ -20,8 +20,8 @@ from polity_cli.units.definition import Definition
 from polity_cli.units.fences.registry import fences_of
 from polity_cli.units.guards.inspector import ServiceInspector
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
-from polity_cli.units.members.addresses import Address
-from polity_cli.units.members.group import Group
+from polity_cli.units.resources.addresses import Address
+from polity_cli.units.resources.group import Group
 from polity_cli.units.supervisor import adoption, replacement
 from polity_cli.units.supervisor.control import Control
 from polity_cli.units.supervisor.node import NodeParts

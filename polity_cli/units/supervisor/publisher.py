@@ -17,8 +17,8 @@ from polity_cli.run.unfit import UnfitStandby
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.members.starters import direct_starters
-from polity_cli.units.members.starts import Stage, is_stopped_for_job
+from polity_cli.units.resources.starters import direct_starters
+from polity_cli.units.resources.starts import Stage, is_stopped_for_job
 from polity_cli.units.storage.interface import Condition
 from polity_cli.units.supervisor.background_tasks import Task
 from polity_cli.units.supervisor.node import NodeParts
@@ -35,7 +35,7 @@ _RUNNING_MODES = (Mode.RUNNING, Mode.PINNED)
 class StatusPublisher:
     def __init__(self, node: NodeParts) -> None:
         definition = node.definition
-        self.reporter = Reporter(node.client, node.spec, definition.members, definition.fence_kind)
+        self.reporter = Reporter(node.client, node.spec, definition.resources, definition.fence_kind)
         self.reporter.describe(
             can_reload=True,
             can_pin_disk=True,
@@ -190,7 +190,7 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
     """Return the fields of the report. `polity pin` and `polity unpin` wait for `lock_term`."""
     is_running = decision.state.mode in _RUNNING_MODES
     is_pinned = decision.state.mode is Mode.PINNED
-    snapshot = facts.members.snapshot
+    snapshot = facts.resources.snapshot
     jobs = snapshot.jobs if is_running and snapshot else {}
     fields: dict[str, object] = {
         "is_unit_stopping": "stop" in jobs.values(),
@@ -198,11 +198,11 @@ def _fields_of(decision: Decision, facts: Facts) -> dict[str, object]:
         "needs_quorum": _needs_quorum(decision.state.mode, facts),
         "is_pinned": not decision.timers.has_deadline,
         "lock_term": decision.state.lock_term if is_running else 0,
-        "restarts": sum(facts.members.restarts.values()) if is_running else 0,
+        "restarts": sum(facts.resources.restarts.values()) if is_running else 0,
         "without_mount": decision.status.without_mount,
         "missing_layer": decision.status.missing_layer,
         "running_service": snapshot.running_service if is_pinned and snapshot else "",
-        "lacks_address": is_pinned and not facts.members.are_addresses_set,
+        "lacks_address": is_pinned and not facts.resources.are_addresses_set,
         "is_down": decision.status.is_down,
         "blocks_starts": is_pinned and decision.state.blocks_starts,
         "started_by": (),
@@ -230,7 +230,7 @@ def _has_stopped(mode: Mode, facts: Facts) -> bool:
 def _needs_quorum(mode: Mode, facts: Facts) -> bool:
     """Return whether a voter that shuts down should wait. A standby counts: it may be about to start."""
     if mode is Mode.BLOCKED:
-        return not facts.members.stop.is_stuck
+        return not facts.resources.stop.is_stuck
     return mode not in (Mode.UNFIT, Mode.STOPPED, Mode.PINNED, Mode.ADOPTING, Mode.LET_GO, Mode.ENDED)
 
 
@@ -261,7 +261,7 @@ def _record_of(decision: Decision, facts: Facts, last: Record | None) -> Record:
             is_down=status.is_down,
         )
     if last.mode in _RUNNING_MODES and (failure := decision.state.stopping.ended.unhealthy):
-        record = record._replace(failure=failure, failed_s=facts.members.now_s)
+        record = record._replace(failure=failure, failed_s=facts.resources.now_s)
     if mode is Mode.BLOCKED:
-        return record._replace(left=facts.members.stop.left, is_unchecked=facts.members.stop.is_unchecked)
+        return record._replace(left=facts.resources.stop.left, is_unchecked=facts.resources.stop.is_unchecked)
     return record

@@ -23,7 +23,7 @@ from polity_cli.system import processes
 from polity_cli.system.clock import monotonic
 from polity_cli.system.output import last_line
 from polity_cli.system.threads import run_in_thread
-from polity_cli.units.members.starts import Stage, StartMark
+from polity_cli.units.resources.starts import Stage, StartMark
 from polity_cli.units.supervisor.inheritance import HandoverState, InheritedLease, InheritedRole
 from polity_cli.units.supervisor.rules.decision import Readiness
 from polity_cli.wire.voter_list_codec import decode_record, encode_record

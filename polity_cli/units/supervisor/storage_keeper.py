@@ -14,7 +14,7 @@ from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.members.goals import StopFacts
+from polity_cli.units.resources.goals import StopFacts
 from polity_cli.units.storage import registry
 from polity_cli.units.storage.interface import Access, Condition, Storage
 from polity_cli.units.supervisor.node import NodeParts

@@ -8,7 +8,7 @@ from polity_cli.run.reporter import Reporter
 from polity_cli.system.clock import boottime_s, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.members.starts import Stage, StartProgress
+from polity_cli.units.resources.starts import Stage, StartProgress
 from polity_cli.units.supervisor import inheritance
 from polity_cli.units.supervisor.background_tasks import Task
 from polity_cli.units.supervisor.inheritance import HandoverState, InheritedLease, InheritedRole

@@ -14,8 +14,8 @@ from polity_cli.run.shutdown import SHUTDOWN_HINT
 from polity_cli.system.clock import boottime_s, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.units.members.goals import ResourceGoal
-from polity_cli.units.members.starts import StartProgress
+from polity_cli.units.resources.goals import ResourceGoal
+from polity_cli.units.resources.starts import StartProgress
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.supervisor.background_tasks import BackgroundTasks, Task
 from polity_cli.units.supervisor.change_watcher import ChangeWatcher
@@ -85,8 +85,8 @@ class Supervisor:
         for log_line in decision.log_lines:
             logger.log(log_line.level, "%s", log_line.text)
         self._enter(decision.state)
-        if facts.members.snapshot is not None:
-            self._kill_log.record(facts.members.snapshot.killed_s)
+        if facts.resources.snapshot is not None:
+            self._kill_log.record(facts.resources.snapshot.killed_s)
         self._act(decision)
         self._publisher.publish_findings(self._storage.condition())
         self._publisher.publish(decision, facts)
@@ -143,7 +143,7 @@ class Supervisor:
             spec=node.spec,
             definition=node.definition,
             must_end=node.ending.is_set(),
-            members=resources._replace(stop=self._storage.with_storage_release(resources.stop)),
+            resources=resources._replace(stop=self._storage.with_storage_release(resources.stop)),
             lock=lock,
             timers=self._timers.facts(),
             has_storage=self._storage.is_taken,
@@ -190,9 +190,9 @@ class Supervisor:
             set_deadline(renewals, applies=decision.timers.has_deadline)
         try:
             self._timers.set(decision.timers)
-            if decision.members.goal is ResourceGoal.RUN:
+            if decision.resources.goal is ResourceGoal.RUN:
                 self._role.mark_role_active()
-            self._node.group.apply(decision.members, self._role.environment)
+            self._node.group.apply(decision.resources, self._role.environment)
             if decision.checking is None or self._role.renewals is None:
                 self._checks.close()
             else:

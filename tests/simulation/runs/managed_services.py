@@ -201,7 +201,7 @@ class ServiceSimulation(Simulation):
             self.accuse(f"G3: the work starts on {machine.node} during a pause")
 
     def on_start_by_supervisor(self, machine, unit):
-        if unit is not machine.members[-1] or any(
+        if unit is not machine.resources[-1] or any(
             type(it.kind) in (Deed, Change) for it in self.script.incidents
         ):
             return
@@ -352,7 +352,7 @@ class ServiceSimulation(Simulation):
         self.disk_pins += 1
         self._has_disk_pin = True
         if is_judged:
-            for unit in machine.members[:-1]:
+            for unit in machine.resources[:-1]:
                 if not unit.starts:
                     self.accuse(f"G8: the pin has succeeded without {unit.name}")
 
@@ -419,7 +419,7 @@ class ServiceSimulation(Simulation):
         def is_at_work():
             return any(
                 it.is_at_work
-                and all(unit.is_active for unit in it.members)
+                and all(unit.is_active for unit in it.resources)
                 and self._takeover_checker.newest(ROLE).holder == it.node
                 for it in self._machines.values()
             )

@@ -194,7 +194,7 @@ class Reserved(ServiceSimulation):
     def _check_mounts(self, *_):
         """A mount that a deposed node makes beside another counts as the earlier one."""
         machines = [machine for machine in self._machines.values() if self._net.is_up(machine.node)]
-        mounted = {machine.node for machine in machines if machine.members[0].is_mounted}
+        mounted = {machine.node for machine in machines if machine.resources[0].is_mounted}
         for node in mounted - self._mounted:
             if node == self._lock.holder:
                 self._stale |= self._mounted

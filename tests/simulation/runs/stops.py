@@ -22,7 +22,7 @@ from polity_cli.run.reporter import Reporter
 from polity_cli.run.spec import HealthCheck
 from polity_cli.system import clock
 from polity_cli.units import job_lock
-from polity_cli.units.members.states import was_main_killed
+from polity_cli.units.resources.states import was_main_killed
 from polity_cli.units.supervisor.rules import ending
 from tests.simulation.runs.managed.deeds import Deed
 from tests.simulation.runs.managed.units import TEXTS, WITH_SESSION, Habits

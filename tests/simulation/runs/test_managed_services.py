@@ -6,8 +6,8 @@ from polity_cli.system.log import logger
 from tests.simulation.runs.managed.deeds import Change, Deed, Removal
 from tests.simulation.runs.managed.units import REQUIRED, Habits
 from tests.simulation.runs.managed_services import Act, Care, Script, draw, draw_care, draw_change, play
-from tests.simulation.runs.member_schedules import draw_backups, draw_disk_jobs, draw_members
 from tests.simulation.runs.plan import Incident, Kind
+from tests.simulation.runs.resource_schedules import draw_backups, draw_disk_jobs, draw_resources
 
 CUT, RECALL = Incident(6.0, "n0", Kind.PART, ("n0",)), Incident(6.0, "n2", Kind.RECALL)
 POWER_CUT = Incident(6.0, "n0", Kind.CRASH, ("60",))
@@ -55,12 +55,12 @@ def test_invariants_hold_under_random_adoptions_replacements_and_pins():
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", _seeds(20, in_ci=6))
 def test_invariants_hold_whatever_operators_and_faults_do_to_the_resources(seed):
-    play(draw_members(seed))
+    play(draw_resources(seed))
 
 
 @pytest.mark.slow
 def test_an_unpin_starts_a_resource_whose_stop_began_under_the_pin_and_was_repeated():
-    lines = [line.split(maxsplit=1)[1] for line in play(draw_members(48)).environment.lines]
+    lines = [line.split(maxsplit=1)[1] for line in play(draw_resources(48)).environment.lines]
     later = lines[lines.index("user 4 on n2: the unpin has succeeded") + 1 :]
     assert later[:4] == [
         "n0: a user starts web.service",

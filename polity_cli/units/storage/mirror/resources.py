@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from polity_cli.errors import Unfit
 from polity_cli.system.manual import manual_page
-from polity_cli.units.members.disks import SYSTEM_PATH
+from polity_cli.units.resources.disks import SYSTEM_PATH
 from polity_cli.units.storage import devices
 from polity_cli.units.storage.mirror import configuration, drbd, handler
 from polity_cli.units.storage.mirror.configuration import ConfigSection, Fallback

@@ -9,8 +9,8 @@ is final once that command has exited.
 
 from math import inf
 
-from polity_cli.units.members.starts import Stage, StartProgress, StartStep
-from polity_cli.units.members.unit_verdicts import UnitEnding
+from polity_cli.units.resources.starts import Stage, StartProgress, StartStep
+from polity_cli.units.resources.unit_verdicts import UnitEnding
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules.decision import Decision
 from polity_cli.units.supervisor.rules.facts import Facts
@@ -71,7 +71,7 @@ def with_change_verdict(decision: Decision, facts: Facts) -> Decision:
     is_healthy = facts.spec.health is None or facts.checks.is_passing
     if decision.status.phase is not Phase.UP or not is_healthy:
         return decision
-    up_s = min(facts.members.now_s - state.readiness.up_since_s, facts.now_s - change.since_s)
+    up_s = min(facts.resources.now_s - state.readiness.up_since_s, facts.now_s - change.since_s)
     if up_s < STEADY_S:
         return decision.waking_by(facts.now_s + max(STEADY_S - up_s, _SHORTEST_SLEEP_S))
     return decision._replace(keeps_change=True)

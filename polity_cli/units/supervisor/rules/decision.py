@@ -10,8 +10,8 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.run.work import Ended
-from polity_cli.units.members.goals import ResourceRequest
-from polity_cli.units.members.starts import StartProgress
+from polity_cli.units.resources.goals import ResourceRequest
+from polity_cli.units.resources.starts import StartProgress
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.wire.report import Phase
 
@@ -148,7 +148,7 @@ class Decision(NamedTuple):
     state: RuleState
     status: SupervisorStatus
     timers: Timers
-    members: ResourceRequest = ResourceRequest()
+    resources: ResourceRequest = ResourceRequest()
     tasks: tuple[BackgroundTask, ...] = ()
     checking: HealthCheckPlan | None = None
     replaces: bool = False

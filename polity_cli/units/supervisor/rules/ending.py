@@ -13,11 +13,11 @@ from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.work import Ended
 from polity_cli.system.systemd import ActiveState
 from polity_cli.units.definition import FAILED_STOP_S, SHUTDOWN_STOP_S
-from polity_cli.units.members import starts
-from polity_cli.units.members.goals import ResourceGoal, ResourceRequest
-from polity_cli.units.members.removal import BLOCKED_S
-from polity_cli.units.members.starts import StartProgress
-from polity_cli.units.members.states import has_no_stop_timeout, stop_began_s
+from polity_cli.units.resources import starts
+from polity_cli.units.resources.goals import ResourceGoal, ResourceRequest
+from polity_cli.units.resources.removal import BLOCKED_S
+from polity_cli.units.resources.starts import StartProgress
+from polity_cli.units.resources.states import has_no_stop_timeout, stop_began_s
 from polity_cli.units.supervisor.orders import Unmanage
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import deadlines, request_rules
@@ -95,8 +95,8 @@ def stop_work(
     role, lock = facts.leases
     keeps_pin = state.mode is Mode.PINNED and not lock.lost
     uses_unit_timeouts = keeps_pin or not facts.definition.is_plain
-    was_steady = facts.members.now_s >= state.readiness.up_since_s + STEADY_S
-    snapshot = facts.members.snapshot
+    was_steady = facts.resources.now_s >= state.readiness.up_since_s + STEADY_S
+    snapshot = facts.resources.snapshot
     has_planned_stop = snapshot is not None and snapshot.has_planned_stop
     has_only_follower_failed = bool(failed_units) and failed_units.isdisjoint(facts.definition.units)
     stopping = Stopping(
@@ -120,13 +120,13 @@ def stop_work(
 
 def overdue_at_shutdown(state: RuleState, facts: Facts) -> Transition | None:
     """Take over a stop that delays this node's shutdown for too long. systemd may have no limit for it."""
-    snapshot = facts.members.snapshot
+    snapshot = facts.resources.snapshot
     if facts.shutdown is not ShutdownNotice.NODE or snapshot is None:
         return None
     for name, unit in snapshot.states.items():
         if unit["ActiveState"] != ActiveState.DEACTIVATING:
             continue
-        stopping_s = facts.members.now_s - stop_began_s(unit)
+        stopping_s = facts.resources.now_s - stop_began_s(unit)
         why = f"{name} is delaying the shutdown"
         if stopping_s >= facts.definition.wait_limit_s:
             transition = stop_work(state, facts, ASKED, why)
@@ -144,7 +144,7 @@ def overdue_at_shutdown(state: RuleState, facts: Facts) -> Transition | None:
 def stopping(state: RuleState, facts: Facts) -> Decision | Transition:
     """Stop the resources, and report the service as blocked if that takes too long."""
     state = _after_last_snapshot(state, facts)
-    stop = facts.members.stop
+    stop = facts.resources.stop
     if stop.is_gone:
         return _begin_release(state)
     if facts.now_s >= state.stopping.began_s + (SLOW_STOP_S if stop.is_under_way else BLOCKED_S):
@@ -157,7 +157,7 @@ def stopping(state: RuleState, facts: Facts) -> Decision | Transition:
 def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
     """Keep retrying an overdue stop. The role is released, but the work lock is kept."""
     state = _after_last_snapshot(state, facts)
-    stop = facts.members.stop
+    stop = facts.resources.stop
     if stop.is_gone:
         return _begin_release(state)
     if facts.must_end and stop.is_stuck:
@@ -176,7 +176,7 @@ def blocked(state: RuleState, facts: Facts) -> Decision | Transition:
 
 def _after_last_snapshot(state: RuleState, facts: Facts) -> RuleState:
     """Record an operator's stop that came too close to the end of the term for earlier snapshots to show."""
-    resources = facts.members
+    resources = facts.resources
     if resources.goal is not ResourceGoal.STOP or resources.snapshot is None or not state.progress.marks:
         return state
     stopped_s = max(state.stopped_s, starts.stopped_s(state.progress, resources.snapshot))
@@ -295,7 +295,7 @@ def let_go(state: RuleState, facts: Facts) -> Decision | Transition:
 
 def ended(state: RuleState, facts: Facts) -> Decision:
     """Exit without changing the fence. Forget an operator's stop, so that a new supervisor is a standby."""
-    text = f"blocked: {facts.members.stop.left}" if state.stopping.ended.may_run_on else "has ended"
+    text = f"blocked: {facts.resources.stop.left}" if state.stopping.ended.may_run_on else "has ended"
     return Decision(state._replace(stopped_s=0.0), SupervisorStatus(text), Timers())
 
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.run.spec import Bounds, RunSpec
 from polity_cli.units.definition import Definition
-from polity_cli.units.members.goals import MemberFacts
+from polity_cli.units.resources.goals import ResourceFacts
 from polity_cli.units.supervisor.orders import AnyOrder
 from polity_cli.units.supervisor.rules.decision import BackgroundTask, Timers
 from polity_cli.wire.report import ShutdownNotice
@@ -126,7 +126,7 @@ class Facts(NamedTuple):
     spec: RunSpec
     definition: Definition
     must_end: bool
-    members: MemberFacts
+    resources: ResourceFacts
     role: OwnRoleFacts
     lock: LockFacts
     timers: TimerFacts
@@ -151,4 +151,4 @@ class Facts(NamedTuple):
 
     @property
     def stray(self) -> str:
-        return self.members.standby_snapshot.stray if self.members.standby_snapshot else ""
+        return self.resources.standby_snapshot.stray if self.resources.standby_snapshot else ""

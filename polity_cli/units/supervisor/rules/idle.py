@@ -5,7 +5,7 @@ A node is a standby only while none of the service's resources is active on it, 
 
 from logging import INFO, WARNING
 
-from polity_cli.units.members.goals import ResourceGoal, ResourceRequest
+from polity_cli.units.resources.goals import ResourceGoal, ResourceRequest
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import ending, request_rules, working
 from polity_cli.units.supervisor.rules.decision import (
@@ -25,7 +25,7 @@ from polity_cli.wire.report import Phase
 
 def after_manual_start(state: RuleState, facts: Facts) -> RuleState:
     """Forget an operator's stop once anything has tried to start one of the services."""
-    standby_snapshot = facts.members.standby_snapshot
+    standby_snapshot = facts.resources.standby_snapshot
     if standby_snapshot is not None and 0 < state.stopped_s < standby_snapshot.tried_s:
         return state._replace(stopped_s=0.0)
     return state

@@ -8,10 +8,10 @@ from logging import INFO, WARNING
 from math import inf
 
 from polity_cli.run import disk_pins, reasons
-from polity_cli.units.members import starts
-from polity_cli.units.members.goals import ResourceGoal, ResourceRequest
-from polity_cli.units.members.starts import Stage, StartProgress, StartStep
-from polity_cli.units.members.unit_verdicts import UnitEnding
+from polity_cli.units.resources import starts
+from polity_cli.units.resources.goals import ResourceGoal, ResourceRequest
+from polity_cli.units.resources.starts import Stage, StartProgress, StartStep
+from polity_cli.units.resources.unit_verdicts import UnitEnding
 from polity_cli.units.supervisor.orders import Replace, StepDown, Unmanage
 from polity_cli.units.supervisor.record import Mode
 from polity_cli.units.supervisor.rules import changes, deadlines, ending, request_rules
@@ -37,7 +37,7 @@ _TIMERS_POLL_S = 0.02
 def begin(state: RuleState, facts: Facts) -> Transition:
     """Start running the service, now that this node holds both the role and the work lock."""
     role, lock = facts.leases
-    now_s = facts.members.now_s
+    now_s = facts.resources.now_s
     progress = state.progress if facts.adoption else StartProgress.all_due(facts.definition.units, now_s)
     action = f"{'adopts' if facts.adoption else 'starts'} {facts.definition.text}"
     progress = progress._replace(is_preparing_pin=lock.tenure.is_pinned and not facts.adoption)
@@ -58,9 +58,9 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
     role, lock = facts.leases
     step = StartStep(state.progress)
     is_rolling_back = changes.is_rolling_back(facts)
-    if facts.members.snapshot is not None and facts.members.is_current and not is_rolling_back:
-        step = starts.next_step(state.progress, facts.members.snapshot, facts.members)
-        state = state._replace(stopped_s=starts.stopped_s(step.progress, facts.members.snapshot))
+    if facts.resources.snapshot is not None and facts.resources.is_current and not is_rolling_back:
+        step = starts.next_step(state.progress, facts.resources.snapshot, facts.resources)
+        state = state._replace(stopped_s=starts.stopped_s(step.progress, facts.resources.snapshot))
     if rollback_cause := changes.failure_to_roll_back(facts, step):
         step = changes.step_during_rollback(step.progress, facts)
     if transition := _stop_if_lost_or_exiting(state, facts):
@@ -93,7 +93,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
     if facts.shutdown is ShutdownNotice.NODE:
         # A server that is saving its data fails its health check, and would be killed for that.
         decision = decision._replace(checking=None)
-    snapshot = facts.members.snapshot
+    snapshot = facts.resources.snapshot
     if snapshot is not None and starts.is_stopped_for_job(step.progress, snapshot):
         decision = decision._replace(
             checking=None, status=decision.status._replace(is_down=snapshot.is_stopped)
@@ -125,14 +125,14 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
         timers = timers._replace(fence_s=lock.deadline_s)
         if facts.timers.is_armed:
             due = state._replace(
-                progress=starts.after_pin(facts.definition, facts.members.now_s), blocks_starts=False
+                progress=starts.after_pin(facts.definition, facts.resources.now_s), blocks_starts=False
             )
             why = "has a deadline again, because a quorum has confirmed the unpin"
             return Transition(Mode.RUNNING, due, why, (LogLine(INFO, f"{role.name} is no longer pinned"),))
     step = StartStep(state.progress)
-    if facts.members.snapshot is not None and facts.members.is_current:
+    if facts.resources.snapshot is not None and facts.resources.is_current:
         step = starts.next_pinned_step(
-            state.progress, facts.members.snapshot, facts.members.now_s, blocks_starts=state.blocks_starts
+            state.progress, facts.resources.snapshot, facts.resources.now_s, blocks_starts=state.blocks_starts
         )
     if state.blocks_starts or step.progress.is_preparing_pin:
         step = step._replace(request=step.request._replace(blocks_starts=True, looks_again=begins_block))
@@ -152,7 +152,7 @@ def pinned(state: RuleState, facts: Facts) -> Decision | Transition:
 
 def _failed_units(unit: str, readiness: Readiness, facts: Facts) -> frozenset[str]:
     """Return the units that share the failure of `unit`, or none if the whole group may have failed."""
-    snapshot = facts.members.snapshot
+    snapshot = facts.resources.snapshot
     assert snapshot is not None
     were_checks_failing = facts.checks.failures > 0 and readiness.passed_s >= readiness.changed_s
     if were_checks_failing or unit in facts.definition.disk_layers:
@@ -180,7 +180,7 @@ def _build_decision(
 ) -> Decision:
     """Build the decision for a start step. `is_settled` means that the mode matches the lock's tenure."""
     _, lock = facts.leases
-    resources = facts.members
+    resources = facts.resources
     are_timers_set = facts.timers.in_force == timers
     has_permit = resources.goal is ResourceGoal.RUN or (are_timers_set and facts.has_storage)
     readiness = _readiness(state.readiness, step, facts)
@@ -196,7 +196,7 @@ def _build_decision(
         state,
         status,
         timers,
-        members=step.request._replace(since_s=since_s) if has_permit else ResourceRequest(),
+        resources=step.request._replace(since_s=since_s) if has_permit else ResourceRequest(),
         checking=_health_check_plan(readiness, facts) if has_permit and state.mode is Mode.RUNNING else None,
         log_lines=(LogLine(WARNING, step.warning),) if step.warning else (),
     )
@@ -209,10 +209,10 @@ def _build_decision(
 
 def _readiness(earlier: Readiness, step: StartStep, facts: Facts) -> Readiness:
     """Derive the start period from when each unit last started, even if polity did not start it."""
-    snapshot = facts.members.snapshot
+    snapshot = facts.resources.snapshot
     if snapshot is None:
         return earlier
-    asked_s = facts.members.now_s if step.request.starts else 0.0
+    asked_s = facts.resources.now_s if step.request.starts else 0.0
     started_s = max(earlier.started_s, asked_s, snapshot.latest_s("Condition", "ActiveEnter"))
     # A restart begins with a stop, during which the checks fail already.
     changed_s = max(earlier.changed_s, started_s, snapshot.latest_s("ActiveExit"))
@@ -222,17 +222,17 @@ def _readiness(earlier: Readiness, step: StartStep, facts: Facts) -> Readiness:
 
 
 def _health_check_plan(readiness: Readiness, facts: Facts) -> HealthCheckPlan:
-    may_count = facts.members.is_current or facts.members.is_silent
+    may_count = facts.resources.is_current or facts.resources.is_silent
     has_passed = readiness.passed_s >= readiness.changed_s
-    snapshot = facts.members.snapshot
-    is_all_started = snapshot is not None and not snapshot.why_not_up and facts.members.are_addresses_set
+    snapshot = facts.resources.snapshot
+    is_all_started = snapshot is not None and not snapshot.why_not_up and facts.resources.are_addresses_set
     probes = is_all_started and (not has_passed or facts.change is not None)
     return HealthCheckPlan(readiness.changed_s, has_passed, may_count, probes)
 
 
 def _status(state: RuleState, readiness: Readiness, facts: Facts) -> SupervisorStatus:
     role, _ = facts.leases
-    snapshot = facts.members.snapshot
+    snapshot = facts.resources.snapshot
     text = f"runs {facts.definition.text} for {role.text}"
     if state.mode is Mode.PINNED:
         text += ", pinned with --no-start" if state.blocks_starts else ", pinned"
@@ -244,7 +244,7 @@ def _status(state: RuleState, readiness: Readiness, facts: Facts) -> SupervisorS
             "this node does not have exclusive access to the disk yet",
             missing_layer=first_layer,
         )
-    if facts.members.is_silent:
+    if facts.resources.is_silent:
         return SupervisorStatus(
             text, Phase.STARTING, "systemd is not reporting the state of the units", missing_layer=first_layer
         )
@@ -267,7 +267,7 @@ def _status(state: RuleState, readiness: Readiness, facts: Facts) -> SupervisorS
 
 def _why_not_ready(state: RuleState, readiness: Readiness, facts: Facts) -> str:
     """Return why the service is not up although all its units are running, or ""."""
-    if not facts.members.are_addresses_set:
+    if not facts.resources.are_addresses_set:
         return "a virtual IP is not assigned"
     if readiness.changed_s > state.readiness.changed_s:  # a restart may be over between two snapshots
         return "a unit was restarted"
@@ -278,8 +278,8 @@ def _why_not_ready(state: RuleState, readiness: Readiness, facts: Facts) -> str:
 
 def _handle_pending_request(decision: Decision, facts: Facts) -> Decision | Transition:
     """Handle a pending request, but not during a start that the next program would not know about."""
-    request = decision.members
-    if facts.pending is None or not facts.members.is_current or request.starts or request.looks_again:
+    request = decision.resources
+    if facts.pending is None or not facts.resources.is_current or request.starts or request.looks_again:
         return decision
     state = decision.state
     if state.progress.is_preparing_pin:
@@ -296,7 +296,7 @@ def _handle_pending_request(decision: Decision, facts: Facts) -> Decision | Tran
     if error:
         return decision._replace(answer=error)
     if isinstance(order, StepDown):
-        return ending.stop_work(state._replace(stopped_s=facts.members.now_s), facts, ending.ASKED, cause)
+        return ending.stop_work(state._replace(stopped_s=facts.resources.now_s), facts, ending.ASKED, cause)
     if isinstance(order, Unmanage):
         stopping = Stopping(
             ending.ASKED._replace(stop_cause=reasons.REMOVED), ends_work=True, is_for_order=True

@@ -30,7 +30,7 @@ _PROLONGED_S = 30.0
 """A replacement adds less than this to a simulated lease, apart from the growth of that lease."""
 
 
-class MemberChecker:
+class ResourceChecker:
     def __init__(self, world, machine):
         self.strays = set()
         """The disks that a person has mounted without the permit."""
@@ -79,9 +79,9 @@ class MemberChecker:
             self._stopping_since_pin.add(unit)
         if unit is machine.supervisor:
             self._on_supervisor(unit)
-        elif unit in machine.members and is_mount(unit.name):
+        elif unit in machine.resources and is_mount(unit.name):
             self._on_mount(unit, has_started)
-        elif unit in machine.members and has_started:
+        elif unit in machine.resources and has_started:
             self._on_service_start(unit)
         if unit.is_down and unit.result != "success":  # the start was tried
             self._wanted.clear()
@@ -121,8 +121,8 @@ class MemberChecker:
     # M1
 
     def _missing_mounts(self, service):
-        members = self._machine.members
-        earlier = members[: members.index(service)]
+        resources = self._machine.resources
+        earlier = resources[: resources.index(service)]
         return [unit for unit in earlier if is_mount(unit.name) and not unit.is_mounted]
 
     def _services_without(self, mount):
@@ -181,7 +181,7 @@ class MemberChecker:
     # M3 to M5
 
     def _check_up(self):
-        for unit in self._machine.members:
+        for unit in self._machine.resources:
             is_wrong = self._report.phase == Phase.UP and not unit.is_active
             self._limit("M3", f"the report says up, but {unit.name} is not", is_wrong, _LOOK_S)
 

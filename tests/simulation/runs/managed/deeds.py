@@ -93,7 +93,7 @@ def do(machine, deed, target=""):
 
 def back_up(machine, backup, target):
     """Run a job where the members are up. Its stop is no person's, so the node must keep standing by."""
-    if not machine.has_permit or any(unit.job or not unit.is_active for unit in machine.members):
+    if not machine.has_permit or any(unit.job or not unit.is_active for unit in machine.resources):
         return
     unit = machine.systemd.units[target]
     job = ExitStack()
@@ -167,7 +167,7 @@ def _by_hand(machine, deed, mount):
 def _add_service_again(machine):
     def add():
         if machine.supervisor.is_down:
-            machine.add_service(adopts=all(unit.is_active for unit in machine.members))
+            machine.add_service(adopts=all(unit.is_active for unit in machine.resources))
         else:
             machine.systemd.call_later(_UNMANAGED_S, add)
 

@@ -5,7 +5,7 @@ J1  the supervisor unmounts no disk while such a job is running
 
 from contextlib import ExitStack
 
-from polity_cli.units.members import disk_jobs
+from polity_cli.units.resources import disk_jobs
 
 _POLL_S = 0.5
 
@@ -24,7 +24,7 @@ class DiskJob:
     def start(self, stop_s):
         """Run until the permit is gone, and then for another `stop_s` seconds."""
         machine = self._machine
-        if self.pids or not machine.has_permit or not all(unit.is_active for unit in machine.members):
+        if self.pids or not machine.has_permit or not all(unit.is_active for unit in machine.resources):
             return
         self._registration.enter_context(disk_jobs.registered(machine.service, "import", ()))
         self.pids = [self._systemd.new_pid()]

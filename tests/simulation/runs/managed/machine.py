@@ -12,9 +12,9 @@ from polity_cli.run.spec import Bounds, RunSpec, ServiceSpec
 from polity_cli.units.definition import Definition, is_mount
 from polity_cli.units.guards import unit_texts
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
-from polity_cli.units.members.starts import CANCEL
+from polity_cli.units.resources.starts import CANCEL
 from polity_cli.units.supervisor.record import Record
-from tests.simulation.runs.managed.checker import MemberChecker
+from tests.simulation.runs.managed.checker import ResourceChecker
 from tests.simulation.runs.managed.disk_job import DiskJob
 from tests.simulation.runs.managed.outside import Docker, Logind
 from tests.simulation.runs.managed.program import Program
@@ -80,7 +80,7 @@ class Machine:
         return self.definition.fence
 
     @property
-    def members(self):
+    def resources(self):
         return [self.systemd.units[name] for name in self.definition.units]
 
     @property
@@ -114,7 +114,7 @@ class Machine:
         self.supervisor = self.systemd.add_service(self.service.supervisor)
         self.supervisor.external = External(self._spawn_supervisor, self.program.send_signal)
         self.supervisor.stop_post = self._last_resort
-        self.checker = MemberChecker(self._world, self)
+        self.checker = ResourceChecker(self._world, self)
         self.disk_job = DiskJob(self._world, self)
         self.logind = Logind(self.systemd, self._on_change)
         self.docker = Docker(self.systemd, self._on_change)
@@ -230,7 +230,7 @@ class Machine:
         self._world.environment.log_event(self.node, f"{unit.name} is {unit.sub_state}")
         if unit.name not in self.stored_units:
             return
-        is_here = any(map(self._is_present, self.members))
+        is_here = any(map(self._is_present, self.resources))
         if self.has_work and not is_here:
             self.has_work = False
             self._gone_s = self._net.now_s
@@ -267,7 +267,7 @@ class Machine:
         """Do what `last_resort.sh` does, and then remove the RuntimeDirectory=."""
         self.was_restarted = True
         self.program.on_answer()
-        listing = Path(self.service.members_file)
+        listing = Path(self.service.resources_file)
         names = listing.read_text().split() if listing.exists() else []
         kill_at_s = self._net.now_s + self.spec.bounds.kill_grace_s
         jobs = []

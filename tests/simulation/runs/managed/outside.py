@@ -4,7 +4,7 @@ import json
 from signal import SIGKILL
 
 from polity_cli.system.logind import LoginSession
-from polity_cli.units.members.stacks import LABEL
+from polity_cli.units.resources.stacks import LABEL
 from tests.simulation.runs.managed.units import STACK, WITH_SESSION
 
 _COMPOSE_UP = "{ argv[]=docker compose -p shop up -d ; ignore_errors=no ; pid=0 ; code=exited ; status=0 }"

@@ -12,7 +12,7 @@ from polity_cli.run.spec import Bounds
 from polity_cli.system.stop import Stop
 from polity_cli.units.fences.registry import fences_of
 from polity_cli.units.fences.watchdog import WatchdogFence
-from polity_cli.units.members.group import Group
+from polity_cli.units.resources.group import Group
 from polity_cli.units.supervisor import replacement
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.replacement import Package

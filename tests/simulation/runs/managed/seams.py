@@ -13,9 +13,9 @@ from polity_cli.run.reporter import Reporter
 from polity_cli.run.work_lock import WorkLock
 from polity_cli.system import files, logind, processes, systemd, systemd_signals, threads
 from polity_cli.system.stop import Wakeup
-from polity_cli.units.members import cgroup, disk_jobs, engines, login_sessions, stack_watch
-from polity_cli.units.members.address_keeper import AddressKeeper
-from polity_cli.units.members.mounts import Mount
+from polity_cli.units.resources import cgroup, disk_jobs, engines, login_sessions, stack_watch
+from polity_cli.units.resources.address_keeper import AddressKeeper
+from polity_cli.units.resources.mounts import Mount
 from tests.simulation.runs.managed import stand_ins
 from tests.simulation.runs.managed import threads as virtual
 from tests.simulation.runs.process import current

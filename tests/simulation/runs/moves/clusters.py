@@ -220,7 +220,7 @@ class SupervisedService(MoveSimulation, ServiceSimulation):
         return [
             node
             for node, machine in self._machines.items()
-            if machine.is_at_work and all(unit.is_active for unit in machine.members)
+            if machine.is_at_work and all(unit.is_active for unit in machine.resources)
         ]
 
     def on_start(self, machine):
@@ -255,7 +255,7 @@ class SupervisedService(MoveSimulation, ServiceSimulation):
         elif command.words[0] == "pin" and "is pinned to" in command.output:
             self.pinned_to = self._tenure(lock_of(ROLE)).holder
             self._has_disk_pin = "is not started" in command.output
-            mount, *services = self._machines[self.pinned_to].members
+            mount, *services = self._machines[self.pinned_to].resources
             has_only_disk = mount.is_active and all(service.is_down for service in services)
             if self._has_disk_pin and not (has_only_disk or self._has_just_failed()):
                 raise Violation("C3: the pin has succeeded, but the disk is not mounted without the service")

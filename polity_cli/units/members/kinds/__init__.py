@@ -1,9 +1,0 @@
-"""Implements the kinds of unit that polity manages: services, containers, Compose stacks, Docker and mounts.
-
-To add a kind, subclass `MemberKind` (`interface.py`) or the closest existing kind, and select it in
-`registry.py`. It receives the unit properties that `members.py` and `guards/inspection.py` request.
-
-A definition lists only service and mount units (`unit_named` in `managed_service.py`). Their order does not
-depend on their kind: `Definition` determines which services need a mount, and which must keep running until
-it is unmounted.
-"""
