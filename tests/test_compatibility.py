@@ -29,7 +29,7 @@ from polity_cli.consensus.term_floor import floor_of
 from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.failover.service import lock_failover
-from polity_cli.fencing import state_file
+from polity_cli.guard import state_file
 from polity_cli.membership.absences import VoterMemory
 from polity_cli.membership.recovery.notes import NoteStore
 from polity_cli.run import run_locks

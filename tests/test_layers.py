@@ -20,7 +20,7 @@ LAYERS = [
     ["jobs", "notify", "shutdown"],
     ["status", "units", "maintenance", "reports"],
     ["view"],
-    ["failover", "fencing", "run", "watch"],
+    ["failover", "guard", "run", "watch"],
     ["election"],
     ["membership"],
     ["operations"],

@@ -9,9 +9,9 @@ from polity_cli.cli.common.quoted_command import suggesting_shell
 from polity_cli.cli.common.terminal import say, status_line
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import GuardBusy, TermRefused
-from polity_cli.fencing import guard as guard_module
-from polity_cli.fencing import state_file
-from polity_cli.fencing.state_file import GuardState
+from polity_cli.guard import guard as guard_module
+from polity_cli.guard import state_file
+from polity_cli.guard.state_file import GuardState
 
 DEFAULT_WAIT_S = 60.0
 

@@ -29,8 +29,8 @@ from polity_cli.consensus.names import composed
 from polity_cli.consensus.shell import shell_line, shell_word
 from polity_cli.consensus.tenure import MAX_TERM, check_role, check_visible
 from polity_cli.errors import BadInput, GuardBusy, GuardError, TermRefused
-from polity_cli.fencing import state_file
-from polity_cli.fencing.state_file import GuardState
+from polity_cli.guard import state_file
+from polity_cli.guard.state_file import GuardState
 from polity_cli.system import files, locks, processes
 from polity_cli.system.clock import monotonic
 from polity_cli.system.process_exit import process_exit

@@ -16,8 +16,8 @@ import pytest
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadInput, GuardBusy, NotStarted, TermRefused
-from polity_cli.fencing import guard, state_file
-from polity_cli.fencing.state_file import GuardState
+from polity_cli.guard import guard, state_file
+from polity_cli.guard.state_file import GuardState
 from polity_cli.system.processes import children
 from tests.support.guards import POLITY, TIMEOUT_S, Place, environment, ignore, json_of, kill
 from tests.support.needs import demand
@@ -413,7 +413,7 @@ def test_the_exit_code_reflects_the_signal_that_killed_the_command(place: Place)
 def test_a_late_signal_does_not_hide_the_exit_code(place: Place) -> None:
     program = (
         "import os, signal, sys\n"
-        "from polity_cli.fencing import guard\n"
+        "from polity_cli.guard import guard\n"
         "real = guard._await\n"
         "def late(*how):\n"
         "    code = real(*how)\n"

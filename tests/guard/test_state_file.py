@@ -15,8 +15,8 @@ import pytest
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import GuardBusy, GuardError
-from polity_cli.fencing import guard, state_file
-from polity_cli.fencing.state_file import GuardState
+from polity_cli.guard import guard, state_file
+from polity_cli.guard.state_file import GuardState
 from polity_cli.system import locks
 from tests.support.disks import fill, make_room, mounted
 from tests.support.guards import TIMEOUT_S, Place, environment, ignore, json_of
@@ -27,7 +27,7 @@ def test_a_crash_between_recording_the_term_and_the_start_leaves_the_term_record
     place.run(7)
     program = (
         "import os, sys\n"
-        "from polity_cli.fencing import guard\n"
+        "from polity_cli.guard import guard\n"
         "os.posix_spawnp = lambda *_, **__: os.kill(os.getpid(), 9)\n"
         "guard.run(sys.argv[1], 9, None, ['true'], wait_s=0, on_wait=print)\n"
     )
@@ -44,7 +44,7 @@ def test_a_crash_while_recording_leaves_the_old_term_or_the_new_one(place: Place
     for after in (False, True):
         program = (
             "import os, sys\n"
-            "from polity_cli.fencing import guard\n"
+            "from polity_cli.guard import guard\n"
             f"real = os.{call}\n"
             "def crash(*a):\n"
             f"    {'real(*a)' if after else 'pass'}\n"
@@ -63,7 +63,7 @@ def test_a_guard_waits_while_another_one_records_its_term(place: Place) -> None:
     """If two guards checked their terms at once, the slower one could overwrite the higher term."""
     program = (
         "import sys\n"
-        "from polity_cli.fencing import guard, state_file\n"
+        "from polity_cli.guard import guard, state_file\n"
         "write = state_file.write\n"
         "def slowly(*what):\n"
         "    print('judged', flush=True)\n"
