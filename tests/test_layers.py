@@ -38,7 +38,7 @@ ROOMS = [
     "__init__",
     "setup",
     "supervisor",
-    "guards",
+    "dropins",
     "storage",
     "resources",
     "fences",

@@ -58,7 +58,7 @@ EXCEPTIONS = {
         "cli/common/hint_location.py:with_same_location",
         "units/supervisor/control.py:roll_back",
     ],
-    "only has a name like a message": ["notify/tracker.py:_stays_pending", "units/guards/repair.py:_repair"],
+    "only has a name like a message": ["notify/tracker.py:_stays_pending", "units/dropins/repair.py:_repair"],
 }
 """The functions that may look into a text, by the reason."""
 

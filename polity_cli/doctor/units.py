@@ -7,7 +7,7 @@ from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read
-from polity_cli.units.guards import inspection, neighbours
+from polity_cli.units.dropins import inspection, neighbours
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.setup.pause_risk import advice_on_pauses
 from polity_cli.units.setup.supervisor_state import state_of

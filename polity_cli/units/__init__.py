@@ -13,7 +13,7 @@ Each subpackage imports only from those listed after it:
 
 - `setup/` implements the commands, such as `add` and `remove`.
 - `supervisor/` is the process that waits for the role and runs the service while it holds it.
-- `guards/` generates, inspects and repairs the files that prevent a unit from starting without the role.
+- `dropins/` generates, inspects and repairs the files that prevent a unit from starting without the role.
 - `storage/` makes the disks reject every node but the holder, for `--fence disk`.
 - `resources/` monitors and stops the resources, and verifies that they have stopped.
 - `fences/` decides when another node may start while the holder is unreachable. `watchdog_owner.py` belongs

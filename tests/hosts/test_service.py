@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.units.guards.layout import FALLBACK_UNIT_FOLDER
+from polity_cli.units.dropins.layout import FALLBACK_UNIT_FOLDER
 from tests.hosts import floating
 from tests.hosts.fixtures import Sites
 from tests.hosts.floating import Witness, steady_holder

@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from polity_cli.units.guards.layout import FALLBACK_UNIT_FOLDER
+from polity_cli.units.dropins.layout import FALLBACK_UNIT_FOLDER
 from tests.hosts.hosts import set_up
 from tests.hosts.services import SLEEPS, UNITS, answer, install, pid, running
 

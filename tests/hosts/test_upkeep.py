@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from polity_cli.units.guards.layout import FALLBACK_UNIT_FOLDER
+from polity_cli.units.dropins.layout import FALLBACK_UNIT_FOLDER
 from tests.hosts.hosts import set_up, wait_for
 from tests.hosts.services import ONESHOT, SLEEPS, UNITS, answer, install, wait_for_problem
 from tests.support.releases import BEFORE_PINS, exported

@@ -20,8 +20,8 @@ from polity_cli.setup import not_carried
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import FileChanges, apply
 from polity_cli.units import managed_service
+from polity_cli.units.dropins import layout
 from polity_cli.units.fences import watchdog
-from polity_cli.units.guards import layout
 from polity_cli.units.resources import cgroup
 from polity_cli.units.setup import address_conflicts, supervisor_state
 from polity_cli.wire.report import described

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from polity_cli.status.setup_problems import find_setup_problems
-from polity_cli.units.guards import accounts
+from polity_cli.units.dropins import accounts
 from polity_cli.wire.managed_services import Disk, Findings
 from polity_cli.wire.report import NodeReport, WorkReport
 

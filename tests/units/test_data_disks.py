@@ -4,8 +4,8 @@ import io
 
 import pytest
 
-from polity_cli.units.guards import data_disks
-from polity_cli.units.guards.data_disks import DataDisk, DiskUsage, evaluate_usage
+from polity_cli.units.dropins import data_disks
+from polity_cli.units.dropins.data_disks import DataDisk, DiskUsage, evaluate_usage
 from polity_cli.units.resources import mount_table
 
 

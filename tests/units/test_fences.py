@@ -8,10 +8,10 @@ from polity_cli.errors import Unfit
 from polity_cli.run.spec import Bounds
 from polity_cli.system.unit_files import apply
 from polity_cli.units.definition import Definition
+from polity_cli.units.dropins import layout
 from polity_cli.units.fences.interface import FenceTiming
 from polity_cli.units.fences.registry import fence_of, fences_of
 from polity_cli.units.fences.watchdog import UNIT, Watchdog, WatchdogFence
-from polity_cli.units.guards import layout
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.wire.fence import Fence
 from tests.setup.paper_node import paper_node

@@ -6,7 +6,7 @@ import pytest
 
 from polity_cli.system.unit_files import FileChanges
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import layout, repair, unit_texts
+from polity_cli.units.dropins import layout, repair, unit_texts
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.resources import disks
 from polity_cli.units.resources.kinds.mount import is_auto_mounted

@@ -9,7 +9,7 @@ import pytest
 
 from polity_cli.errors import Unfit
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import unit_texts
+from polity_cli.units.dropins import unit_texts
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.resources.containers import Container
 from polity_cli.units.resources.observation import ResourceObservation

@@ -9,7 +9,7 @@ import pytest
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import command_line
-from polity_cli.units.guards.inspection import check_systemd
+from polity_cli.units.dropins.inspection import check_systemd
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.resources import cgroup
 

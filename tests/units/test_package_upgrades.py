@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from polity_cli.units.guards import package_upgrades
+from polity_cli.units.dropins import package_upgrades
 
 CLUSTER = "postgresql@17-main.service"
 

@@ -11,7 +11,7 @@ import pytest
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import systemd
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import unit_texts
+from polity_cli.units.dropins import unit_texts
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.resources import cgroup, engines, login_sessions, stack_watch, stacks
 from polity_cli.units.resources.compose_command import ComposeCommand

@@ -34,8 +34,8 @@ from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import FileChanges
 from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import inspection, layout, neighbours
-from polity_cli.units.guards.package_upgrades import upgrade_risks
+from polity_cli.units.dropins import inspection, layout, neighbours
+from polity_cli.units.dropins.package_upgrades import upgrade_risks
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand, unit_named
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.resources import starters

@@ -16,7 +16,7 @@ from polity_cli.errors import Unfit
 from polity_cli.jobs.definition import options_in
 from polity_cli.system.systemd import UnitFileState, is_down
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import inspection, layout
+from polity_cli.units.dropins import inspection, layout
 from polity_cli.units.setup import disk_fence, uninstall
 from polity_cli.units.setup.supervisor_state import state_of
 from polity_cli.wire.fence import Fence

@@ -10,7 +10,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, with_location
 from polity_cli.errors import BadInput, ElectionAborted, Unfit
-from polity_cli.units.guards import inspection
+from polity_cli.units.dropins import inspection
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.setup import disk_fence, fence_check
 from polity_cli.wire.fence import Fence

@@ -2,7 +2,7 @@
 
 With PAMName= or su(1), pam_systemd(8) moves processes from the unit's control group into that of a session. A
 session is attributed to the service only on one of two kinds of evidence, which the shell scripts in
-`guards/` also read:
+`dropins/` also read:
 
 - The *mark* is a variable in the unit's drop-in, which pam_systemd copies into logind's session record.
 - A *claim* is a file recording that a session was seen to descend from the service. It covers followers, and

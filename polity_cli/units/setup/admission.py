@@ -19,9 +19,9 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read
 from polity_cli.units.definition import SHORTEST_LEASE_S, Definition, is_mount
+from polity_cli.units.dropins import inspection
+from polity_cli.units.dropins.ordering import Ordering
 from polity_cli.units.fences.registry import fence_of
-from polity_cli.units.guards import inspection
-from polity_cli.units.guards.ordering import Ordering
 from polity_cli.units.managed_service import ManagedService, service_of_role, services_with
 from polity_cli.units.resources import disks
 from polity_cli.units.resources.addresses import addresses_of

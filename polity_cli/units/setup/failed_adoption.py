@@ -18,7 +18,7 @@ from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.waits import waiting_for
 from polity_cli.units import pending_change
-from polity_cli.units.guards import inspection, layout
+from polity_cli.units.dropins import inspection, layout
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.resources.addresses import Address

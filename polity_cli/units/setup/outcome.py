@@ -14,7 +14,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.waits import waiting_for
 from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import layout
+from polity_cli.units.dropins import layout
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.setup import reloading

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from polity_cli.units.definition import Definition
+from polity_cli.units.dropins.neighbours import Advice
 from polity_cli.units.fences import watchdog_devices
-from polity_cli.units.guards.neighbours import Advice
 from polity_cli.units.resources.mounts import Mount
 from polity_cli.wire.fence import Fence
 

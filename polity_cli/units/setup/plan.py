@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from polity_cli.system.systemd import State, is_down
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import inspection, layout
+from polity_cli.units.dropins import inspection, layout
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.resources.addresses import Address
 from polity_cli.units.setup.supervisor_state import SupervisorState, state_of

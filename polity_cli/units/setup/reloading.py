@@ -9,8 +9,8 @@ from polity_cli.system import needrestart, precedence_units, systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.unit_files import apply
 from polity_cli.system.waits import waiting_for
+from polity_cli.units.dropins import layout
 from polity_cli.units.fences import watchdog
-from polity_cli.units.guards import layout
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.setup.plan import runs_unguarded
 from polity_cli.units.setup.supervisor_state import SupervisorState, state_of

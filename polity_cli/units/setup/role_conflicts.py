@@ -13,7 +13,7 @@ from polity_cli.operations.reports import read_reports, remaining_resources
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.units.definition import Definition, is_mount
-from polity_cli.units.guards.accounts import account_ids
+from polity_cli.units.dropins.accounts import account_ids
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.resources import disks
 from polity_cli.units.setup import mirrors

@@ -12,7 +12,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import inspection, layout
+from polity_cli.units.dropins import inspection, layout
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand, services_with
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.resources.resources import Resources

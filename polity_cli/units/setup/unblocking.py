@@ -16,7 +16,7 @@ from polity_cli.operations.seats import seat_names, split_seat
 from polity_cli.run import disk_pins, work_lock
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
-from polity_cli.units.guards import inspection
+from polity_cli.units.dropins import inspection
 from polity_cli.units.managed_service import ManagedService, service_of_role
 from polity_cli.units.setup.supervisor_state import state_of
 

@@ -21,7 +21,7 @@ from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.unit_files import FileChanges, apply, args_of, command_line, read
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import inspection, layout
+from polity_cli.units.dropins import inspection, layout
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand, unit_named
 from polity_cli.units.resources.resources import Resources
 from polity_cli.units.setup import reloading, stopping

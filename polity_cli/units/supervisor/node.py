@@ -12,8 +12,8 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import complete, shared_future
 from polity_cli.system.waker import Waker
 from polity_cli.units.definition import Definition
+from polity_cli.units.dropins.inspector import ServiceInspector
 from polity_cli.units.fences.interface import Fencing
-from polity_cli.units.guards.inspector import ServiceInspector
 from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.resources.group import Group
 from polity_cli.units.supervisor.control import Control

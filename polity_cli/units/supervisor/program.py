@@ -17,8 +17,8 @@ from polity_cli.system.signals import SERVICE_STOP_SIGNALS, StopSignal
 from polity_cli.system.threads import start_thread
 from polity_cli.system.waker import Waker
 from polity_cli.units.definition import Definition
+from polity_cli.units.dropins.inspector import ServiceInspector
 from polity_cli.units.fences.registry import fences_of
-from polity_cli.units.guards.inspector import ServiceInspector
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.resources.addresses import Address
 from polity_cli.units.resources.group import Group

@@ -10,7 +10,7 @@ from signal import SIGKILL
 
 from polity_cli.run.spec import Bounds, RunSpec, ServiceSpec
 from polity_cli.units.definition import Definition, is_mount
-from polity_cli.units.guards import unit_texts
+from polity_cli.units.dropins import unit_texts
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.resources.starts import CANCEL
 from polity_cli.units.supervisor.record import Record

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import unit_texts
+from polity_cli.units.dropins import unit_texts
 from polity_cli.units.managed_service import ManagedService
 
 _PROGRAM = Path(__file__).with_name("program.py")

@@ -12,8 +12,8 @@ from polity_cli.system import systemd, unit_files
 from polity_cli.system.log import logger
 from polity_cli.system.systemd import LoadState, State
 from polity_cli.system.unit_files import FileChanges, read
+from polity_cli.units.dropins import inspection, layout, unit_texts
 from polity_cli.units.fences.registry import shared_files
-from polity_cli.units.guards import inspection, layout, unit_texts
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 

@@ -17,8 +17,8 @@ from polity_cli.errors import Unfit
 from polity_cli.system import locks, systemd
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, FileChanges, read
+from polity_cli.units.dropins import inspection, unit_texts
 from polity_cli.units.fences.registry import fence_of, fences_of
-from polity_cli.units.guards import inspection, unit_texts
 from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.units.resources.kinds.registry import kind_of
 

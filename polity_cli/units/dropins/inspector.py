@@ -12,10 +12,10 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.system.threads import start_thread
 from polity_cli.units.definition import Definition
-from polity_cli.units.guards import inspection
-from polity_cli.units.guards.accounts import account_ids
-from polity_cli.units.guards.data_disks import DataDisk
-from polity_cli.units.guards.repair import Repair
+from polity_cli.units.dropins import inspection
+from polity_cli.units.dropins.accounts import account_ids
+from polity_cli.units.dropins.data_disks import DataDisk
+from polity_cli.units.dropins.repair import Repair
 from polity_cli.units.managed_service import ManagedService
 from polity_cli.units.resources import disks
 from polity_cli.wire.managed_services import Disk, Effect, Findings, ServiceProblem

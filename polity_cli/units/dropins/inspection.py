@@ -16,9 +16,9 @@ from polity_cli.system.systemd import LoadState, ServiceType, State, UnitFileSta
 from polity_cli.system.unit_files import DROP_IN, read
 from polity_cli.units import pending_change
 from polity_cli.units.definition import Definition, is_mount
+from polity_cli.units.dropins.ordering import Ordering
+from polity_cli.units.dropins.package_upgrades import upgrade_risks
 from polity_cli.units.fences.registry import fence_of
-from polity_cli.units.guards.ordering import Ordering
-from polity_cli.units.guards.package_upgrades import upgrade_risks
 from polity_cli.units.managed_service import ManagedService, unit_named
 from polity_cli.units.resources import cgroup, login_sessions
 from polity_cli.units.resources.kinds.interface import related

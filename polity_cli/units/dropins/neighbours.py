@@ -9,8 +9,8 @@ from polity_cli.system import systemd
 from polity_cli.system.manual import manual_page
 from polity_cli.system.systemd import LoadState, ServiceType, State
 from polity_cli.units.definition import Definition, is_mount
-from polity_cli.units.guards import inspection
-from polity_cli.units.guards.ordering import Ordering
+from polity_cli.units.dropins import inspection
+from polity_cli.units.dropins.ordering import Ordering
 from polity_cli.units.resources import disks
 from polity_cli.units.resources.engines import DOCKER
 from polity_cli.units.resources.kinds.registry import kind_of
