@@ -31,7 +31,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.failover.service import lock_failover
 from polity_cli.guard import state_file
 from polity_cli.membership.absences import VoterMemory
-from polity_cli.membership.recovery.notes import NoteStore
+from polity_cli.membership.group_rescue.notes import NoteStore
 from polity_cli.run import run_locks
 from polity_cli.units.supervisor import replacement
 from polity_cli.voter.address_book import AddressBook
@@ -302,7 +302,7 @@ def test_the_notes_and_the_term_floor_of_a_rescue_are_read_as_before(tmp_path):
         "07a12103c3a773617665645f73cb4029000000000000"
     )
     (tmp_path / "polity@n1.rescues").write_bytes(data)
-    (rescue,) = NoteStore(load_settings(state_dir=str(tmp_path), config=os.devnull), "n1").read().successions
+    (rescue,) = NoteStore(load_settings(state_dir=str(tmp_path), config=os.devnull), "n1").read().rescues
     assert rescue[1:] == ((b"old-id--",), "n4", QuorumRule(500001, 3), True)
     assert floor_of(rescue.polity) == 1_000_000
 

@@ -37,12 +37,12 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import LedgerError, PolityError, SerfError, SerfTimeout, SerfUnreachable
 from polity_cli.membership.bootstrapper import Bootstrapper
+from polity_cli.membership.group_rescue.follower import RescueFollower
 from polity_cli.membership.leave_record import LeaveRecord
 from polity_cli.membership.log_copier import LogCopier
 from polity_cli.membership.maintainer import MembershipMaintainer
 from polity_cli.membership.member_watch import MemberChanges, MemberWatch
 from polity_cli.membership.record_follower import RecordFollower
-from polity_cli.membership.recovery.follower import RescueFollower
 from polity_cli.membership.tag_keeper import TagKeeper
 from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.serf.client import SerfClient

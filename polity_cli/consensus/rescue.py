@@ -3,7 +3,7 @@
 Without a majority there is never a quorum again, and a membership change also needs a quorum of the
 old voters. Only an operator can know that the lost voters will not return. So a rescue is not a step of the
 protocol. It is a bootstrap by one voter, which takes over what its ledger holds of the old cluster. If all
-voters were replaceable, it merges in the registers of the other survivors (`succession.py`).
+voters were replaceable, it merges in the registers of the other survivors (`group_rescue.py`).
 
 Decisions that only the lost voters knew may be lost, because this voter need not have been in the last
 quorum. But terms must still grow, and the two clusters must be distinguishable:

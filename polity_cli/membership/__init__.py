@@ -1,1 +1,1 @@
-"""Manages the voter list: bootstrapping, adding and removing voters, and recovery."""
+"""Manages the voter list: bootstrapping, adding and removing voters, and rescues."""

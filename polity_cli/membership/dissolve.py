@@ -19,7 +19,7 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import LedgerError, NoQuorum, Unfit
 from polity_cli.membership.bootstrap import blocked_bootstrap
-from polity_cli.membership.recovery.notes import NoteStore
+from polity_cli.membership.group_rescue.notes import NoteStore
 from polity_cli.membership.rescue import archive_before_following, reports_on
 from polity_cli.operations import own_voter
 from polity_cli.operations.reports import alive_nodes
@@ -86,8 +86,8 @@ def may_give_up_rescued(session: Session, settings: Settings, deadline: Deadline
     own = answers.get(session.node)
     if own is None:
         return False
-    succession = NoteStore(settings, session.node).read().succession_of(own.polity)
-    replaced = set(succession.predecessors if succession else ())
+    rescue = NoteStore(settings, session.node).read().rescue_of(own.polity)
+    replaced = set(rescue.predecessors if rescue else ())
     working = {answer.polity for answer in answers.values() if answer.has_quorum}
     return working - replaced != {own.polity}
 

@@ -11,8 +11,8 @@ from polity_cli.client import queries
 from polity_cli.client.agent_records import first_pages, whole_record
 from polity_cli.client.session import Session
 from polity_cli.consensus import messages as m
+from polity_cli.consensus.group_rescue import Survivor
 from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.succession import Survivor
 from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.system.clock import Deadline

@@ -139,7 +139,7 @@ def _predecessors_of(session: Session, cluster_id: bytes, nodes: Collection[str]
     silent = set(nodes)
     for node, answer in dict(session.ask_agents(nodes, RESCUE, {}, Deadline(ANSWER_S))).items():
         with suppress(Garbled):
-            if succession := decode_notes(answer.get("notes")).succession_of(cluster_id):
-                return set(succession.predecessors), True
+            if rescue := decode_notes(answer.get("notes")).rescue_of(cluster_id):
+                return set(rescue.predecessors), True
             silent.discard(node)
     return set(), not silent

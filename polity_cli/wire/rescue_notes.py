@@ -1,8 +1,8 @@
-"""Encodes a node's notes about rescues (`consensus/succession.py`), for its file and for other agents."""
+"""Encodes a node's notes about rescues (`consensus/group_rescue.py`), for its file and for other agents."""
 
 from polity_cli.consensus.ballot import ID_BYTES
+from polity_cli.consensus.group_rescue import AnnouncedRescue, RescueNotes
 from polity_cli.consensus.quorum import QuorumRule
-from polity_cli.consensus.succession import RescueNotes, Succession
 from polity_cli.consensus.tenure import MAX_NODE_BYTES
 from polity_cli.wire.fields import array, sized, text, whole
 
@@ -13,18 +13,18 @@ _MAX_RULE_VALUE = 1_000_000
 
 def decode_notes(value: object) -> RescueNotes:
     """Validate notes, which msgpack has packed as nested arrays. Raises Garbled."""
-    attempt, by, successions = array(value, 3)
+    attempt, by, rescues = array(value, 3)
     return RescueNotes(
         sized(attempt, 0, ID_BYTES),
         text(by, 0, MAX_NODE_BYTES),
-        tuple(map(decode_succession, array(successions))),
+        tuple(map(decode_rescue, array(rescues))),
     )
 
 
-def decode_succession(value: object) -> Succession:
-    """Validate a succession. Raises Garbled."""
+def decode_rescue(value: object) -> AnnouncedRescue:
+    """Validate a rescue. Raises Garbled."""
     cluster_id, predecessors, rescuer, rule, is_stand_in = array(value, 5)
-    return Succession(
+    return AnnouncedRescue(
         sized(cluster_id, ID_BYTES),
         tuple(sized(each, ID_BYTES) for each in array(predecessors)),
         decode_node(rescuer),

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.tenure import LEASED, PAUSED, Tenure
 from polity_cli.consensus.work_locks import PREFIX, lock_of
-from polity_cli.membership.recovery.pending import pending_steps
+from polity_cli.membership.group_rescue.pending import pending_steps
 
 
 def steps_after(tenures, inheritance=None, leased_s=0):

@@ -7,7 +7,7 @@ import pytest
 
 from polity_cli.client.client import Client
 from polity_cli.config.settings import load
-from polity_cli.membership.recovery.follower import RescueFollower
+from polity_cli.membership.group_rescue.follower import RescueFollower
 from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.operations import leave_tags
 from polity_cli.transport.spares import cluster_label

@@ -1,6 +1,6 @@
 """Bugs in the horizon and the floor of a rescue. `model/rescues/cases.py` has the case that finds each."""
 
-from polity_cli.consensus import horizon, rescue, succession
+from polity_cli.consensus import group_rescue, horizon, rescue
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.term_floor import floor_of
 
@@ -27,11 +27,11 @@ def a_change_raises_the_horizon(patch):
 
 
 def a_second_rescue_ignores_the_floor(patch):
-    patch.setattr(succession, "highest_floor", lambda census: 0)
+    patch.setattr(group_rescue, "highest_floor", lambda census: 0)
 
 
 def the_oldest_survivor_sets_the_floor(patch):
-    patch.setattr(succession, "highest_floor", lambda census: min(map(floor_of, census.clusters)))
+    patch.setattr(group_rescue, "highest_floor", lambda census: min(map(floor_of, census.clusters)))
 
 
 def a_known_role_jumps_from_below_the_floor(patch):

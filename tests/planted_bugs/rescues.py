@@ -5,13 +5,13 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
-from polity_cli.consensus import history, rescue, succession
-from polity_cli.consensus.succession import Census
+from polity_cli.consensus import group_rescue, history, rescue
+from polity_cli.consensus.group_rescue import Census
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.term_floor import floor_of
-from polity_cli.membership.recovery import coordinator, notes
-from polity_cli.membership.recovery.coordinator import RescueCoordinator
-from polity_cli.membership.recovery.survey import Surveyor
+from polity_cli.membership.group_rescue import coordinator, notes
+from polity_cli.membership.group_rescue.coordinator import RescueCoordinator
+from polity_cli.membership.group_rescue.survey import Surveyor
 from polity_cli.operations import rescue_wait
 from tests.checkers.operation import Violation
 from tests.planted_bugs.checks import Finding
@@ -42,14 +42,14 @@ def _alter_result(patch, owner, name, alter):
 
 
 def _follow_despite(patch, reason):
-    shipped = succession.successor_to_follow
+    shipped = group_rescue.successor_to_follow
 
     def decide(census, node):
         decision = shipped(census, node)
-        successors = succession.current_successors(census, census.survivors[node].polity)
+        successors = group_rescue.current_successors(census, census.survivors[node].polity)
         return successors[0] if decision is reason else decision
 
-    patch.setattr(succession, "successor_to_follow", decide)
+    patch.setattr(group_rescue, "successor_to_follow", decide)
 
 
 @bug(Rescues("Q1", rescues.concurrent))
@@ -58,7 +58,7 @@ def a_rescue_reserves_only_its_own_node(patch):
     patch.setattr(
         RescueCoordinator, "_reserve", lambda self, _, attempt: shipped(self, [self._node], attempt)
     )
-    patch.setattr(succession, "has_agreed", lambda *_: True)
+    patch.setattr(group_rescue, "has_agreed", lambda *_: True)
 
 
 @bug(Rescues("Q1", rescues.stalled))
@@ -68,7 +68,7 @@ def a_rescue_commits_after_it_has_lost_its_reservation(patch):
 
 @bug(Rescues("Q1", rescues.stalled))
 def a_rescue_overlooks_an_announcement_after_its_survey(patch):
-    patch.setattr(succession, "has_agreed", lambda _, now, attempt, __: now.attempt == attempt)
+    patch.setattr(group_rescue, "has_agreed", lambda _, now, attempt, __: now.attempt == attempt)
 
 
 @bug(Rescues("Q1", rescues.overtaken_survey))
@@ -78,7 +78,7 @@ def a_rescue_overlooks_a_commit_after_its_survey(patch):
 
 @bug(Rescues("Q1", rescues.concurrent), Rescues("Q1", rescues.healthy))
 def a_rescue_takes_a_silent_node_for_dead(patch):
-    patch.setattr(succession, "awaited_nodes", lambda census: [])
+    patch.setattr(group_rescue, "awaited_nodes", lambda census: [])
 
 
 @bug(Rescues("Q1", rescues.healthy))
@@ -101,12 +101,12 @@ def unknown_roles_start_again_after_a_rescue(patch):
 
 @bug(Rescues("Q2", rescues.twice))
 def a_second_rescue_jumps_from_zero(patch):
-    patch.setattr(succession, "highest_floor", lambda census: 0)
+    patch.setattr(group_rescue, "highest_floor", lambda census: 0)
 
 
 @bug(Rescues("Q2", rescues.crashed))
 def a_rescue_reuses_the_terms_of_an_announced_cluster(patch):
-    patch.setattr(succession, "highest_floor", lambda census: max(map(floor_of, census.clusters)))
+    patch.setattr(group_rescue, "highest_floor", lambda census: max(map(floor_of, census.clusters)))
 
 
 @bug(Rescues("Q3", rescues.inheritance))
@@ -126,27 +126,27 @@ def a_rescue_ignores_work_without_a_known_lease(patch):
 
 @bug(Rescues("Q4", rescues.returning_voters))
 def a_node_leaves_a_cluster_with_a_quorum(patch):
-    _follow_despite(patch, succession.ReasonToStay.OLD_QUORUM)
+    _follow_despite(patch, group_rescue.ReasonToStay.OLD_QUORUM)
 
 
 @bug(Rescues("Q4", rescues.returning_voters))
 def a_node_follows_with_running_work(patch):
-    _follow_despite(patch, succession.ReasonToStay.WORK)
+    _follow_despite(patch, group_rescue.ReasonToStay.WORK)
 
 
 @bug(Rescues("Q4", rescues.returning_voters))
 def a_node_follows_with_a_pin(patch):
-    _follow_despite(patch, succession.ReasonToStay.PIN)
+    _follow_despite(patch, group_rescue.ReasonToStay.PIN)
 
 
 @bug(Rescues("Q4", rescues.two_successors))
 def a_node_follows_one_of_two_successors(patch):
-    _follow_despite(patch, succession.ReasonToStay.TWO_SUCCESSORS)
+    _follow_despite(patch, group_rescue.ReasonToStay.TWO_SUCCESSORS)
 
 
 @bug(Rescues("Q4", rescues.twice))
 def a_node_follows_a_lost_successor(patch):
-    _follow_despite(patch, succession.ReasonToStay.NO_NEW_QUORUM)
+    _follow_despite(patch, group_rescue.ReasonToStay.NO_NEW_QUORUM)
 
 
 @bug(Rescues("Q5", rescues.crashed))
@@ -156,12 +156,12 @@ def the_reservation_of_a_killed_rescue_never_expires(patch):
 
 @bug(Rescues("Q5", rescues.twice))
 def a_rescue_forgets_the_old_quorum_rule(patch):
-    _alter_result(patch, succession, "new_succession", lambda new: new._replace(rule=None))
+    _alter_result(patch, group_rescue, "new_rescue", lambda new: new._replace(rule=None))
 
 
 @bug(Rescues("Q6", rescues.returning_voters))
 def the_old_quorum_rule_is_restored_again_and_again(patch):
-    patch.setattr(succession, "remaining_steps", lambda steps, voters: steps)
+    patch.setattr(group_rescue, "remaining_steps", lambda steps, voters: steps)
 
 
 @bug(Rescues("Q7", rescues.permanent_voter))

@@ -35,10 +35,10 @@ from polity_cli.consensus.rescue import RESCUE_RULE
 from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.consensus.voter_list import Enrolled
 from polity_cli.errors import TwoPolities, Unfit
+from polity_cli.membership.group_rescue import coordinator, notes
+from polity_cli.membership.group_rescue.follower import RescueFollower
+from polity_cli.membership.group_rescue.survey import Surveyor
 from polity_cli.membership.log_copier import LogCopier
-from polity_cli.membership.recovery import coordinator, notes
-from polity_cli.membership.recovery.follower import RescueFollower
-from polity_cli.membership.recovery.survey import Surveyor
 from polity_cli.operations import rescue_wait
 from polity_cli.operations.reconfigure import reconfigure
 from polity_cli.run import reasons

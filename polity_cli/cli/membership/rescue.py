@@ -20,10 +20,10 @@ from polity_cli.consensus.voter_list import VoterList
 from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput, SerfError, Unfit
 from polity_cli.membership import rescue as rescuing
-from polity_cli.membership.recovery.coordinator import TIMEOUT_S, RescueCoordinator
-from polity_cli.membership.recovery.notes import NoteStore
-from polity_cli.membership.recovery.pending import PendingStep, pending_steps
-from polity_cli.membership.recovery.survey import Surveyor
+from polity_cli.membership.group_rescue.coordinator import TIMEOUT_S, RescueCoordinator
+from polity_cli.membership.group_rescue.notes import NoteStore
+from polity_cli.membership.group_rescue.pending import PendingStep, pending_steps
+from polity_cli.membership.group_rescue.survey import Surveyor
 from polity_cli.membership.rescue import LatestTenure, LedgerContent, Rescued
 from polity_cli.system.clock import Deadline
 from polity_cli.system.disks import is_on_network

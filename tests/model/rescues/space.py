@@ -15,8 +15,8 @@ from typing import NamedTuple
 
 import pytest
 
+from polity_cli.consensus import group_rescue, proposer, reconfiguration, rescue, term_floor
 from polity_cli.consensus import messages as m
-from polity_cli.consensus import proposer, reconfiguration, rescue, succession, term_floor
 from polity_cli.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.consensus.voter_list import VoterList
@@ -171,8 +171,8 @@ class RescueSpace:
         rng = self._rng(position)
         registers = rescue.merged(all_registers(disk.open()) for disk in survivors)
         if kind is RescueKind.GROUP:
-            answers = {str(n): succession.Survivor(d.me.voter, d.record) for n, d in enumerate(survivors)}
-            floor = succession.highest_floor(succession.Census(answers))
+            answers = {str(n): group_rescue.Survivor(d.me.voter, d.record) for n, d in enumerate(survivors)}
+            floor = group_rescue.highest_floor(group_rescue.Census(answers))
         else:
             floor = term_floor.floor_of(survivors[0].me.polity)
         new = rescue.rescue(

@@ -83,7 +83,7 @@ def signals_for(monkeypatch):
         ({0.8: SIGUSR1, 0.9: SIGUSR1, 1: SIGTERM}, [(0.8, SIGUSR1), (0.9, SIGUSR1), (1, SIGTERM)]),
     ],
 )
-def test_only_identical_stop_signals_in_quick_succession_are_merged(signals_for, orders, expected):
+def test_only_identical_stop_signals_in_quick_rescue_are_merged(signals_for, orders, expected):
     assert signals_for(orders) == [*expected, (11, SIGKILL)]
 
 

@@ -28,13 +28,13 @@ from polity_cli.consensus.rescue import RESCUE_RULE
 from polity_cli.consensus.term_floor import floor_of
 from polity_cli.consensus.voter_list import VoterList, VoterSet
 
-_KEPT_SUCCESSIONS = 16
+_KEPT_RESCUES = 16
 _KEPT_PREDECESSORS = 64
 _ENOUGH_VOTERS = 3
 """With fewer voters, no quorum rule tolerates a failure."""
 
 
-class Succession(NamedTuple):
+class AnnouncedRescue(NamedTuple):
     """States that a rescue on the node `rescuer` creates, or has created, the cluster `polity`."""
 
     polity: bytes
@@ -56,10 +56,10 @@ class RescueNotes(NamedTuple):
 
     attempt: bytes = b""
     by: str = ""
-    successions: tuple[Succession, ...] = ()
+    rescues: tuple[AnnouncedRescue, ...] = ()
 
-    def succession_of(self, cluster_id: bytes) -> Succession | None:
-        return next((each for each in self.successions if each.polity == cluster_id), None)
+    def rescue_of(self, cluster_id: bytes) -> AnnouncedRescue | None:
+        return next((each for each in self.rescues if each.polity == cluster_id), None)
 
 
 def reserve(notes: RescueNotes, attempt: bytes, by: str) -> RescueNotes:
@@ -70,26 +70,26 @@ def release(notes: RescueNotes, attempt: bytes) -> RescueNotes:
     return notes._replace(attempt=b"", by="") if notes.attempt == attempt else notes
 
 
-def announce(notes: RescueNotes, attempt: bytes, succession: Succession) -> RescueNotes:
-    return learn(notes, succession) if notes.attempt == attempt else notes
+def announce(notes: RescueNotes, attempt: bytes, rescue: AnnouncedRescue) -> RescueNotes:
+    return learn(notes, rescue) if notes.attempt == attempt else notes
 
 
-def learn(notes: RescueNotes, succession: Succession) -> RescueNotes:
-    """Add a succession. A step that either copy shows as done stays done."""
-    if known := notes.succession_of(succession.polity):
-        succession = known._replace(
-            rule=None if succession.rule is None else known.rule,
-            is_stand_in=known.is_stand_in and succession.is_stand_in,
+def learn(notes: RescueNotes, rescue: AnnouncedRescue) -> RescueNotes:
+    """Add a rescue. A step that either copy shows as done stays done."""
+    if known := notes.rescue_of(rescue.polity):
+        rescue = known._replace(
+            rule=None if rescue.rule is None else known.rule,
+            is_stand_in=known.is_stand_in and rescue.is_stand_in,
         )
-    others = [each for each in notes.successions if each.polity != succession.polity]
-    by_floor = sorted([*others, succession], key=lambda each: (floor_of(each.polity), each.polity))
-    return notes._replace(successions=tuple(by_floor[-_KEPT_SUCCESSIONS:]))
+    others = [each for each in notes.rescues if each.polity != rescue.polity]
+    by_floor = sorted([*others, rescue], key=lambda each: (floor_of(each.polity), each.polity))
+    return notes._replace(rescues=tuple(by_floor[-_KEPT_RESCUES:]))
 
 
-def has_agreed(surveyed: RescueNotes, now: RescueNotes, attempt: bytes, succession: Succession) -> bool:
+def has_agreed(surveyed: RescueNotes, now: RescueNotes, attempt: bytes, rescue: AnnouncedRescue) -> bool:
     """Return whether a survivor has saved this announcement, and no other one since the survey."""
-    new = {each.polity for each in now.successions} - {each.polity for each in surveyed.successions}
-    return now.attempt == attempt and new == {succession.polity}
+    new = {each.polity for each in now.rescues} - {each.polity for each in surveyed.rescues}
+    return now.attempt == attempt and new == {rescue.polity}
 
 
 class Survivor(NamedTuple):
@@ -122,13 +122,13 @@ class Census(NamedTuple):
         return {each.polity: each for each in sorted(lists, key=lambda each: each.epoch)}
 
     @property
-    def successions(self) -> dict[bytes, Succession]:
-        """The successions that the survivors know, by the ID of the new cluster."""
+    def rescues(self) -> dict[bytes, AnnouncedRescue]:
+        """The rescues that the survivors know, by the ID of the new cluster."""
         merged = RescueNotes()
         for survivor in self.survivors.values():
-            for succession in survivor.notes.successions if survivor.notes else ():
-                merged = learn(merged, succession)
-        return {each.polity: each for each in merged.successions}
+            for rescue in survivor.notes.rescues if survivor.notes else ():
+                merged = learn(merged, rescue)
+        return {each.polity: each for each in merged.rescues}
 
     def responding(self, voter_list: VoterList) -> set[bytes]:
         return {each.voter for node, each in self.survivors.items() if voter_list.node_of(each.voter) == node}
@@ -148,8 +148,8 @@ class Census(NamedTuple):
 
     def permanent_voters(self, voter_list: VoterList) -> list[str]:
         """Return the listed voters that are not known to be replaceable."""
-        succession = self.successions.get(voter_list.polity)
-        stand_ins = {succession.rescuer} if succession and succession.is_stand_in else set()
+        rescue = self.rescues.get(voter_list.polity)
+        stand_ins = {rescue.rescuer} if rescue and rescue.is_stand_in else set()
         return sorted({entry.node for entry in voter_list.voters} - self.replaceable - stand_ins)
 
 
@@ -166,8 +166,8 @@ def main_cluster(census: Census, node: str) -> VoterList | None:
 
 def awaited_nodes(census: Census) -> list[str]:
     """Return the silent nodes that must answer, or fail, before a rescue can start."""
-    known = _with_predecessors(census.clusters, census.successions)
-    rescuers = {each.rescuer for each in census.successions.values() if each.polity not in known}
+    known = _with_predecessors(census.clusters, census.rescues)
+    rescuers = {each.rescuer for each in census.rescues.values() if each.polity not in known}
     voters = {node for cluster_id in census.clusters for node in census.decisive_silent_voters(cluster_id)}
     return sorted(voters | (rescuers & census.silent))
 
@@ -181,27 +181,27 @@ def replaced_clusters(census: Census) -> list[bytes]:
 
 def highest_floor(census: Census) -> int:
     """Return the highest floor of any cluster that exists, or that was announced and so may have existed."""
-    return max(map(floor_of, [*census.clusters, *census.successions]))
+    return max(map(floor_of, [*census.clusters, *census.rescues]))
 
 
-def new_succession(census: Census, node: str, cluster_id: bytes, *, is_stand_in: bool) -> Succession:
+def new_rescue(census: Census, node: str, cluster_id: bytes, *, is_stand_in: bool) -> AnnouncedRescue:
     """Return what a rescue on `node` announces."""
-    successions = census.successions
+    rescues = census.rescues
     replaced = replaced_clusters(census)
-    lineage = set(_with_predecessors(replaced, successions))
+    lineage = set(_with_predecessors(replaced, rescues))
     lost = [
         each.polity
-        for each in successions.values()
+        for each in rescues.values()
         if each.polity not in census.clusters and lineage.intersection(each.predecessors)
     ]
-    predecessors = _with_predecessors([*replaced, *lost], successions)[:_KEPT_PREDECESSORS]
+    predecessors = _with_predecessors([*replaced, *lost], rescues)[:_KEPT_PREDECESSORS]
 
     old = main_cluster(census, node)
     assert old is not None
     rule: QuorumRule | None = old.goal.rule
     if rule == RESCUE_RULE:
-        rule = successions[old.polity].rule if old.polity in successions else None
-    return Succession(cluster_id, tuple(predecessors), node, rule, is_stand_in)
+        rule = rescues[old.polity].rule if old.polity in rescues else None
+    return AnnouncedRescue(cluster_id, tuple(predecessors), node, rule, is_stand_in)
 
 
 class ReasonToStay(Enum):
@@ -214,7 +214,7 @@ class ReasonToStay(Enum):
     WORK = "a job or service is still running on it"
 
 
-def successor_to_follow(census: Census, node: str) -> Succession | ReasonToStay | None:
+def successor_to_follow(census: Census, node: str) -> AnnouncedRescue | ReasonToStay | None:
     """Return the cluster that `node` must join, or why it must not. None means that there is no successor."""
     me = census.survivors[node]
     successors = current_successors(census, me.polity)
@@ -233,34 +233,34 @@ def successor_to_follow(census: Census, node: str) -> Succession | ReasonToStay 
     return successors[0]
 
 
-def current_successors(census: Census, cluster_id: bytes) -> list[Succession]:
+def current_successors(census: Census, cluster_id: bytes) -> list[AnnouncedRescue]:
     """Return the successors of a cluster, except those that have lost their quorum and been replaced too."""
     successors = _successors(census, cluster_id)
     replaced = {old for each in successors for old in each.predecessors}
     return [each for each in successors if each.polity not in replaced or census.has_quorum(each.polity)]
 
 
-def remaining_steps(succession: Succession, voters: VoterSet) -> Succession:
+def remaining_steps(rescue: AnnouncedRescue, voters: VoterSet) -> AnnouncedRescue:
     """Drop the steps that a voter list shows as done, so that they never undo an operator's later change."""
-    is_listed = any(entry.node == succession.rescuer for entry in voters.voters)
-    return succession._replace(
-        rule=succession.rule if voters.rule == RESCUE_RULE else None,
-        is_stand_in=succession.is_stand_in and is_listed,
+    is_listed = any(entry.node == rescue.rescuer for entry in voters.voters)
+    return rescue._replace(
+        rule=rescue.rule if voters.rule == RESCUE_RULE else None,
+        is_stand_in=rescue.is_stand_in and is_listed,
     )
 
 
 def restored(
-    succession: Succession, voters: VoterSet, responding: Collection[bytes], *, has_spare: bool
+    rescue: AnnouncedRescue, voters: VoterSet, responding: Collection[bytes], *, has_spare: bool
 ) -> VoterSet:
     """Return the voter list with the old rule and without a stand-in, as far as there are enough voters."""
-    with_rule = voters._replace(rule=succession.rule or voters.rule)
+    with_rule = voters._replace(rule=rescue.rule or voters.rule)
     if not _is_workable(with_rule, responding, _ENOUGH_VOTERS):
         return voters
-    others = tuple(entry for entry in voters.voters if entry.node != succession.rescuer)
+    others = tuple(entry for entry in voters.voters if entry.node != rescue.rescuer)
     smaller = with_rule._replace(voters=others)
     # If the list is full, a spare is added only after the stand-in has made room.
     fewest = _ENOUGH_VOTERS - 1 if has_spare else _ENOUGH_VOTERS
-    return smaller if succession.is_stand_in and _is_workable(smaller, responding, fewest) else with_rule
+    return smaller if rescue.is_stand_in and _is_workable(smaller, responding, fewest) else with_rule
 
 
 def _is_workable(voters: VoterSet, responding: Collection[bytes], fewest: int) -> bool:
@@ -268,19 +268,16 @@ def _is_workable(voters: VoterSet, responding: Collection[bytes], fewest: int) -
     return 2 * needed > voters.n and voters.count(responding) >= max(needed, fewest)
 
 
-def _successors(census: Census, cluster_id: bytes) -> list[Succession]:
+def _successors(census: Census, cluster_id: bytes) -> list[AnnouncedRescue]:
     """Return the successors that a survivor belongs to. An announced cluster may never have been created."""
     clusters = census.clusters
-    existing = [each for each in census.successions.values() if each.polity in clusters]
+    existing = [each for each in census.rescues.values() if each.polity in clusters]
     return [each for each in existing if cluster_id in each.predecessors]
 
 
-def _with_predecessors(clusters: Iterable[bytes], successions: Mapping[bytes, Succession]) -> list[bytes]:
+def _with_predecessors(clusters: Iterable[bytes], rescues: Mapping[bytes, AnnouncedRescue]) -> list[bytes]:
     result = list(clusters)
     result += [
-        old
-        for cluster_id in result
-        if cluster_id in successions
-        for old in successions[cluster_id].predecessors
+        old for cluster_id in result if cluster_id in rescues for old in rescues[cluster_id].predecessors
     ]
     return list(dict.fromkeys(result))

@@ -10,15 +10,15 @@ from collections.abc import Callable, Collection
 from polity_cli.client.broadcast import SystemRandomness
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
-from polity_cli.consensus import succession as rules
+from polity_cli.consensus import group_rescue as rules
+from polity_cli.consensus.group_rescue import AnnouncedRescue, ReasonToStay
 from polity_cli.consensus.machine import Randomness
-from polity_cli.consensus.succession import ReasonToStay, Succession
 from polity_cli.consensus.term_floor import floor_of
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import PolityError, SerfError
 from polity_cli.membership.absences import VoterMemory
-from polity_cli.membership.recovery.notes import NoteStore
-from polity_cli.membership.recovery.survey import Surveyor
+from polity_cli.membership.group_rescue.notes import NoteStore
+from polity_cli.membership.group_rescue.survey import Surveyor
 from polity_cli.membership.rescue import follow
 from polity_cli.operations.bootstrap import known_record
 from polity_cli.operations.drains import seems_drained
@@ -102,7 +102,7 @@ class RescueFollower:
         is_informed = self._learn_from(peers, surveyor, voter_list)
 
         # A non-voter that has run a rescue has no tag.
-        announced = self._store.read().successions
+        announced = self._store.read().rescues
         rescuers = {each.rescuer for each in announced if voter_list.polity in each.predecessors}
         strangers |= (rescuers & surveyor.alive()) - {self._node}
         if strangers and self._follow(surveyor, voter_list, strangers, peers):
@@ -129,19 +129,19 @@ class RescueFollower:
         memory = VoterMemory(settings.state_dir, settings.namespace, self._node)
         unknown = listed - {member.name for member in members} - memory.replaceable(members, listed)
         cluster_id = voter_list.polity
-        lacks_succession = floor_of(cluster_id) and not self._store.read().succession_of(cluster_id)
+        lacks_rescue = floor_of(cluster_id) and not self._store.read().rescue_of(cluster_id)
         if voter_list != self._asked_about:
             self._asked_about = voter_list
             self._questions = 0
         is_in_group = any(member.auto for member in members)
-        if not is_in_group or not (unknown or lacks_succession) or self._questions >= _FRUITLESS_QUESTIONS:
+        if not is_in_group or not (unknown or lacks_rescue) or self._questions >= _FRUITLESS_QUESTIONS:
             return True
         self._questions += 1
         anybody = sorted(surveyor.alive() - {self._node, *peers})[:_SAMPLE]  # non-voters outlive deployments
         for reply in surveyor.ask_notes({*peers, *anybody}, {}).values():
             memory.replaceable(members, listed, reply.replaceable & unknown)
-            if succession := reply.notes.succession_of(cluster_id):
-                self._save(succession)
+            if rescue := reply.notes.rescue_of(cluster_id):
+                self._save(rescue)
         return False
 
     def _follow(self, surveyor: Surveyor, old: VoterList, strangers: set[str], peers: set[str]) -> bool:
@@ -150,7 +150,7 @@ class RescueFollower:
         if surveyor.has_permanent_voter():
             return False  # a cluster with permanent voters is rescued by hand
         replies = surveyor.ask_notes({self._node, *strangers}, {}).values()
-        if not any(old.polity in each.predecessors for reply in replies for each in reply.notes.successions):
+        if not any(old.polity in each.predecessors for reply in replies for each in reply.notes.rescues):
             return False
 
         census, _ = surveyor.census(strangers | peers | (listed & surveyor.alive()))
@@ -168,7 +168,7 @@ class RescueFollower:
                 decision.value,
                 _ADVICE[decision],
             )
-        if not isinstance(decision, Succession):
+        if not isinstance(decision, AnnouncedRescue):
             return False
 
         self._save(decision)
@@ -186,11 +186,11 @@ class RescueFollower:
 
     def _complete(self, session: Session, surveyor: Surveyor, voter_list: VoterList) -> bool:
         """Restore the old quorum rule and remove a stand-in. Returns False if a change is still due."""
-        succession = self._store.read().succession_of(voter_list.polity)
-        if succession is None or succession.is_complete or voter_list.is_joint:
+        rescue = self._store.read().rescue_of(voter_list.polity)
+        if rescue is None or rescue.is_complete or voter_list.is_joint:
             return True
         voters = voter_list.current
-        succession = self._save(rules.remaining_steps(succession, voters))
+        rescue = self._save(rules.remaining_steps(rescue, voters))
         alive = {entry.node: entry.voter for entry in voters.voters if entry.node in surveyor.alive()}
         has_spare = any(
             member.may_be_spare
@@ -199,26 +199,26 @@ class RescueFollower:
             and not seems_drained(session, member.name)
             for member in session.members()
         )
-        target = rules.restored(succession, voters, alive.values(), has_spare=has_spare)
+        target = rules.restored(rescue, voters, alive.values(), has_spare=has_spare)
         if self._node not in alive or target == voters:
             return True
 
         census, _ = surveyor.census(alive)
-        succession = self._save(census.successions.get(voter_list.polity, succession))
+        rescue = self._save(census.rescues.get(voter_list.polity, rescue))
         informed = [
             node
             for node, each in census.survivors.items()
-            if each.polity == voter_list.polity and each.notes and each.notes.succession_of(each.polity)
+            if each.polity == voter_list.polity and each.notes and each.notes.rescue_of(each.polity)
         ]
-        target = rules.restored(succession, voters, census.responding(voter_list), has_spare=has_spare)
+        target = rules.restored(rescue, voters, census.responding(voter_list), has_spare=has_spare)
         if target != voters and self._node == min(informed, default=None):
             logger.info("completing the rescue: %d voters, with the quorum rule %s", target.n, target.rule)
             reconfigure(session, voter_list, target, deadline=Deadline(_CHANGE_TIMEOUT_S), retry=False)
         return False
 
-    def _save(self, succession: Succession) -> Succession:
-        notes = self._store.change(lambda notes: rules.learn(notes, succession))
-        return notes.succession_of(succession.polity) or succession
+    def _save(self, rescue: AnnouncedRescue) -> AnnouncedRescue:
+        notes = self._store.change(lambda notes: rules.learn(notes, rescue))
+        return notes.rescue_of(rescue.polity) or rescue
 
 
 def _sample_each_cluster(session: Session, rng: Randomness) -> dict[str, set[str]]:

@@ -6,18 +6,18 @@ from math import ceil
 
 from polity_cli.client.sightings import STILL_HEARD
 from polity_cli.config.duration import DEFAULT_LEASE_S
+from polity_cli.consensus import group_rescue as rules
 from polity_cli.consensus import rescue as ledger_rules
-from polity_cli.consensus import succession as rules
+from polity_cli.consensus.group_rescue import AnnouncedRescue, Census
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import Register, RunningLease
 from polity_cli.consensus.places import is_place
-from polity_cli.consensus.succession import Census, Succession
 from polity_cli.consensus.tenure import check_role
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import ElectionAborted, PolityError, Unfit
-from polity_cli.membership.recovery.notes import RESERVATION_S
-from polity_cli.membership.recovery.survey import Surveyor
+from polity_cli.membership.group_rescue.notes import RESERVATION_S
+from polity_cli.membership.group_rescue.survey import Surveyor
 from polity_cli.membership.rescue import Inheritance, Rescued, carry_out
 from polity_cli.operations.remote_ledgers import LedgerExtract
 from polity_cli.system.clock import Deadline
@@ -141,8 +141,8 @@ class RescueCoordinator:
         floor = rules.highest_floor(census)
         cluster_id = ledger_rules.successor_id(registers, floor, self._jump, self._rng)
         is_stand_in = self._node not in census.replaceable | self._surveyor.permanent_nodes()
-        succession = rules.new_succession(census, self._node, cluster_id, is_stand_in=is_stand_in)
-        self._announce(census, participants, attempt, succession)
+        rescue = rules.new_rescue(census, self._node, cluster_id, is_stand_in=is_stand_in)
+        self._announce(census, participants, attempt, rescue)
 
         others = sorted((node, each) for node, each in census.survivors.items() if node != self._node)
         knows_leases = any(old.node_of(census.survivors[node].voter) == node for node in extracts)
@@ -191,16 +191,16 @@ class RescueCoordinator:
         return extracts
 
     def _announce(
-        self, census: Census, nodes: Collection[str], attempt: bytes, succession: Succession
+        self, census: Census, nodes: Collection[str], attempt: bytes, rescue: AnnouncedRescue
     ) -> None:
-        request = {"step": "announce", "attempt": attempt, "succession": succession}
+        request = {"step": "announce", "attempt": attempt, "succession": rescue}
         replies = self._surveyor.ask_notes(nodes, request)
         if missing := set(nodes) - replies.keys():
             raise _no_answer(missing)
         for node, reply in replies.items():
             surveyed = census.survivors[node].notes
             assert surveyed is not None
-            if not rules.has_agreed(surveyed, reply.notes, attempt, succession):
+            if not rules.has_agreed(surveyed, reply.notes, attempt, rescue):
                 raise _other_rescue()
 
     def _check_still_reserved(self, attempt: bytes) -> None:
@@ -240,15 +240,15 @@ def _check_no_quorum(census: Census, node: str) -> None:
 
 def _quorum_error(census: Census, cluster_id: bytes, node: str) -> Unfit:
     voters = ", ".join(entry.node for entry in census.clusters[cluster_id].voters)
-    succession = census.successions.get(cluster_id)
+    rescue = census.rescues.get(cluster_id)
     own = census.survivors[node]
-    if succession is None:
+    if rescue is None:
         problem = f"the cluster still has a quorum of its voters ({voters})"
     else:
-        problem = f"the cluster was already rescued on {succession.rescuer}, and has a quorum"
+        problem = f"the cluster was already rescued on {rescue.rescuer}, and has a quorum"
     if own.voter_list is None or own.polity == cluster_id:
         hint = "no rescue is needed. If commands fail on this node, run `polity doctor`"
-    elif succession is not None and own.polity in succession.predecessors:
+    elif rescue is not None and own.polity in rescue.predecessors:
         hint = f"{node} joins it as soon as it is idle; check that with `polity voters`"
     else:
         problem = f"another cluster on this Serf network has a quorum of its voters ({voters})"

@@ -10,9 +10,9 @@ from polity_cli.client.local import entered_record
 from polity_cli.client.lost_majority import replaceable_in
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import is_quorum_heard
-from polity_cli.consensus.succession import Census, RescueNotes, Survivor, replaced_clusters
+from polity_cli.consensus.group_rescue import Census, RescueNotes, Survivor, replaced_clusters
 from polity_cli.consensus.voter_list import VoterList
-from polity_cli.membership.recovery.notes import NoteStore
+from polity_cli.membership.group_rescue.notes import NoteStore
 from polity_cli.membership.rescue import SurvivorLogs, all_registers
 from polity_cli.operations.remote_ledgers import (
     LedgerExtract,

@@ -11,9 +11,9 @@ from contextlib import closing, suppress
 from polity_cli.client.local import open_ledger
 from polity_cli.config.paths import file_of, unwritable
 from polity_cli.config.settings import Settings
-from polity_cli.consensus import succession as rules
+from polity_cli.consensus import group_rescue as rules
 from polity_cli.consensus.ballot import ID_BYTES
-from polity_cli.consensus.succession import RescueNotes
+from polity_cli.consensus.group_rescue import RescueNotes
 from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.errors import LedgerError
 from polity_cli.system import files
@@ -22,7 +22,7 @@ from polity_cli.transport.questions import Body, decode, encode
 from polity_cli.voter.ledger import Ledger
 from polity_cli.voter.replaceable import ReplaceableVoters
 from polity_cli.wire.fields import Garbled, sized
-from polity_cli.wire.rescue_notes import decode_node, decode_notes, decode_succession
+from polity_cli.wire.rescue_notes import decode_node, decode_notes, decode_rescue
 
 RESERVATION_S = 30.0
 """How long a killed rescue delays the next one. A rescue needs less to read thousands of roles."""
@@ -92,7 +92,7 @@ def _apply(notes: RescueNotes, request: Body) -> RescueNotes:
         case "reserve":
             return rules.reserve(notes, attempt, decode_node(request.get("by")))
         case "announce":
-            return rules.announce(notes, attempt, decode_succession(request.get("succession")))
+            return rules.announce(notes, attempt, decode_rescue(request.get("succession")))
         case "release":
             return rules.release(notes, attempt)
     raise Garbled("an unknown step of a rescue")

@@ -1,1 +1,0 @@
-"""Rescues a cluster of replaceable voters with one command, by the rules of `consensus/succession.py`."""
