@@ -12,11 +12,11 @@ from polity_cli.units.supervisor import inheritance
 from polity_cli.units.supervisor.adoption import Adoption
 from polity_cli.units.supervisor.inheritance import InheritedRole
 from polity_cli.units.supervisor.record import Mode
+from polity_cli.units.supervisor.reload import SupervisorReload
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.units.supervisor.rules import deadlines, request_rules, working
 from polity_cli.units.supervisor.rules.decide import RULES
 from polity_cli.units.supervisor.rules.decision import BackgroundTask, Transition
-from polity_cli.units.supervisor.succession import SupervisorReplacement
 from polity_cli.units.supervisor.supervisor import Supervisor
 from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
 from tests.planted_bugs.checks import ManagedRuns
@@ -71,7 +71,7 @@ def the_new_program_takes_a_fresh_deadline(patch):
 
 @bug(_finds("G5", _reload(10)))
 def the_new_program_starts_on_an_empty_node(patch):
-    patch.setattr(SupervisorReplacement, "inherit", lambda self, state, inherited: state)
+    patch.setattr(SupervisorReload, "inherit", lambda self, state, inherited: state)
 
 
 @bug(_finds("G7", Incident(0.5001, "n0", Kind.KILL_RUNNER), adopter="n0", stops_s=(0.1,)))

@@ -7,7 +7,7 @@
 - `timers.py` sets the timers that stop the service if this process fails, and `checks.py` runs the health
   checks.
 - `storage_keeper.py` acquires and monitors the storage for `--fence disk`.
-- `control.py` receives requests (`orders`) from local commands, and `succession.py` hands over to a new
+- `control.py` receives requests (`orders`) from local commands, and `reload.py` hands over to a new
   program on a reload.
 - `publisher.py` reports the supervisor's state.
 """

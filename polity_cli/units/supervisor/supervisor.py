@@ -28,13 +28,13 @@ from polity_cli.units.supervisor.leases import set_deadline
 from polity_cli.units.supervisor.node import NodeParts
 from polity_cli.units.supervisor.publisher import StatusPublisher
 from polity_cli.units.supervisor.record import Mode
+from polity_cli.units.supervisor.reload import SupervisorReload
 from polity_cli.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.units.supervisor.rules.decide import decide
 from polity_cli.units.supervisor.rules.decision import BackgroundTask, Decision, RuleState, SupervisorStatus
 from polity_cli.units.supervisor.rules.ending import FOR_NEW_DEFINITION, FOR_PAUSE
 from polity_cli.units.supervisor.rules.facts import EligibilityProblem, Facts
 from polity_cli.units.supervisor.storage_keeper import StorageKeeper
-from polity_cli.units.supervisor.succession import SupervisorReplacement
 from polity_cli.units.supervisor.supervisor_run import ServiceRun
 from polity_cli.units.supervisor.timers import TimerSetter
 from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
@@ -55,7 +55,7 @@ class Supervisor:
         self._timers = TimerSetter(node, self._lock_manager)
         self._checks = Checks(node)
         self._change = ChangeWatcher(node)
-        self._replacement = SupervisorReplacement(node, self._role, self._lock_manager, self._reporter)
+        self._replacement = SupervisorReload(node, self._role, self._lock_manager, self._reporter)
         self._tasks = BackgroundTasks(node, self._task_of)
         self._adoption: Adoption | None = None
         self._state = RuleState(Mode.WITHDRAWING, boottime_s())

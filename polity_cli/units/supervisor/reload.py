@@ -25,7 +25,7 @@ from polity_cli.wire.fence import Fence
 from polity_cli.wire.report import Phase
 
 
-class SupervisorReplacement:
+class SupervisorReload:
     def __init__(
         self, node: NodeParts, role: RoleKeeper, lock_manager: WorkLockManager, reporter: Reporter
     ) -> None:
