@@ -22,7 +22,7 @@ from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
-from polity_cli.config.fitness import FitnessCheck
+from polity_cli.config.only_if import OnlyIfCheck
 from polity_cli.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.names import composed
@@ -81,7 +81,7 @@ class FailoverManager:
         self._views: dict[str, RoleView] = {}
         self._decided: dict[str, Tenure] = {}
         """The newest tenures that a quorum has confirmed to this process."""
-        self._checks: dict[str, FitnessCheck] = {}
+        self._checks: dict[str, OnlyIfCheck] = {}
         self._unfit: dict[str, str] = {}
         self._uses: dict[str, _KnownUse] = {}
         self.schedule = QuerySchedule(self._policies, settings.reconcile.tend_every_s)
@@ -304,7 +304,7 @@ class FailoverManager:
             return True
         check = self._checks.get(role)
         if check is None:
-            check = self._checks[role] = FitnessCheck(policy, node)
+            check = self._checks[role] = OnlyIfCheck(policy, node)
         problem = check.poll()
         if problem is None:
             return False

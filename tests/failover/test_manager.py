@@ -218,7 +218,7 @@ def test_an_ineligible_node_does_nothing_and_logs_it_once(with_job, tmp_path):
 
 def test_a_command_that_cannot_be_killed_is_not_started_again(with_job, tmp_path, monkeypatch):
     """A process that waits for a broken disk does not even end by KILL."""
-    monkeypatch.setattr("polity_cli.config.fitness.os.killpg", lambda *_: None)
+    monkeypatch.setattr("polity_cli.config.only_if.os.killpg", lambda *_: None)
     started = tmp_path / "started"
     command = ("/bin/sh", "-c", f"echo >>{started}; exec sleep 5")
     managed = manage(with_job(20.0), takeover_delay=0, only_if=command, only_if_timeout=0.2)

@@ -7,15 +7,15 @@ from pathlib import Path
 import pytest
 
 from polity_cli.config.failover import FailoverPolicy
-from polity_cli.config.fitness import FitnessCheck
+from polity_cli.config.only_if import OnlyIfCheck
 from polity_cli.devcluster import wait_for
 
 
-def check(*argv: str, timeout_s: float = 20.0) -> FitnessCheck:
-    return FitnessCheck(FailoverPolicy("the job", only_if=argv, only_if_timeout=timeout_s), "n1")
+def check(*argv: str, timeout_s: float = 20.0) -> OnlyIfCheck:
+    return OnlyIfCheck(FailoverPolicy("the job", only_if=argv, only_if_timeout=timeout_s), "n1")
 
 
-def problem_of(check: FitnessCheck) -> str | None:
+def problem_of(check: OnlyIfCheck) -> str | None:
     wait_for(lambda: check.poll() is not None, 20, "the command to end")
     return check.poll()
 
