@@ -169,7 +169,10 @@ class Pinned(StillWorking):
 
 
 class GuardFailed(PolityError):
-    """The role's holder or term is not the one that the caller required."""
+    """The role's holder or term is not the one that the caller required.
+
+    The guard here is a condition such as `holder=` or `--term`. For `polity guard`, see `GuardError`.
+    """
 
     exit_code = 3
 
@@ -190,7 +193,10 @@ class Busy(RoleTaken):
 
 
 class NotFit(PolityError):
-    """This node is not eligible for the role, for example because its `only_if` command failed."""
+    """This node is not eligible for the role, for example because its `only_if` command failed.
+
+    Another node can take the role. A fault that someone has to fix raises `Unfit` instead.
+    """
 
     exit_code = 3
 
@@ -298,7 +304,10 @@ class NotStarted(PolityError):
 
 
 class Unfit(PolityError):
-    """The base class of problems with this node or with the cluster's voters."""
+    """The base class of problems with this node or with the cluster's voters.
+
+    Someone usually has to fix the cause. A node that is merely not eligible for a role raises `NotFit`.
+    """
 
     exit_code = 8
 
@@ -308,7 +317,10 @@ class LedgerError(Unfit):
 
 
 class GuardError(Unfit):
-    """The state file of `polity guard` is damaged, not writable, or some other kind of file."""
+    """The state file of `polity guard` is damaged, not writable, or some other kind of file.
+
+    An operation whose condition on the holder or term does not hold raises `GuardFailed` instead.
+    """
 
 
 class FoundingRefused(Unfit):
