@@ -26,7 +26,7 @@ class NotEligible(NotFit, RoleTaken):
     """`only_if` has failed. This is a RoleTaken too, by which programs recognise a lost election."""
 
 
-class Eligibility(NamedTuple):
+class EligibilityResult(NamedTuple):
     """The result of the check. This node may propose itself, unless there is an `outcome`."""
 
     outcome: Outcome | None = None
@@ -35,13 +35,13 @@ class Eligibility(NamedTuple):
     """What the check has read about the vacancy, which saves the proposal a round trip."""
 
 
-def check_eligibility(session: Session, request: ElectionRequest, deadline: Deadline) -> Eligibility:
+def check_eligibility(session: Session, request: ElectionRequest, deadline: Deadline) -> EligibilityResult:
     """Raise Drained or NotEligible if the role is vacant, but this node may not have it.
 
     A holder keeps its role in spite of a drain or `only_if`, so neither is checked unless there is a vacancy.
     """
     if not request.checks_eligibility:
-        return Eligibility()
+        return EligibilityResult()
     node = session.node
     name = session.name_of(request.role, deadline=deadline)
     pending_check = only_if_of(session, request.role)
@@ -50,9 +50,9 @@ def check_eligibility(session: Session, request: ElectionRequest, deadline: Dead
     if pending_check is None and session.has_local_vacancy(name, deadline):
         mark = _read_drain_mark(session, request, deadline)
         if mark.tenure is None:
-            return Eligibility(outcome=mark)
+            return EligibilityResult(outcome=mark)
         if mark.tenure.holder != node:
-            return Eligibility()
+            return EligibilityResult()
 
     # A spare may never hear of a role that has long been held, so an unknown role predicts nothing.
     known = own_voter.latest(session, name)
@@ -62,14 +62,14 @@ def check_eligibility(session: Session, request: ElectionRequest, deadline: Dead
         found = propose(session, request, deadline, probe, fills_vacancy=False)
         if found.verdict is not Verdict.VACANT:
             _report_drain_of_loser(session, request, found, deadline)
-            return Eligibility(outcome=found)
+            return EligibilityResult(outcome=found)
         mark = probe.extra_answer() or _read_drain_mark(session, request, deadline)
         if mark.tenure is None:
-            return Eligibility(outcome=mark)
+            return EligibilityResult(outcome=mark)
         if mark.tenure.holder == node:
             raise drained(node)
         if pending_check is None:
-            return Eligibility(probe=probe)
+            return EligibilityResult(probe=probe)
         run_only_if(session, pending_check, deadline)
         # The command may have taken seconds, so read both again.
         pending_check = None

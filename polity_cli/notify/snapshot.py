@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from polity_cli.notify.takeovers import TakeOver
+from polity_cli.notify.takeovers import Failover
 from polity_cli.status.work import Level, Problem, ScheduledJob, Service, ServiceState, Work
 
 
@@ -24,7 +24,7 @@ class StatusSnapshot(NamedTuple):
 
     work: Work | None = None
     obstacle: Problem | None = None
-    take_overs: Sequence[TakeOver] = ()
+    take_overs: Sequence[Failover] = ()
     reports: Mapping[str, bool] = {}
     retries: Mapping[str, Retries] = {}
     voters: int = 0

@@ -10,7 +10,7 @@ from polity_cli.status.interruptions import interruptions
 from polity_cli.status.work import RoleFacts, SeatFacts
 
 
-class TakeOver(NamedTuple):
+class Failover(NamedTuple):
     """A failover, at Unix time `at`.
 
     After an outage in which no other node took over, `holder` equals `previous`.
@@ -25,7 +25,7 @@ class TakeOver(NamedTuple):
     reason: str
 
 
-def take_overs(roles: Iterable[RoleFacts], changes: Iterable[HolderChange]) -> Iterator[TakeOver]:
+def take_overs(roles: Iterable[RoleFacts], changes: Iterable[HolderChange]) -> Iterator[Failover]:
     """Yield the failovers of services, and of roles that have a [roles.NAME] table."""
     services = set()
     for facts in roles:
@@ -39,12 +39,12 @@ def take_overs(roles: Iterable[RoleFacts], changes: Iterable[HolderChange]) -> I
             continue
         if ending_of(change.reason).cause is Cause.HOLDER_GONE:
             previous = change.previous_holder or "another node"
-            yield TakeOver(
+            yield Failover(
                 change.role, change.role, change.term, change.holder, previous, change.at, change.reason
             )
 
 
-def _failovers_of_seat(role: str, seat: SeatFacts) -> Iterator[TakeOver]:
+def _failovers_of_seat(role: str, seat: SeatFacts) -> Iterator[Failover]:
     """Yield all failovers in the seat's log, because a role may move twice between two reads.
 
     A return to the same node counts only after an outage.
@@ -55,6 +55,6 @@ def _failovers_of_seat(role: str, seat: SeatFacts) -> Iterator[TakeOver]:
         holder = str(successor.holder)
         if holder != interruption.node or interruption.ending.may_be_outage:
             previous = interruption.node or "its previous holder"
-            yield TakeOver(
+            yield Failover(
                 role, seat.name, successor.term, holder, previous, successor.at, interruption.reason
             )

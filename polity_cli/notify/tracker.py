@@ -16,7 +16,7 @@ from polity_cli.notify.all_clear import may_be_hidden, outcome_of
 from polity_cli.notify.journal import DeliveryStage, Incident, IncidentKind, Journal
 from polity_cli.notify.snapshot import Moment, Retries, StatusSnapshot, find_row, is_unsettled
 from polity_cli.notify.subjects import is_failed_job, subject_of, subject_of_take_overs
-from polity_cli.notify.takeovers import TakeOver
+from polity_cli.notify.takeovers import Failover
 from polity_cli.run.reasons import LEFT_HELD, WHY_LEFT_HELD
 from polity_cli.run.slots.cron import time_of
 from polity_cli.run.slots.runs import SlotOutcome
@@ -171,7 +171,7 @@ class Tracker:
                 yield incident._replace(ended_at=max(1, since.at), outcome=outcome_of(incident, work))
 
     def _failover_incidents(
-        self, journal: Journal, work: Work, take_overs: Collection[TakeOver], now: Moment
+        self, journal: Journal, work: Work, take_overs: Collection[Failover], now: Moment
     ) -> Iterator[Incident]:
         """Yield an incident for each new failover, once its service is up."""
         known = {incident.id for incident in journal}
@@ -190,7 +190,7 @@ class Tracker:
                 incident = incident._replace(told=DeliveryStage.ALL)
             yield incident
 
-    def _ends_an_error(self, failover: TakeOver, journal: Journal) -> bool:
+    def _ends_an_error(self, failover: Failover, journal: Journal) -> bool:
         """Return whether the all-clear for an open error will already report where the service runs now."""
         for incident in journal.open:
             if incident.role == failover.role and incident.level == Level.ERROR:
@@ -231,7 +231,7 @@ def _stable_s(incident: Incident, journal: Journal) -> float:
     return backoff_s(recurrences, *_STABLE_S)
 
 
-def _incident_of(failover: TakeOver, now: Moment) -> Incident:
+def _incident_of(failover: Failover, now: Moment) -> Incident:
     if failover.holder != failover.previous:
         kind = IncidentKind.TAKE_OVER
         text = f"{failover.seat} failed over from {failover.previous} to {failover.holder}: {failover.reason}"

@@ -5,7 +5,7 @@ from itertools import product
 import pytest
 
 from polity_cli.notify.snapshot import Retries
-from polity_cli.notify.takeovers import TakeOver
+from polity_cli.notify.takeovers import Failover
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun
 from polity_cli.status.work import ScheduledJob, Service
 from tests.notify.bugs import BUGS
@@ -27,7 +27,7 @@ def backup(state, attempt=1):
 
 
 def moved(world, term, ago_s=0):
-    return [TakeOver("web", "web", term, "n2", "n1", EPOCH + int(world.now_s) - ago_s, "its lease was over")]
+    return [Failover("web", "web", term, "n2", "n1", EPOCH + int(world.now_s) - ago_s, "its lease was over")]
 
 
 def test_any_outage_sends_one_alert_and_one_recovery_message():
