@@ -1,10 +1,10 @@
 """Runs the shipped supervisors and handlers on a simulated mirror: `python -m tests.mirror.simulation SEED`.
 
-R1  no stale copy confirms a write, and the only current copy is never overwritten
-R2  a half that the mark does not name resumes frozen writes only when their writer is dead, and NFS is closed
-R3  once all faults are over, the mirror is whole, and the mark says so
-R4  disk maintenance, reloads and failures to inspect the storage stop no service
-R5  on a drained node, a resource that was taken down stays down until the undrain or a reboot
+MR1  no stale copy confirms a write, and the only current copy is never overwritten
+MR2  a replica not named in the mark resumes frozen writes only when their writer is dead, and NFS is closed
+MR3  once all faults are over, the mirror is whole, and the mark says so
+MR4  disk maintenance, reloads and failures to inspect the storage stop no service
+MR5  on a drained node, a resource that was taken down stays down until the undrain or a reboot
 
 These take the place of G1 in `managed_services.py`, whose other claims hold too. `--maintenance` draws work
 on the disks, and `--released` runs the mirror code of the release in `released.py`.
@@ -188,7 +188,7 @@ class Mirrored(ServiceSimulation):
         super().on_stop(machine)
         kinds = {incident.kind for incident in self.script.incidents}
         if kinds <= {*DiskWork, Care.RELOAD}:
-            self.accuse(f"R4: the service stops on {machine.node}")
+            self.accuse(f"MR4: the service stops on {machine.node}")
 
     @property
     def marked(self):
@@ -212,7 +212,7 @@ class Mirrored(ServiceSimulation):
         try:
             after = step(self._seen_by(node))
         except Violation as violation:
-            self.accuse(f"R1: {violation}, on {node}")
+            self.accuse(f"MR1: {violation}, on {node}")
             return False
         if after is None:
             return False
@@ -274,7 +274,7 @@ class Mirrored(ServiceSimulation):
         if verb == "show":
             return ""
         if verb == "attach" and node in self._taken_down and self._is_drained(node):
-            self.accuse(f"R5: {node} attaches its disk while it is drained")
+            self.accuse(f"MR5: {node} attaches its disk while it is drained")
         if verb == "attach":
             self.disks[node].move_metadata()
         if verb == "primary" and kernel.asks_before_promotion(self._replica(node)):
@@ -282,7 +282,7 @@ class Mirrored(ServiceSimulation):
             while not process.is_over:
                 current().sleep(0.05)
         if verb == "resume-io" and self._can_confirm(node) and not self.marked.endswith(node):
-            self.accuse(f"R2: {node} confirms frozen writes")
+            self.accuse(f"MR2: {node} confirms frozen writes")
         steps = {
             "new-resource": lambda pair: pair,
             "new-minor": lambda pair: pair,
@@ -399,7 +399,7 @@ class Mirrored(ServiceSimulation):
 
         self._net.run(self._net.now_s + 60, done=is_whole)
         if not is_whole():
-            raise Violation("R3: the mirror does not heal")
+            raise Violation("MR3: the mirror does not heal")
 
 
 def play(incidents, seed=0, old_nodes=()):

@@ -38,7 +38,7 @@ def test_a_replaced_disk_stays_the_current_copy_after_a_reload_or_reboot(restart
 
 @pytest.mark.release
 def test_the_released_code_overwrites_a_replaced_disk():
-    with pytest.raises(Violation, match="R1: the only current copy is overwritten"):
+    with pytest.raises(Violation, match="MR1: the only current copy is overwritten"):
         play([*FAILOVER_TO_A_NEW_DISK, reload(35.0, "n1")], old_nodes=("n0", "n1"))
 
 

@@ -332,6 +332,6 @@ def the_real_lease_goes_with_the_bound(patch):
 # The point of it all
 
 
-@bug(Runs(with_agents(_HOLDER._replace(is_healthy=True), *stalls(6.0, THREE, 7.0)), "B2"), DISKS)
+@bug(Runs(with_agents(_HOLDER._replace(is_healthy=True), *stalls(6.0, THREE, 7.0)), "B4"), DISKS)
 def no_heartbeat_is_kept(patch):
     patch.setattr(heartbeats, "_may_be_kept", lambda lease, register: False)

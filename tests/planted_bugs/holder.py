@@ -45,12 +45,12 @@ def a_stuck_holder_renews(patch):
     patch.setattr(Holder, "renews", lambda self, now_s: not self.lost)
 
 
-@bug(_beside_a_standby("H", health=_CHECK, sick_after_s=3.0), ANY)
+@bug(_beside_a_standby("HL", health=_CHECK, sick_after_s=3.0), ANY)
 def failed_checks_stop_nothing(patch):
     patch.setattr(Holder, "fail", lambda *_: None)
 
 
-@bug(_beside_a_standby("H", max_runtime_s=4.0), ANY)
+@bug(_beside_a_standby("HL", max_runtime_s=4.0), ANY)
 def each_answer_restarts_the_time_limit(patch):
     shipped = Holder.on_answer
     patch.setattr(Holder, "on_answer", lambda it, *event: (shipped(it, *event), it.on_start(event[-1])))

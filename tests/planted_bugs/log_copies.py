@@ -27,27 +27,27 @@ class ReplacedVoters:
         return Finding(f"{len(log_copies.SEEDS)} schedules")
 
 
-@bug(ReplacedVoters("H1"))
+@bug(ReplacedVoters("LC1"))
 def a_new_voter_copies_no_logs(patch):
     patch.setattr(rules, "last_gap", lambda *_: 0)
 
 
-@bug(ReplacedVoters("H1"))
+@bug(ReplacedVoters("LC1"))
 def a_leaving_voter_does_not_wait_for_the_copies(patch):
     patch.setattr(log_copy, "LOG_COPY_S", 0.01)
 
 
-@bug(ReplacedVoters("H1"))
+@bug(ReplacedVoters("LC1"))
 def a_new_voter_keeps_the_time_of_the_voter_change(patch):
     shipped = rules._updated
     patch.setattr(rules, "_updated", lambda own, copied: shipped(own, copied)._replace(at=own.at))
 
 
-@bug(ReplacedVoters("H1"))
+@bug(ReplacedVoters("LC1"))
 def a_new_voter_copies_nothing_from_older_versions(patch):
     patch.setattr(log_copy, "_copy_from_quorum", lambda *_: None)
 
 
-@bug(ReplacedVoters("H2"))
+@bug(ReplacedVoters("LC2"))
 def a_new_voter_copies_only_the_latest_failures(patch):
     patch.setattr(rules, "worth_copying", lambda log: log[: rules.COPIED_TERMS])

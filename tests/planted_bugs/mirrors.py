@@ -27,7 +27,7 @@ def _misread(patch, rule, true, taken_for):
     patch.setattr(rules, rule, misled)
 
 
-@bug(MirrorModel(("cut",)), MirrorRuns((_CUT, Incident(7.0, "n0", Kind.CRASH, ("12",))), "R1"))
+@bug(MirrorModel(("cut",)), MirrorRuns((_CUT, Incident(7.0, "n0", Kind.CRASH, ("12",))), "MR1"))
 def a_stale_half_wins_the_mark(patch):
     _misread(patch, "may_work_alone", Current.OTHER, Current.BOTH)
 
@@ -84,7 +84,7 @@ def a_failed_handshake_proves_a_copy(patch):
             Incident(28.0, "n0", Act.UNBLOCK),
             Incident(44.0, "all", Kind.CLEAR),
         ),
-        "R1",
+        "MR1",
     ),
 )
 def the_end_of_a_resync_proves_a_copy(patch):
@@ -122,13 +122,13 @@ def any_secondary_discards_its_data(patch):
     patch.setattr(rules, "must_discard", lambda current, replica, peer_copy: not replica.is_primary)
 
 
-@bug(MirrorRuns(_ISOLATED, "R2"))
+@bug(MirrorRuns(_ISOLATED, "MR2"))
 def frozen_writes_resume_before_the_kill(patch):
     patch.setattr(Removal, "silence", lambda _: None)
     patch.setattr(Removal, "kill", lambda _: None)
 
 
-@bug(MirrorRuns(_ISOLATED, "R2"))
+@bug(MirrorRuns(_ISOLATED, "MR2"))
 def frozen_writes_resume_beside_an_open_nfs_server(patch):
     patch.setattr(nfs, "is_member", lambda definition: False)
 
@@ -141,7 +141,7 @@ def frozen_writes_resume_beside_an_open_nfs_server(patch):
             Incident(8.0, "n0", Fault.NEW_DISK),
             Incident(25.0, "n1", Fault.ACCEPT),
         ),
-        "R1",
+        "MR1",
     )
 )
 def a_new_disk_inherits_the_mark(patch):
@@ -154,7 +154,7 @@ def a_new_disk_inherits_the_mark(patch):
 _RELOAD_WITH_A_NEW_DISK = (*FAILOVER_TO_A_NEW_DISK, Incident(33.0, "n1", Care.RELOAD, ("5",)))
 
 
-@bug(MirrorRuns(tuple(draw_maintenance(94)), "R1", seed=94), MirrorRuns(_RELOAD_WITH_A_NEW_DISK, "R1"))
+@bug(MirrorRuns(tuple(draw_maintenance(94)), "MR1", seed=94), MirrorRuns(_RELOAD_WITH_A_NEW_DISK, "MR1"))
 def a_replaced_disk_keeps_its_old_id_and_is_taken_for_the_stale_copy(patch):
     """This is the data loss of version 0.3.0."""
     seen_by = marks.Mark.seen_by
@@ -171,7 +171,7 @@ def a_replaced_disk_keeps_its_old_id_and_is_taken_for_the_stale_copy(patch):
 @bug(
     MirrorRuns(
         (*_RELOAD_WITH_A_NEW_DISK, Incident(36.0, "all", Kind.CLEAR), Incident(70.0, "n1", Fault.ACCEPT)),
-        "R1",
+        "MR1",
         old_nodes=("n1",),
     )
 )
@@ -187,7 +187,7 @@ def a_node_connects_to_a_peer_whose_disk_is_unconfirmed(patch):
             Incident(45.0, "n1", DiskWork.UPGRADE),
             Incident(70.0, "n1", Fault.ACCEPT),
         ),
-        "R1",
+        "MR1",
         old_nodes=("n1",),
     )
 )
@@ -197,7 +197,7 @@ def a_pending_discard_survives_the_upgrade(patch):
 
 @bug(
     MirrorRuns(
-        (Incident(5.0, "n0", DiskWork.UNREADABLE, ("9",)), Incident(6.0, "n0", Care.RELOAD, ("5",))), "R4"
+        (Incident(5.0, "n0", DiskWork.UNREADABLE, ("9",)), Incident(6.0, "n0", Care.RELOAD, ("5",))), "MR4"
     )
 )
 def a_failed_inspection_stops_the_service(patch):
@@ -217,7 +217,7 @@ def a_failed_inspection_stops_the_service(patch):
             Incident(3.0, "n1", DiskWork.DRAIN),
             Incident(20.0, "n1", DiskWork.UNDRAIN),
         ),
-        "R5",
+        "MR5",
     )
 )
 def a_drained_node_brings_drbd_up_again(patch):

@@ -280,7 +280,7 @@ def outages(count: int, *, with_bugs: bool, jobs: int) -> Iterator[Row]:
     if failure:
         print(failure)
     result = "BROKEN" if failure else "kept"
-    yield Row("W1-W3: the status under faults", f"{len(scripts):,} schedules", result, not failure)
+    yield Row("ST1-ST3: the status under faults", f"{len(scripts):,} schedules", result, not failure)
 
 
 def evidence(count: int, *, with_bugs: bool, jobs: int) -> Iterator[Row]:

@@ -5,8 +5,8 @@ one at a time or all at once. Their agents start to copy late, and some lose the
 removed voter waits as `polity leave` does, and is then destroyed. In some schedules the first voters have an
 older version, which sends no pages.
 
-    H1  every quorum of the new voters shows the latest terms as the first voters did, with reasons and times
-    H2  each new voter has a failing job's runs back to its last success, unless the first voters were older
+    LC1  every quorum of the new voters shows the latest terms as the first voters did, with reasons and times
+    LC2  each new voter has a failing job's runs back to its last success, unless the first voters were older
 """
 
 import random
@@ -126,7 +126,7 @@ def simulate(seed):
                 logs = refresh.logs(node)
             for role in ROLES:
                 if differences := set(logs[role]) ^ set(expected[role]):
-                    raise Violation(f"H1: the log of {role} has changed in {max(differences)}")
+                    raise Violation(f"LC1: the log of {role} has changed in {max(differences)}")
             slots = {entry.slot for entry in cluster.ledger(node).history("backup", MAX_TERM, -1)} - {""}
             if len(slots) < RUNS and not has_older_version:
-                raise Violation(f"H2: {node} knows only {len(slots)} of {RUNS} runs")
+                raise Violation(f"LC2: {node} knows only {len(slots)} of {RUNS} runs")

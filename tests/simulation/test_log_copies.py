@@ -1,4 +1,4 @@
-"""Replacing all voters keeps the invariants H1 and H2 of `log_copies.py`."""
+"""Replacing all voters keeps the invariants LC1 and LC2 of `log_copies.py`."""
 
 import pytest
 

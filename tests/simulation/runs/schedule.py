@@ -1,8 +1,8 @@
 """Simulates a schedule of runs and checks the promises of `docs/guides/locks.md`.
 
 - Safety: no two commands of a role run at once, and no slot is run twice (`tests/checkers/runs.py`).
-- Leases: the voters cover each command (`cover.py`), and a healthy command runs to its end (B2).
-- Limits: a command that is unhealthy, or has reached its time limit, is stopped (H).
+- Leases: the voters cover each command (`cover.py`), and a healthy command runs to its end (B4).
+- Limits: a command that is unhealthy, or has reached its time limit, is stopped (HL).
 - Liveness: a role without a run becomes free. At the end all faults are over, all runs have ended, and the
   agents have given back what was left. Then the next run must get the role. This is checked only for
   schedules in which nobody gives the role to a node by hand.
@@ -354,12 +354,12 @@ class Simulation:
         lasted_s = {span.run: span.ended - span.began for span in spans(self.events)}
         for call in self.calls:
             if call.plan.is_healthy and lasted_s.get(call.name, 0.0) < call.plan.seconds - 1e-6:
-                raise Violation(f"B2: {call.name} is healthy, but its command did not run to its end")
+                raise Violation(f"B4: {call.name} is healthy, but its command did not run to its end")
             is_paused = any(
                 (it.kind, it.node) == (Kind.PAUSE, call.plan.node) for it in self.schedule.incidents
             )
             if not is_paused and lasted_s.get(call.name, 0.0) > _longest_s(call.plan):
-                raise Violation(f"H: the command of {call.name} is unhealthy or over its time, but runs on")
+                raise Violation(f"HL: the command of {call.name} is unhealthy or over its time, but runs on")
         if (due := self.schedule.due) is not None:
             starts = [span.began for span in spans(self.events) if span.role == ROLE and span.began > due[0]]
             if min(starts, default=inf) > due[1]:

@@ -1,8 +1,8 @@
 """Simulates a service and a cron job under faults, and compares the shipped `Status` with what really runs.
 
-    W1    the status does not stay green while work is not being done
-    W2    the status does not stay red while all is well
-    W3    the status is known while no node is down and the network is whole
+    ST1   the status does not stay green while work is not being done
+    ST2   the status does not stay red while all is well
+    ST3   the status is known while no node is down and the network is whole
 
 Voters and non-voters each have a lasting `Status`, as in the agent, and make fresh ones, as the command does.
 `python -m tests.simulation.runs.status SEED` prints a log.
@@ -332,7 +332,7 @@ class Watched(Simulation):
         if view.work is None:
             self.environment.log_event(who, f"unknown: {view.error}")
             if asked_s > self._whole_since_s + _LONG_S:
-                raise Violation(f"W3: {who} is unknown: {view.error}")
+                raise Violation(f"ST3: {who} is unknown: {view.error}")
             return
         errors = {it.role: it for it in view.work.problems if it.level is Level.ERROR}
         self.environment.log_event(who, "; ".join(it.text for it in errors.values()) or "green")
@@ -348,9 +348,9 @@ class Watched(Simulation):
                 continue  # a voter that was cut off dates a tenure that it has missed from now
             self.verdicts.add((role, is_done))
             if is_done and error:
-                raise Violation(f"W2: all is well since {since_s:.0f} s, but {who} says: {error.text}")
+                raise Violation(f"ST2: all is well since {since_s:.0f} s, but {who} says: {error.text}")
             if not is_done and not error:
-                raise Violation(f"W1: {role} is not being done since {since_s:.0f} s, but {who} is green")
+                raise Violation(f"ST1: {role} is not being done since {since_s:.0f} s, but {who} is green")
 
 
 def draw(seed: int) -> Script:

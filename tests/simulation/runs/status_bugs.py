@@ -21,20 +21,20 @@ class Bug(NamedTuple):
 
 
 BUGS = {
-    "a holder counts as work": Bug("W1", Fault.KILLED, idle.IdleRoles, "find", lambda *_, **__: {}),
-    "an elected node may start for ever": Bug("W1", Fault.ELECTED, idle, "_START_S", inf),
-    "a stopped service has finished": Bug("W1", Fault.STOPPED, Tenure, "exit_code", 0),
-    "a finished service is down": Bug("W2", Fault.FINISHED, Tenure, "exit_code", None),
-    "crashes are not counted": Bug("W1", Fault.CRASHING, crashes, "_CRASHES", inf),
-    "a service never recovers": Bug("W2", Fault.CRASHING, crashes, "_STEADY_S", inf),
+    "a holder counts as work": Bug("ST1", Fault.KILLED, idle.IdleRoles, "find", lambda *_, **__: {}),
+    "an elected node may start for ever": Bug("ST1", Fault.ELECTED, idle, "_START_S", inf),
+    "a stopped service has finished": Bug("ST1", Fault.STOPPED, Tenure, "exit_code", 0),
+    "a finished service is down": Bug("ST2", Fault.FINISHED, Tenure, "exit_code", None),
+    "crashes are not counted": Bug("ST1", Fault.CRASHING, crashes, "_CRASHES", inf),
+    "a service never recovers": Bug("ST2", Fault.CRASHING, crashes, "_STEADY_S", inf),
     "a job that has ended is done": Bug(
-        "W1", Fault.JOB_FAILS, job_problems, "_state_of", lambda *_, **__: "done"
+        "ST1", Fault.JOB_FAILS, job_problems, "_state_of", lambda *_, **__: "done"
     ),
     "a job on a dead node runs": Bug(
-        "W1", Fault.JOB_DIES, changes.RecentChanges, "_check_leases", lambda *_: None
+        "ST1", Fault.JOB_DIES, changes.RecentChanges, "_check_leases", lambda *_: None
     ),
-    "a job may run for ever": Bug("W1", Fault.JOB_HANGS, job_problems, "is_after", lambda *_: False),
-    "no slot is ever due": Bug("W1", Fault.NO_CRON, job_problems, "is_after", lambda *_: False),
+    "a job may run for ever": Bug("ST1", Fault.JOB_HANGS, job_problems, "is_after", lambda *_: False),
+    "no slot is ever due": Bug("ST1", Fault.NO_CRON, job_problems, "is_after", lambda *_: False),
 }
 
 

@@ -67,9 +67,9 @@ def test_a_job_runs_the_night_after_its_node_died(has_agents: bool, is_back: boo
     ("bug", "rule"),
     [
         (_use_no_slot, "R4"),
-        (_count_each_day_as_one_slot, "W1"),
-        (_forget_what_was_missed, "W2"),
-        (_write_no_errors, "W2"),
+        (_count_each_day_as_one_slot, "WK1"),
+        (_forget_what_was_missed, "WK2"),
+        (_write_no_errors, "WK2"),
     ],
 )
 def test_an_injected_bug_is_found(bug, rule: str, monkeypatch: pytest.MonkeyPatch) -> None:

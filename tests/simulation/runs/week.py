@@ -3,8 +3,8 @@
 Cron starts the hourly job, a timer as in `docs/samples/` the nightly one. There are three rules:
 
     R4    no slot is run twice (`tests/checkers/runs.py`)
-    W1    a slot is run if a node asks for it that reaches a quorum, and there was no fault shortly before
-    W2    if a slot is not run, or not to its end, `polity slots` tells so. If it is not run, so does
+    WK1   a slot is run if a node asks for it that reaches a quorum, and there was no fault shortly before
+    WK2   if a slot is not run, or not to its end, `polity slots` tells so. If it is not run, so does
           a run that asked for it, on stderr
 
 In the first night the clocks go back from summer time.
@@ -44,7 +44,7 @@ BOUNDS = Bounds(check_s=30.0, grace_s=60.0, kill_grace_s=10.0)
 TENDED_S = (20.0, 150.0)
 """The agents give back the roles of killed runs so long after each fault. No agent recalls a role."""
 CALM_S = (5 * MINUTE_S, MINUTE_S)
-"""So long before and after a question there must be no fault for W1."""
+"""So long before and after a question there must be no fault for WK1."""
 RETRY_S = 5 * MINUTE_S
 _FEW = ("n0", "n1", "n2")
 """The voters of the second and third day."""
@@ -249,13 +249,13 @@ class Week(Simulation):
         ran = [span for span in spans(self.events) if span.run in names]
         is_finished = any(span.ended - span.began > names[span.run].plan.seconds - 1 for span in ran)
         if not ran and any(map(self._could_have_run, calls)):
-            raise Violation(f"W1: the slot {slot} of {job} was lost")
+            raise Violation(f"WK1: the slot {slot} of {job} was lost")
         if row is None or (not is_finished and row.is_good):
-            raise Violation(f"W2: `polity slots {job}` does not tell what became of {slot}: {row}")
+            raise Violation(f"WK2: `polity slots {job}` does not tell what became of {slot}: {row}")
         ended = names.keys() & self.environment.exit_codes.keys()
         if not ran and ended and not ended & self.environment.said.keys():
             raise Violation(
-                f"W2: nothing ran for {slot} of {job}, but none of {', '.join(sorted(ended))} said so"
+                f"WK2: nothing ran for {slot} of {job}, but none of {', '.join(sorted(ended))} said so"
             )
         self.report = Report(
             self.report.slots + 1,
