@@ -50,9 +50,7 @@ ROOMS = [
 
 # The election core is everything that these modules import, directly or not, and even inside a function.
 CORE_ENTRY_POINTS = ["cli.main", "cli.roles.elect", "voter.hook_event", "agent.daemon"]
-CORE_PACKAGES = {"cli", "agent", "failover"} | {
-    name for name, layer in LAYER_OF.items() if layer <= LAYER_OF["election"]
-}
+CORE_PACKAGES = {"cli", "agent"} | {name for name, layer in LAYER_OF.items() if layer <= LAYER_OF["election"]}
 
 # The consensus package may not use the clock, random numbers, files or the network.
 PURE = {
