@@ -81,7 +81,7 @@ def _bootstrap_if_necessary(
     session: Session, request: ElectionRequest, starting_group: _StartingGroup, deadline: Deadline
 ) -> None:
     """Make sure that the session has a voter list."""
-    # A node that is leaving, or an invalid name, is refused at once, and must not create a cluster.
+    # A node that is leaving, or an invalid name, is refused before anything is bootstrapped.
     if request.checks_eligibility:
         session.check_not_leaving(session.node)
     session.name_of(request.role, deadline=deadline)

@@ -6,6 +6,10 @@ A process provably belongs to the run if it has the run's random ID in its envir
 of its terminal, or if it descends from such a process. The ID alone is no proof, because at(1) copies the
 environment into jobs that the watchdog would never have stopped. Daemons have a session of their own, so they
 cannot be told from such jobs, and are only listed.
+
+A step under sudo(8) has lost the ID, and this user may be unable to kill it. Only its ancestors lead to it,
+so they are suspended until it has exited: they start no further steps, and keep this node from releasing the
+role or running the command again.
 """
 
 import os
@@ -32,14 +36,15 @@ def kill_survivors(record: RunRecord, node: str) -> list[int]:
         return _others(f"POLITY_ROLE={record.role}", f"POLITY_NODE={node}", f"POLITY_TERM={record.term}")
     deadline = Deadline(_KILL_FOR_S)
     killed: set[int] = set()
-    unkillable: set[int] = set()  # such as a step under sudo(8), which only its living parent leads to
     while True:
         suspects = _others(f"{INVOCATION_VARIABLE}={record.invocation.id}")
         proven = _provable(suspects, record.invocation)
-        unkillable.update(filter(processes.refuses_signals, proven))
-        targets = proven - unkillable
+        unkillable = set(filter(processes.refuses_signals, proven))
+        ancestors = {pid for pid in proven - unkillable if not unkillable.isdisjoint(processes.family(pid))}
+        processes.signal_all(sorted(ancestors), signal.SIGSTOP)
+        targets = proven - unkillable - ancestors
         if not targets or not deadline.left_s():
-            return sorted({*suspects, *filter(processes.is_running, unkillable)})
+            return sorted({*suspects, *unkillable})
         if new := targets - killed:
             names = processes.describe(new)
             logger.warning("the `polity run` of %s was killed; killing its processes: %s", record.role, names)

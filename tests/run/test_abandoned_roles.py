@@ -11,9 +11,11 @@ from types import SimpleNamespace
 import pytest
 
 from polity_cli.consensus.operation import Outcome, Verdict
+from polity_cli.devcluster import wait_for
 from polity_cli.errors import NoQuorum
 from polity_cli.run import run_locks
 from polity_cli.run.abandoned_roles import AbandonedRoles, clear, release_abandoned
+from polity_cli.run.survivors import kill_survivors
 from polity_cli.system import processes
 from polity_cli.system.clock import Deadline
 from tests.run.specs import SETTINGS, VOTER_LIST, held_role
@@ -78,7 +80,7 @@ def test_a_role_without_a_quorum_is_kept_for_later_and_delays_no_other(tmp_path,
 
 def test_no_new_run_begins_while_the_earlier_one_may_hold_the_role(lock):
     with pytest.raises(NoQuorum):
-        clear(session_of(spec=Verdict.NO_QUORUM), lock, Deadline(1.0))
+        clear(session_of(job=Verdict.NO_QUORUM), lock, Deadline(1.0))
     assert lock.read() == ("job", 7)
 
 
@@ -190,11 +192,12 @@ def test_survivors_are_killed_at_once_unless_their_run_has_spared_them(tmp_path,
         processes.signal_all([pid], signal.SIGKILL)
 
 
-def test_a_step_under_sudo_is_reported_although_its_parent_is_killed(tmp_path, monkeypatch, caplog):
+def test_the_parent_of_a_step_under_sudo_is_suspended_until_that_has_exited(tmp_path, monkeypatch, caplog):
     invocation = run_locks.RunInvocation(tmp_path.name, os.getsid(0))
     with closing(run_locks.lock_run(str(tmp_path), "polity", "n1", "job", agent=str(tmp_path))) as lock:
         lock.is_on_terminal, lock.invocation = True, invocation
         lock.write("job", 7)
+        record = lock.record()
     script = "env -i sh -c 'echo $$; exec sleep 60' & wait"
     variables = {"POLITY_INVOCATION": invocation.id}
     children = processes.children  # this process stands in for the agent, which would spare its own
@@ -204,10 +207,16 @@ def test_a_step_under_sudo_is_reported_although_its_parent_is_killed(tmp_path, m
         monkeypatch.setattr(processes, "refuses_signals", lambda pid: pid == step)
         try:
             AbandonedRoles(SETTINGS._replace(state_dir=str(tmp_path)), "n1", 15.0).due()
-            assert parent.poll() == -signal.SIGKILL
-            assert f"run `kill {step}`" in caplog.text
+            assert os.WIFSTOPPED(os.waitpid(parent.pid, os.WUNTRACED)[1])
+            assert f"process {step}" in caplog.text
+            assert step in kill_survivors(record, "n1"), "a later search keeps the role on this node too"
+            os.kill(step, signal.SIGKILL)
+            wait_for(lambda: not processes.is_running(step), 10, "the step's exit")
+            assert kill_survivors(record, "n1") == []
+            assert parent.wait(10) == -signal.SIGKILL
         finally:
             processes.signal_all([step], signal.SIGKILL)
+            parent.kill()
 
 
 def test_after_a_run_on_a_terminal_even_root_waits_for_the_lease(lock, tmp_path):
