@@ -1,6 +1,7 @@
 """How a job with --with uses its node's report."""
 
 from contextlib import nullcontext
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -46,7 +47,7 @@ def test_a_job_does_not_start_once_its_disk_is_about_to_be_unmounted(monkeypatch
     monkeypatch.setattr(with_service.ManagedService, "all", lambda: [service])
     run = Mock(return_value=Ended(0))
     monkeypatch.setattr(SupervisedCommand, "run", run)
-    held = Mock(spec=RUN, node="db1", client=Mock(session=lambda: nullcontext(SESSION)))
+    held = SimpleNamespace(spec=RUN, node="db1", client=Mock(session=lambda: nullcontext(SESSION)))
     command = command_with("up", monkeypatch)
 
     assert ending_of(command.run(held).reason).calls_for_retry
@@ -68,7 +69,7 @@ def test_exit_status_0_is_not_a_success_if_the_service_has_moved_away(
     phase: str | None, is_retried: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(SupervisedCommand, "run", lambda *_: Ended(0))
-    held = Mock(spec=RUN, client=Mock(session=lambda: nullcontext(SESSION)))
+    held = SimpleNamespace(spec=RUN, client=Mock(session=lambda: nullcontext(SESSION)))
     ended = command_with(phase, monkeypatch).run(held)
     assert (ended.has_failed, ending_of(ended.reason).calls_for_retry) == (is_retried, is_retried)
 
@@ -88,5 +89,7 @@ def test_a_service_crash_reported_just_after_the_job_exits_still_counts(
     replace_source(monkeypatch, sleep=Mock())
     monkeypatch.setattr(SupervisedCommand, "run", lambda *_: Ended(0))
     command.check_eligible(SESSION, RUN)
-    held = Mock(spec=RUN._replace(bounds=Bounds()), client=Mock(session=lambda: nullcontext(SESSION)))
+    held = SimpleNamespace(
+        spec=RUN._replace(bounds=Bounds()), client=Mock(session=lambda: nullcontext(SESSION))
+    )
     assert command.run(held).unhealthy == why

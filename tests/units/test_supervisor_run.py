@@ -14,7 +14,9 @@ def test_a_node_that_wins_a_seat_immediately_reports_no_wait(simulated, caplog):
     caplog.set_level(INFO, "polity")
     spec = RunSpec("web", CommandSpec(("true",)), seats=2, wait=True)
     client = simulated(3).client("n1")
-    run = ServiceRun(Mock(spec=spec, client=client, load_settings=None), Reporter(client, spec), Mock())
+    node = Mock(client=client, load_settings=None)
+    node.spec = spec
+    run = ServiceRun(node, Reporter(client, spec), Mock())
     with closing(run.acquire(Stop()).lock):
         assert "may lose its quorum" in caplog.text
         assert run.news == ""
