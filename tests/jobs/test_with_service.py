@@ -69,7 +69,7 @@ def test_exit_status_0_is_not_a_success_if_the_service_has_moved_away(
     phase: str | None, is_retried: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(SupervisedCommand, "run", lambda *_: Ended(0))
-    held = SimpleNamespace(spec=RUN, client=Mock(session=lambda: nullcontext(SESSION)))
+    held = SimpleNamespace(spec=RUN, node="db1", client=Mock(session=lambda: nullcontext(SESSION)))
     ended = command_with(phase, monkeypatch).run(held)
     assert (ended.has_failed, ending_of(ended.reason).calls_for_retry) == (is_retried, is_retried)
 
@@ -90,6 +90,6 @@ def test_a_service_crash_reported_just_after_the_job_exits_still_counts(
     monkeypatch.setattr(SupervisedCommand, "run", lambda *_: Ended(0))
     command.check_eligible(SESSION, RUN)
     held = SimpleNamespace(
-        spec=RUN._replace(bounds=Bounds()), client=Mock(session=lambda: nullcontext(SESSION))
+        spec=RUN._replace(bounds=Bounds()), node="db1", client=Mock(session=lambda: nullcontext(SESSION))
     )
     assert command.run(held).unhealthy == why
