@@ -17,7 +17,10 @@ from polity_cli.run.work import Ended
 from polity_cli.system.log import logger
 
 _CRASH_REPORT_S = 2.0
-"""How long to wait for a crash of the service to pass from systemd through the supervisor to the agent."""
+"""How long to wait for a crash of the service to pass from systemd through the supervisor to the agent.
+
+A job that has just succeeded counts as interrupted if its service crashes or moves within this time.
+"""
 
 
 class CapturedCommand(SupervisedCommand):

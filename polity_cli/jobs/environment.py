@@ -7,7 +7,10 @@ from polity_cli.errors import BadInput
 from polity_cli.system.unit_files import read
 
 FILES = "/etc/environment", "/etc/default/locale"
-"""The files that pam_env reads in Debian's /etc/pam.d/cron. The later file takes precedence."""
+"""The files that pam_env reads in Debian's /etc/pam.d/cron. The later file takes precedence.
+
+Unlike cron, polity ignores pam_env.conf.
+"""
 _NAME = r"[A-Za-z_][A-Za-z0-9_]*"
 _LINE = re.compile(rf"\s*(?:export )?({_NAME})=([^#\0]*)")
 """pam_env ends a value at #, even within quotes."""

@@ -29,7 +29,8 @@ class FakeCluster(Cluster):
     """An in-memory test cluster. Inside its `with` block, every new `Polity` in this process is on node n1.
 
     A hold has already lost its role when `grant`, `revoke` or `lose_quorum` returns. The fake ignores
-    `kill=True`, `quorum_func` and the tables of the configuration file, and has no `polity.serf`.
+    `kill=True`, `quorum_func` and the tables of the configuration file, and has no `polity.serf`. A role that
+    `run_transfer` has moved never expires.
     """
 
     def __init__(self, size: int = 3) -> None:

@@ -3,6 +3,7 @@
 Schedules are parsed as Debian's cron does, or as cronie does if only cronie accepts them. They use cron's
 time zone. The slot is written in UTC, because an hour of local time repeats when daylight saving time ends.
 Nodes with the same schedule and time zone get the same slot, even if they start at different times.
+As in cron, a schedule that restricts both the day of the month and the day of the week matches either.
 """
 
 import os
