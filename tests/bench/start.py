@@ -1,6 +1,7 @@
 """Processor time of the processes that start often, beside an earlier release in the same run."""
 
 import os
+import re
 import resource
 import subprocess
 import sys
@@ -67,6 +68,17 @@ def measure_elect_start(report, rounds, node):
                     command, env={**node.env, "PYTHONPATH": str(source)}, capture_output=True, check=True
                 )
                 taken.append(time.perf_counter() - began)
+        modules, earlier_modules = (_count_modules(elect, source, node) for source in (ROOT, release))
     imports, now, before = times.values()
     report.ratio("polity elect: time, to importing its libraries", now, imports, 1.8)
     report.ratio(f"polity elect: time, to {LATEST}", now, before, 1.0)
+    report.at_most(
+        "polity elect: modules loaded", modules, earlier_modules - 1, "", f"{LATEST}: {earlier_modules}"
+    )
+
+
+def _count_modules(program, source, node):
+    command = [sys.executable, "-P", "-X", "importtime", "-c", program, "elect", "start"]
+    env = {**node.env, "PYTHONPATH": str(source)}
+    log = subprocess.run(command, env=env, capture_output=True, text=True, check=True).stderr
+    return len(set(re.findall(r"\d \| +(\S+)$", log, re.MULTILINE)))
