@@ -1,4 +1,8 @@
-"""Waits until the commands on a drained node have exited, which happens some time after their roles move."""
+"""Waits until the commands on a drained node have exited, which happens some time after their roles move.
+
+A node that neither votes nor runs `polity agent` cannot tell the next holder that a command has exited. It
+therefore hands a service over only when the lease has expired.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress

@@ -4,6 +4,8 @@
 - An incident ends once its problem has been absent long enough, unless missing information could be hiding it
   (`all_clear.py`).
 - A failover is an incident that ends as soon as it begins.
+
+The durations are kept only in memory, so a new sender starts the delay for warnings again.
 """
 
 from collections import Counter

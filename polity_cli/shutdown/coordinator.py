@@ -61,7 +61,11 @@ class ShutdownCoordinator:
         self._wait_while_vote_needed(abort)
 
     def _update_shutdown_state(self, stage: ShutdownStage) -> None:
-        """Find out whether the machine is shutting down, and announce the result."""
+        """Find out whether the machine is shutting down, and announce the result.
+
+        Only systemd's job for shutdown.target counts. A shutdown that is merely scheduled therefore stops no
+        service, and neither does a stop or restart of the agent alone.
+        """
         # The SIGTERM for the agent goes to its whole control group, and may kill one call of `systemctl`.
         for _ in range(2):
             answer = self._client.dialer.is_shutting_down(_SYSTEMD_LIMIT_S)

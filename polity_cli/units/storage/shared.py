@@ -43,6 +43,7 @@ class SharedDisks(Storage):
     # For commands and the inspection
 
     def admit(self, node: str) -> list[str]:
+        """Check the disks. An unreserved one is tested with a temporary key, even with `--dry-run`."""
         disks = self._find_disks()
         for problem in self._other_uses(disks):
             raise BadInput(problem.text, hint=problem.hint)

@@ -1,7 +1,8 @@
 """Remembers when a service was killed on this node, for `polity log`.
 
 A service is usually killed for lack of a quorum, so the voters cannot record it. The agent may be gone too,
-and the machine may be about to power off. The supervisor therefore keeps the times in a file of its own.
+and the machine may be about to power off. The supervisor therefore keeps the times in a file of its own:
+`service@ROLE.kills` in the state directory, with one Unix time per line.
 """
 
 from concurrent.futures import Future
