@@ -48,7 +48,7 @@ def fail_over(session: Session, policy: FailoverPolicy, action: Action, old: Ten
         purpose = Purpose.RECALL
         outcome = session.recall(role, holder=old.holder, term=old.term, deadline=deadline, reason=gone)
     if outcome.tenure is None:
-        error = error_of((purpose, role), outcome, session.electorate())
+        error = error_of((purpose, role), outcome, session.voter_list())
         assert error is not None
         raise error
     return outcome
