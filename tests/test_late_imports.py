@@ -45,9 +45,7 @@ NEVER_NEEDED = {
 }
 """The imports and files that a process has the code for, but does not depend on."""
 
-NEEDS_RESTART = {
-    ("election", "failover.election"): "--take-over` that starts during the installation can fail",
-}
+NEEDS_RESTART = {}
 """The imports that may fail until the process restarts, each with its sentence in the upgrade notes.
 
 None of them may cost a vote, a role or running work.

@@ -559,9 +559,26 @@ class TypedJob:
             pid = stat_field(pid, 4)
         return found
 
-    def wait_for_renewal(self):
-        """Return when the runner has just been suspended again, so that the shell takes it for stopped."""
+    def type_between_renewals(self, keys, shown):
+        """Type `bg` or `exit` while the shell takes the job for stopped, however busy the machine is."""
         runner = self.runner()
+        (watchdog,) = children(runner)
+        while True:
+            self._wait_for_renewal(runner)
+            os.kill(watchdog, signal.SIGSTOP)  # so that it cannot wake the runner
+            try:
+                wait_for(lambda: state_of(watchdog) == "T", TIMEOUT_S, "the watchdog to stop")
+                if all(state_of(int(thread)) == "T" for thread in os.listdir(f"/proc/{runner}/task")):
+                    self.terminal.type(keys)
+                    if keys == BG:
+                        wait_for(lambda: state_of(runner) != "T", TIMEOUT_S, "the shell to resume the job")
+                    else:
+                        self.terminal.see(shown)
+                    return
+            finally:
+                os.kill(watchdog, signal.SIGCONT)
+
+    def _wait_for_renewal(self, runner):
         before = Path(f"/proc/{runner}/schedstat").read_text()
         wait_for(
             lambda: Path(f"/proc/{runner}/schedstat").read_text() != before and state_of(runner) == "T",
@@ -620,8 +637,9 @@ def test_a_long_suspension_goes_as_with_flock(type_job, node, role, sudo, shell,
     for name, row in SUSPENSIONS.items():
         job = jobs[name]
         if tool == "polity" and not row.keys.startswith(FG) and SUDO not in row.line:
-            job.wait_for_renewal()  # in the instant that the runner is awake, only `fg` works
-        job.terminal.type(row.keys)
+            job.type_between_renewals(row.keys, row.shown)  # while the runner is awake, only `fg` works
+        else:
+            job.terminal.type(row.keys)
         if row.step_state == "T":
             job.finish_step()
     for name, row in SUSPENSIONS.items():

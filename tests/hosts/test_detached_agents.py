@@ -198,7 +198,7 @@ def test_an_enabled_unit_or_another_users_agent_counts_as_running(site_of):
     host.do("systemctl enable voter")
     assert (host.do(as_ops(DETACH)), host.do(DETACH), agents(host)) == ("", "", [])
     assert "although voter.service is enabled" in host.run(as_ops("polity doctor")).stdout
-    assert "`systemctl start voter.service`" in on_terminal(host, DETACH)
+    assert "`sudo systemctl start voter.service`" in on_terminal(host, DETACH)
 
     host.do("systemctl disable voter")
     for first, second in (DETACH, as_ops(DETACH)), (as_ops(DETACH), DETACH):
