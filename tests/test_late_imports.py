@@ -35,6 +35,7 @@ PROCESSES = {
 """The modules that each kind of process loads as it starts."""
 
 NEVER_NEEDED = {
+    ("guard", "membership.auto_bootstrap"): "`polity guard` runs no election",
     ("agent", "agent.detach"): "`--detach` imports it before the agent starts",
     ("agent", "agent.detach_report"): "`--detach` imports it before the agent starts",
     ("agent", "agent.stop"): "only `--stop` imports it",
@@ -45,7 +46,9 @@ NEVER_NEEDED = {
 }
 """The imports and files that a process has the code for, but does not depend on."""
 
-NEEDS_RESTART = {}
+NEEDS_RESTART = {
+    ("election", "membership.auto_bootstrap"): "A first election that is still waiting for the agents",
+}
 """The imports that may fail until the process restarts, each with its sentence in the upgrade notes.
 
 None of them may cost a vote, a role or running work.

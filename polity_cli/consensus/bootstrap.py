@@ -32,8 +32,7 @@ from polity_cli.consensus.machine import Codec, Progress, Randomness, Step
 from polity_cli.consensus.operation import RetryTiming
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.reconfiguration_state import ask_again_s
-from polity_cli.consensus.tenure import ELECTORATE as VOTER_LIST
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import VOTER_LIST, Tenure
 from polity_cli.consensus.voter_list import Enrolled, VoterList, first_record
 
 # Repeated waits grow up to this multiple of the first wait.
@@ -179,7 +178,7 @@ def on_reply(
     if isinstance(reply, m.Refusal):
         if state.phase is BootstrapPhase.ENTER and reply.digest == state.digest:
             return _count_node(state, node, now_s, rng, codec)
-        if reply.reason == m.FOUNDED:
+        if reply.reason == m.BOOTSTRAPPED:
             return _done(state, BootstrapVerdict.ALREADY, cluster_id=reply.polity, digest=reply.digest)
         if reply.reason == m.NO_RECORD and state.phase is BootstrapPhase.ACCEPT:
             return _enter_phase(state, BootstrapPhase.OFFER, now_s)

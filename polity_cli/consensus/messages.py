@@ -524,7 +524,3 @@ Reply = (
     | Queue
     | Excerpt
 )
-
-
-FOUNDED = BOOTSTRAPPED
-"""The name in 0.8.0, for the files that its running processes import late."""

@@ -257,7 +257,3 @@ def usable_reason(reason: str) -> str:
 def is_joint_epoch(epoch: int) -> bool:
     """Return whether the membership record of this epoch is a joint record."""
     return epoch > 0 and epoch % 2 == 0
-
-
-ELECTORATE = VOTER_LIST
-"""The name in 0.8.0, for the files that its running processes import late."""

@@ -81,7 +81,3 @@ def _join_existing(session: Session, deadline: Deadline) -> VoterList | None:
         raise second_cluster_error(existing)
     join_cluster(session, existing.record)
     return existing.record
-
-
-found_or_join = bootstrap_or_join
-"""The name in 0.8.0, for the files that its running processes import late."""

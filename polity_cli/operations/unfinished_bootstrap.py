@@ -11,7 +11,7 @@ from polity_cli.consensus import bootstrap
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
-from polity_cli.consensus.tenure import ELECTORATE as VOTER_LIST
+from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 

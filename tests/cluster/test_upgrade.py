@@ -274,10 +274,11 @@ main()
 
 
 @pytest.mark.slow
-def test_an_election_of_the_latest_release_bootstraps_the_cluster_after_an_upgrade(cluster, tmp_path):
-    """It loads today's code for the bootstrap and for --take-over, and passes its own objects to it."""
+def test_an_election_of_the_latest_release_wins_after_an_upgrade(cluster, tmp_path):
+    """It loads today's code for --take-over, and passes its own objects to it."""
     files = exported(LATEST, tmp_path)
     n1, n2, _ = cluster(3, voters="agent").nodes
+    assert n2.polity("elect", "first").returncode == 0
     command = [sys.executable, "-P", "-c", ELECTION, "elect", "web", "--take-over"]
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     with subprocess.Popen(command, env=n1.env | {"PYTHONPATH": str(files)}, text=True, **pipes) as election:
