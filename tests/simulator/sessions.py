@@ -174,5 +174,5 @@ class _Agent(SimSerf):
 
 def session_method(method):
     """Return the class that implements a request of a session, and the request's name in that class."""
-    name = "latest" if method == "leases" else method
+    name = {"leases": "latest", "list_leases": "running"}.get(method, method)
     return (Leases if hasattr(Leases, name) else Session), name

@@ -106,7 +106,9 @@ def test_a_renewal_that_one_voter_has_missed_does_not_prove_that_the_holder_is_a
 
     def is_ready(**left_s: int) -> bool:
         leases = [Lease(b"", it.encode(), b"", 0, "n1", place.ticket, left_s[it], 0) for it in left_s]
-        session = SimpleNamespace(has_agent=True, place_leases=lambda *_, **__: leases)
+        session = SimpleNamespace(
+            has_agent=True, leases=SimpleNamespace(latest_of_place=lambda *_, **__: leases)
+        )
         return watch.poll_for_ready_standby(session, view)
 
     assert [is_ready(a=60, b=60), is_ready(a=60, c=85), is_ready(b=90, c=90)] == [False, False, True]
