@@ -1,9 +1,14 @@
 """The options of an election hold on its way through the bootstrap and the check for a drain."""
 
+from contextlib import nullcontext
+from unittest.mock import Mock
+
 import pytest
 
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.quorum import SimpleMajority
+from polity_cli.election import steps
+from polity_cli.election.request import ElectionRequest
 from polity_cli.errors import FoundingRefused
 from polity_cli.system.clock import Deadline
 from tests.simulator.elections import elect_role
@@ -49,3 +54,28 @@ def test_an_election_leaves_the_bootstrap_to_a_large_group_whose_tags_arrive_lat
     group.on_ask = lambda _: group.tags.clear()
     with pytest.raises(FoundingRefused, match="too little time is left"):
         elect_role(group.session("n1"), "job", deadline=Deadline(15))
+
+
+@pytest.mark.parametrize("has_waited", [False, True])
+def test_a_bootstrap_with_little_time_left_is_refused_only_after_a_wait(simulated, monkeypatch, has_waited):
+    waits = iter([has_waited])
+    monkeypatch.setattr(steps, "wait_for_group_start", lambda *_: next(waits, False))
+    with pytest.raises(FoundingRefused, match="too little time") if has_waited else nullcontext():
+        assert elect_role(simulated(0, 3).session("n1"), "job", deadline=Deadline(5)).verdict is Verdict.WON
+
+
+@pytest.mark.parametrize(("notes_holder", "notes"), [(True, 1), (False, 0)])
+def test_a_loss_gives_the_holders_reason_only_on_request(simulated, monkeypatch, notes_holder, notes):
+    add_holder_note = Mock()
+    monkeypatch.setattr(steps, "add_holder_note", add_holder_note)
+    cluster = simulated(3)
+    elect(cluster)
+    request = ElectionRequest("job", notes_holder=notes_holder)
+    assert steps.run_election(cluster.session("n2"), request, Deadline(5)).error.holder == "n1"
+    assert add_holder_note.call_count == notes
+
+
+def test_reading_a_held_role_counts_as_one_round_trip(simulated):
+    cluster = simulated(3)
+    elect(cluster)
+    assert elect(cluster).round_trips == 1

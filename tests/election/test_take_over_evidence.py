@@ -107,3 +107,9 @@ def test_a_user_who_cannot_read_the_ledger_takes_over_through_the_agent(group, m
     group.kill("n1")
     outcome = elect_role(session, "report", deadline=Deadline(30), takes_over=True, checks_eligibility=False)
     assert outcome.verdict is Verdict.WON
+
+
+def test_a_refusal_names_the_holder_and_how_long_its_serf_has_been_down(group):
+    group.status["n1"] = "failed"
+    group.answers["n1", REPORT] = {"serf_down_s": 10.0}
+    assert "still answers on n1, whose Serf has been down for only 10 of" in take_over(group).refusal

@@ -6,7 +6,7 @@ import pytest
 
 from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import FoundingRefused, NoQuorum
-from polity_cli.operations.starting_agents import StartingAgents
+from polity_cli.operations.starting_agents import StartingAgents, agents_so_far
 from polity_cli.system.clock import Deadline
 from tests.cluster.commands import NO, OK
 from tests.simulator.elections import elect_role
@@ -68,3 +68,14 @@ def test_elections_that_start_together_with_the_agents_have_one_winner(cluster):
         for node in made.nodes:
             node.restart()
         made.wait_converged()
+
+
+def test_an_election_in_an_existing_cluster_does_not_wait_for_more_voters(simulated):
+    cluster = simulated(3, 4)
+    began_s = cluster.now_s
+    assert not StartingAgents(cluster.session("n1")).await_change(Deadline(30))
+    assert cluster.now_s == began_s
+
+
+def test_the_agents_are_counted_only_while_there_are_too_few():
+    assert [agents_so_far(count, 3).startswith("agents: ") for count in (2, 3)] == [True, False]
