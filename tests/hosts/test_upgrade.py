@@ -1,6 +1,7 @@
 """The package replaces that of an earlier release on Debian machines, node by node, and stops no service."""
 
 import socket
+from contextlib import ExitStack
 
 import pytest
 
@@ -27,6 +28,8 @@ client, _ = socket.create_server(("", 7000)).accept()
 while data := client.recv(1):
     client.send(data)
 """
+WORK = "echo $POLITY_ROLE $POLITY_NODE >>/run/shared/starts; until test -e /run/shared/done; do sleep 1; done"
+JOB, LOCK = "polity job run batch", "polity run migration --lease 20 -- work"
 
 
 def set_up_release(site, commit, source):
@@ -39,25 +42,41 @@ def set_up_release(site, commit, source):
     type_in(site, steps("README.md", "Set up a cluster"))
 
 
-def test_a_service_of_the_latest_release_keeps_its_process_its_term_and_its_client(debian, tmp_path):
+def test_a_service_a_job_and_a_lock_of_the_latest_release_keep_running(debian, tmp_path):
     db1, db2, db3 = debian.hosts
     set_up_release(debian, LATEST, tmp_path / "old")
     (debian.shared / "server.py").write_text(SERVER)
     install(debian, "web.service", "[Service]\nExecStart=python3 /run/shared/server.py\n")
     for host in (db1, db2):
         host.do(f"polity service add web --ip {ADDRESS}/24 --timeout 60")
+    for host in debian.hosts:
+        host.install("/usr/local/bin/work", f"#!/bin/sh\n{WORK}\n", mode=0o755)
+        host.do("polity job add batch --at '0 0 29 2 *' -- work")
+    (starts := debian.shared / "starts").touch()
+
+    def started():
+        return sorted(starts.read_text().splitlines())
 
     (upgrade,) = commands("docs/operations/upgrading.md", "# Upgrading")
     server = pid(db1, "web")
     with debian.client.inside():
         connection = socket.create_connection((ADDRESS, 7000), 30)
-    with connection:
+    with connection, ExitStack() as stack:
+        job = stack.enter_context(db2.start(JOB.split()))
+        lock = stack.enter_context(db3.start(LOCK.split()))
+        stack.callback((debian.shared / "done").touch)
+        wait_for(
+            lambda: started() == ["batch db2", "migration db3"], 60, "the job and the lock", seen=started
+        )
         for host in debian.hosts:
             host.do(upgrade, timeout_s=INSTALLS_S)
             assert host.do("polity --version") == f"polity {__version__}\n"
             db3.do(f"polity elect after-{host.name} --timeout 60")
             connection.sendall(b"?")
             assert connection.recv(1) == b"?"
+            assert [db1.run(it).returncode for it in (JOB, LOCK)] == [3, 3]
+        # This run waits for longer than a lease, so the old holder must renew with the new agents.
+        assert db1.run("polity run migration --wait-for 21 -- work").returncode == 3
         # A supervisor of another version than its agent is a warning.
         wait_for(lambda: not db3.run("polity status --strict").returncode, 60, "a status without warnings")
         assert pid(db1, "web") == server
@@ -66,6 +85,12 @@ def test_a_service_of_the_latest_release_keeps_its_process_its_term_and_its_clie
         wait_until_standing_by(db2, "web")
         db3.do("polity transfer web --to db2")
         assert running(debian, "web", not_on=db1) is db2
+        assert [it.poll() for it in (job, lock)] == [None, None]
+        (debian.shared / "done").touch()
+        assert [it.wait(60) for it in (job, lock)] == [0, 0]
+
+    db1.do(f"{JOB}; {LOCK}")
+    assert started() == ["batch db1", "batch db2", "migration db1", "migration db3"]
 
 
 def test_a_supervisor_that_cannot_replace_itself_keeps_its_service_until_a_drain(debian, tmp_path):
