@@ -1,9 +1,9 @@
 """Keeps a site between events and after failures, for the work on a trial.
 
-Each connection sends Python, and gets its output. The machines are off until `runner.found()`.
+Each connection sends Python, and gets its output. The machines are off until `runner.bootstrap()`.
 
     python -m tests.machines --keep /root/site &
-    socat -t 3600 - /root/site <<<'runner.found(); runner.run("lvm/cut")'
+    socat -t 3600 - /root/site <<<'runner.bootstrap(); runner.run("lvm/cut")'
     socat -t 3600 - /root/site <<<'print(db1.do("lsblk"))'
     socat -t 3600 - /root/site <<<'runner.push(); reload("trial", "events"); runner.run("lvm/cut")'
     socat -t 3600 - /root/site <<<'exit()'
