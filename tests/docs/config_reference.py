@@ -25,11 +25,12 @@ After editing the file, check it and reload `polity agent`:
 # systemctl reload polity
 ```
 
-The node keeps voting during the reload, and the command returns once the new settings are in effect. If the
-file has an error, the reload fails and the old settings stay in use.
+The node keeps voting, and the reload returns once the new settings are in effect. If the file has an error,
+or changes `state_dir` or `namespace`, the reload fails and the old settings stay. Changing those keys needs a
+restart.
 
-Write durations as a number of seconds, or as a string with a unit, for example `"5m"`. Relative paths are
-resolved from the directory that contains the file.
+Write durations as a number of seconds, or as a string with a unit, for example `"5m"`. Relative paths in
+`state_dir` and the `_file` keys start at the file's directory.
 The limit for nested brackets, and for dots in a key, is 32.
 """
 _FOOT = """\
@@ -49,7 +50,7 @@ Command line options override environment variables, which override the configur
 | `POLITY_ZONE` | `polity agent --zone NAME` | `zone` |
 | `POLITY_TEND` | | `tend_every_s` |
 | `POLITY_JOIN_WAIT` | | set to 0 if no node has a `member-join` handler, so that agents set tags at once |
-| `POLITY_LOG_LEVEL` | | `log_level`, also for `polity run`, other commands and the hook |
+| `POLITY_LOG_LEVEL` | | `log_level`, also for `polity run`, jobs, `polity watch` and the hook |
 | `POLITY_HOOK_LOG` | | a file for the hook's log |
 | `POLITY_DEBUG` | | set to 1 to print a traceback after an unexpected failure |
 
@@ -91,7 +92,7 @@ TABLES = {
             ),
             "watchdog_device": (
                 "The identity or path of the [watchdog device](storage.md#the-watchdog-device) for `--fence "
-                "watchdog`. Read only from `/etc/polity/polity.toml`. A change takes effect once the "
+                "watchdog`. Set it in `/etc/polity/polity.toml`. A change takes effect once the "
                 "current device is disarmed."
             ),
         },
@@ -110,8 +111,8 @@ TABLES = {
             "exec": "A shell command that receives each message on stdin.",
             "format": "`slack` posts JSON with a `text` key. `text` posts the message as plain text.",
             "heartbeat_url": (
-                "A URL that receives an empty POST every minute, so that an external monitor can alert you "
-                "if the whole cluster is down."
+                "An external monitor's URL, which receives an empty POST every minute while there is a "
+                "quorum and notifications work."
             ),
             "heartbeat_url_file": "A file that contains the heartbeat URL.",
             "name": "A prefix for each message, to tell your clusters apart.",
@@ -191,13 +192,13 @@ TABLES = {
                 "voters](cluster.md#reconnecting-after-an-outage)."
             ),
             "leave_grace_s": (
-                "The minimum time before a voter that has left Serf gracefully is removed. If you set this "
-                "or the next key, it also overrides the [times for replaceable "
-                "voters](cluster.md#replaceable-voters)."
+                "The minimum time before a voter that has left Serf gracefully is removed. [Replaceable "
+                "voters](cluster.md#replaceable-voters) have their own times unless you set this or the "
+                "next key."
             ),
             "strike_failed_after_s": (
                 "The minimum time before a failed voter is removed; 0 means never. During a long network "
-                "partition, this also removes the voters on the smaller side."
+                "partition, this can remove the voters on the smaller side."
             ),
             "max_voters": (
                 "Nodes with `polity agent --vote` are added until there are this many voters, from 3 to 100. "
@@ -219,7 +220,8 @@ TABLES = {
 }
 _DEFAULTS_IN_WORDS = {
     ("", "state_dir"): "`/var/lib/polity` for root, otherwise `$XDG_STATE_HOME/polity`",
-    ("", "rpc_user"): "guessed automatically",
+    ("", "rpc_user"): "most local users are trusted",
+    ("", "watchdog_device"): "the first usable device",
     ("http", "listen"): "required",
     ("roles.NAME", "recall"): "same as `candidate`",
     ("watch", "roles"): "all roles",

@@ -35,7 +35,7 @@ OPERATION = (
     Key("votes", "votes", "the vote count"),
     Key("round_trips", "count", "the number of message rounds with the voters about this role"),
     Key("seconds", "number", "how long the command took"),
-    _more("silent", "[text]", "nodes whose voters did not answer the last query"),
+    _more("silent", "[text]", "after `no_quorum` or `unknown`, voters that did not answer"),
     _more("may_take_effect", "yes/no", "true if the outcome is `unknown`"),
 )
 _SECONDS = _more("seconds", "number", "how long the command took")
@@ -62,14 +62,14 @@ _ROLE_NAME = Key("role", "text")
 _HOLDER = Key(
     "holder",
     "text?",
-    "the node that holds the role; null if it is vacant, or not known after `no_quorum` or `unknown`",
+    "the node that holds the role; null if vacant or unknown. A paused role has `(paused)`, or null in `who`",
 )
 _TERM = "the fencing token, which increases with each change and may skip numbers"
 _SOURCE = Key("source", "quorum|ledger", "`ledger`: read from this node's ledger, which may be out of date")
 _HOLDER_STATUS = _more(
     "holder_status",
     "text?",
-    "the holder's status in Serf: `alive`, `leaving`, `left` or `failed`; null if Serf was not asked",
+    "the holder's status in Serf: `alive`, `leaving`, `left` or `failed`",
 )
 
 _CONTACT = (
@@ -80,7 +80,7 @@ _CONTACT = (
 _SEATS = Key(
     "seats",
     "[seat]?",
-    "null without `--max`. Otherwise the seats that `elect` acquired or `resign` released, or all seats for "
+    "with `--max` above 1, the seats that `elect` acquired or `resign` released, or all seats for "
     "`who`. The other keys then describe one seat",
 )
 
@@ -99,13 +99,13 @@ _SLOT = (
     Key(
         "fate",
         "running|ended|cut_off|missed|paused|unknown",
-        "`cut_off`: interrupted because the role was lost, polity was killed, or the lease expired. "
+        "`cut_off`: interrupted, for example by a signal or a lost role. "
         "`unknown`: the run started, but the voters no longer have its result",
     ),
     Key(
         "node",
         "text?",
-        "where the command started; for a missed run, this and the following nullable keys are null",
+        "where the command started; null for a missed or paused run",
     ),
     Key("term", "count?", _TERM),
     Key("begun", "text?", "the start time, by the voters' clocks"),
@@ -114,7 +114,7 @@ _SLOT = (
     Key(
         "reason",
         "text",
-        "why the command was interrupted, or which other schedule used a missed slot",
+        "why the run was interrupted or paused, or which other schedule used a missed slot",
     ),
 )
 _VOTER_LIST = (
@@ -162,7 +162,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("next", "text?"),
         Key("nodes", "[text]", "the nodes that have this schedule and command"),
         Key("added", "yes/no", "whether it was added with `polity job add`"),
-        Key("argv", "[text]?", "the command; null unless this node has the job"),
+        Key("argv", "[text]?", "the command; null unless added on this node"),
         Key("with", "text?", "the service on whose node it runs"),
         Key("catch_up", "yes/no", "whether it has `--catch-up` on these nodes"),
         Key("problems", "texts by name", "the job's problem on each node that has one"),
@@ -297,7 +297,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _HOLDER,
         Key("seen", "text", "when the term began, by the voters' clocks"),
         Key("reason", "text", "why this term began"),
-        Key("slot", "text?", "the role's newest slot in this term"),
+        Key("slot", "text?", "the slot used in this term"),
         _more(
             "transferred", "yes/no", "whether the role moved directly between nodes, without becoming vacant"
         ),
@@ -326,7 +326,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key(
             "previous_holder",
             "text?",
-            "the previous holder; null if unknown",
+            "the previous holder",
         ),
         Key("at", "text", "the start time, by the voters' clocks"),
         Key("reason", "text", "why this term began"),
@@ -415,7 +415,7 @@ _CHANGE = (
     _SECONDS,
 )
 CHANGES = tuple(f"voters {word}" for word in ("add", "remove", "replace", "rule", "sync"))
-_RETIRED = Key("retired", "yes/no", "whether this was the last node, so that the role was retired")
+_RETIRED = Key("retired", "yes/no", "whether the role was retired, because no other node has it")
 _UNIT = (
     Key("unit", "text", "the last service, or else the last mount"),
     Key("members", "[text]", "the virtual IPs and units"),
@@ -613,7 +613,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key(
             "outcome",
             "good|bad|none",
-            "`good`: the latest run succeeded, is running, or was skipped by a pause",
+            "`good`: the latest run succeeded, or its `fate` is `running`, `paused` or `unknown`",
         ),
         Key("slots", "[slot]", "the entries, newest last"),
         _SECONDS,
@@ -808,7 +808,7 @@ HTTP: dict[str, tuple[Key, ...]] = {
         _NODES,
         Key("node", "text?"),
         Key("outcome", "told|no_quorum|error", "as for [`polity status`](#polity-status)"),
-        Key("error", "text", "why no quorum answered"),
+        Key("error", "text", "why `outcome` is not `told`"),
         Key("hint", "text"),
         _more("is_unfounded", "yes/no", "whether the cluster has yet to be bootstrapped"),
         Key("asked", "text", "when the agent asked the voters"),
@@ -902,13 +902,14 @@ report the bug.
 Each command's `--help` lists the codes that it uses.
 
 Once a command has a result, it exits with the matching code even if it receives a signal or stdout is closed.
-A second signal stops it immediately. If it cannot write its output, for example to a full disk, it exits with
+A second signal stops it immediately. If it cannot write to stdout, for example to a full disk, it exits with
 status 1.
 
 ## JSON
 
 With `--json`, a command prints one JSON object on a single line of ASCII. Commands that watch for changes
-print one object per change. `polity run` writes its object to the file that you pass to `--report`.
+print one object per change. `polity run --report FILE` writes its object to FILE, with `reason` instead of
+`error` and `hint`.
 
 - Every command's object has a `command` key with the name of the command, or null if none was given.
 - If the exit code is not 0, the object also has `error` (what happened), `hint` (what to do) and `exit_code`.
@@ -939,7 +940,7 @@ def document() -> str:
         "## Output of each command",
         *_sections(dict(sorted(commands.items()))),
         "### Voting keys",
-        "Commands that change a role's holder include these keys. So does `polity who` without `--cached`.",
+        "`polity who` also has these keys, unless you use `--cached` or `--max`.",
         _key_list(OPERATION),
         "## Answers of `polity agent` by HTTP",
         *_sections(HTTP),
