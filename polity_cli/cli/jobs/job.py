@@ -150,7 +150,7 @@ def logs(role: str, count: int | None, options: Options) -> int:
             "nothing was started: the job is already running or is paused, this node is drained or not "
             "eligible, or the --with service is not up here"
         ),
-        123: "the --with service left this node during the run",
+        123: "the --with service crashed or left this node",
     },
     example="polity job run backup",
 )

@@ -16,14 +16,16 @@ from polity_cli.maintenance.retry_loop import TIMEOUT_S
     short_help="Move all services and jobs off a node before a reboot.",
     exits=(2, 3, 5, 6, 7, 8, 130),
     meanings={
-        3: "NODE is still running something, a service is not up elsewhere, or the quorum needs NODE",
+        3: "NODE still has work or roles, a service is not up elsewhere, or the cluster needs NODE",
         6: "outcome unknown: the quorum was lost during the command",
     },
     example="polity drain --reason 'new kernel' && reboot",
 )
 @click.argument("node", required=False)
 @click.option(
-    "--force", is_flag=True, help="Stop running jobs, and services that have no standby, instead of waiting."
+    "--force",
+    is_flag=True,
+    help="Stop jobs, and services without a standby, instead of waiting. Release elected roles.",
 )
 @reason_option
 @with_options(timeout=TIMEOUT_S)
@@ -34,12 +36,13 @@ def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
     command waits for running jobs to finish. If a service has no standby that can take over, it waits for
     one.
 
-    The command exits with status 0 only when nothing is running on NODE, each moved service has been up on
-    another node for 5 seconds, and the cluster has a quorum without the drained nodes. Voters that cannot
-    write to their disks do not count. After any other result, the command reports whether NODE is drained.
+    The exit status is 0 only when nothing runs on NODE, and the undrained voters that can write to their
+    disks form a quorum. Without --force, each moved service must also have been up elsewhere for 5 seconds.
+    After an error, NODE may still be drained.
 
     If a service fails to start on all of its standbys, polity undrains NODE, starts the service there again,
-    and reports the cause.
+    and reports the cause. With --force, the drain is never undone, so check the services with `polity
+    status`.
     """
     operation = Drain(node, reason, force=force)
     with open_invocation("drain", options) as invocation:

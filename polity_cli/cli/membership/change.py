@@ -61,8 +61,8 @@ def add(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options:
 def remove(nodes: tuple[str, ...], dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
     """Remove nodes from the voter list. They stop voting, but keep the roles that they hold.
 
-    First remove the Serf tag polity=voter from these nodes, or polity adds them again automatically. A node
-    that runs `polity agent --vote` becomes a spare instead, and is added again only when it is needed.
+    First remove the Serf tag polity=voter from these nodes, or polity adds them again automatically. With
+    `polity agent --vote`, use `polity leave` instead.
     """
     with open_invocation("voters remove", options) as invocation:
         status = _ask_voters(invocation)
@@ -119,8 +119,8 @@ def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
     """Update the voter list to match the cluster, and finish any interrupted change.
 
     The command adds all reachable nodes that have the Serf tag polity=voter, and removes nodes that have left
-    Serf. Failed nodes stay on the list, because they may come back. To remove one, use `polity voters
-    remove`. Nodes that run `polity agent --vote` are added only up to the setting max_voters.
+    Serf. Failed and drained nodes stay on the list, because they may come back. To remove one, use `polity
+    voters remove`. Nodes that run `polity agent --vote` are added only up to the setting max_voters.
     """
     with open_invocation("voters sync", options) as invocation:
         status = _ask_voters(invocation)

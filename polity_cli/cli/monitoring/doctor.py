@@ -23,7 +23,7 @@ from polity_cli.system.waits import waiting_for
 @click.command(
     cls=Command,
     short_help="Check this node, and suggest how to fix any problems.",
-    exits=(2, 7, 8),
+    exits=(2, 7, 8, 130),
     example="polity doctor",
 )
 @json_option

@@ -15,7 +15,7 @@ from polity_cli.system.disks import HUNG_S
 @click.command(
     cls=Command,
     short_help="Print the state of the cluster for Prometheus.",
-    exits=(2, 8),
+    exits=(2, 8, 130),
     example="polity metrics --output /var/lib/prometheus/node-exporter/polity.prom",
 )
 @click.option(

@@ -18,6 +18,7 @@ from polity_cli.operations import uses
     cls=Command,
     short_help="Retire a role that is no longer used.",
     exits=(2, 3, 4, 5, 6, 7, 8, 130),
+    meanings={3: "ROLE is held, paused or pinned", 4: "there is no such role"},
     example="polity forget bakcup",
 )
 @click.argument("role")
@@ -27,8 +28,7 @@ def forget(role: str, reason: str, options: Options) -> int:
     """Remove a vacant ROLE from all listings, for example a retired service or job, or a mistyped name.
 
     `polity status` then no longer expects it to run. If ROLE is used again later, its terms, slots and log
-    continue where they left off. The command exits with status 3 if ROLE is held or pinned, and 4 if there is
-    no such role.
+    continue where they left off.
 
     This frees no disk space, because the voters must remember the last term of every role.
     """

@@ -100,9 +100,9 @@ def guard(
     host that has the resource. That host needs no Serf agent, and does not have to be in the cluster.
 
     FILE stores the highest term seen so far. A lower term is refused with exit status 3. Otherwise the guard
-    records the term, waits for any other guarded command to finish, and starts CMD. Two commands therefore
-    never run at once, and once a command has started, no command with a lower term starts. Without CMD, the
-    guard only checks and records the term.
+    records the term, waits up to --wait for any other guarded command to finish, and starts CMD. Two commands
+    therefore never run at once, and once a command has started, no command with a lower term starts. Without
+    CMD, the guard checks and records the term, and waits only for a command with a lower term.
 
     Do not edit or delete FILE, FILE.lock or FILE.running.
     """

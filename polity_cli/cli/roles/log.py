@@ -49,6 +49,7 @@ _DISPLAYED_REASONS = {
     cls=Command,
     short_help="Show who held a role when, and why it moved.",
     exits=(2, 4, 5, 7, 8, 130),
+    meanings={4: "no node has ever held ROLE"},
     example="polity log primary -n 50",
 )
 @click.argument("role")
@@ -72,7 +73,7 @@ def log(role: str, limit: int, cached: bool, options: Options) -> int:
 
     The history is read from a quorum of the voters. Times come from the voters' clocks, and are shown in the
     local time zone. Each voter keeps the last 400 terms of each role, and the first failure of a service that
-    is still unhealthy. The command exits with status 4 if no node has ever held ROLE.
+    is still unhealthy.
     """
     check_role(role)
     with open_invocation("log", options) as invocation:

@@ -19,7 +19,7 @@ from polity_cli.voter.ledger import Ledger
 
 @click.command(
     cls=Command,
-    exits=(5, 7, 8, 130),
+    exits=(2, 5, 7, 8, 130),
     example="polity roles --json",
 )
 @cached_option

@@ -127,8 +127,8 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     metavar="CODE",
     default=3,
     show_default=True,
-    help="Exit with CODE if another node holds ROLE. With 0, polity also prints nothing, unless the holder "
-    "is gone or no node performs the scheduled run.",
+    help="Replace polity's status 3 with CODE. With 0, print nothing, unless the holder is gone or no "
+    "node completes the scheduled run; with --retries, those cases keep status 3.",
 )
 @click.option(
     "--report",

@@ -34,7 +34,7 @@ It is enough to reach back to a pause: a run and a pause each add two tenures to
     cls=Command,
     short_help="List the latest runs of a job, and their results.",
     exits=(2, 3, 4, 5, 7, 8, 130),
-    meanings={3: "the latest run was missed, was interrupted, or failed"},
+    meanings={3: "the latest run was missed, was interrupted, or failed", 4: "ROLE has no runs yet"},
     example="polity slots backup --slot '0 3 * * *'",
 )
 @click.argument("role")
@@ -61,8 +61,8 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
     missed runs; a run counts as missed five minutes after its scheduled time. Each attempt made by --retries
     or --rerun has its own line, and the last attempt determines the result.
 
-    For monitoring, the command exits with status 0 if the latest run succeeded, is still running, or was
-    skipped because the role was paused.
+    The exit status is 0 if the latest run succeeded, is still running, was skipped during a pause, or has no
+    recorded result.
     """
     check_role(role)
     due = [] if line is None else due_slots(line, count)

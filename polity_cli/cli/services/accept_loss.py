@@ -17,7 +17,7 @@ from polity_cli.units.setup import mirrors
     short_help="Start a service on an outdated DRBD replica, losing data.",
     exits=(2, 3, 5, 7, 8, 130),
     meanings={
-        3: "another node may still be running ROLE, or the voters did not confirm the change",
+        3: "another node may be running ROLE or has current data, or the voters did not confirm",
         8: "you are not root, systemd is not running, or this node has no complete copy of the data",
     },
     example="polity service accept-loss db",

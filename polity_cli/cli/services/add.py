@@ -122,10 +122,11 @@ def add(
     units when this node holds their role. On other nodes, starting a UNIT has no effect. A unit's sockets
     move with it, as do units that have both BindsTo= and After= on it.
 
-    If the units are already running, add the service on that node first. They keep running unless another
-    node holds the role. The command succeeds when the service has been up for 5 seconds, or when this node is
-    a standby. It is not an error if the service is still starting after --timeout. If the service fails while
-    this command waits, the adopted units are left running unmanaged; do not add them on another node then.
+    If the units are already running, add the service on that node first. They keep running unless the role is
+    paused or in use elsewhere, this node is drained, or a unit runs without one listed before it. The command
+    succeeds when the service has been up for 5 seconds, or when this node is a standby. It is not an error if
+    the service is still starting after --timeout. If the service fails while this command waits, the adopted
+    units are left running unmanaged; do not add them on another node then.
 
     To change a service, run `add` again with all of its options. Health checks, timeouts, the lease and
     virtual IPs change without a restart; use --dry-run to see whether a change needs one. Change --health-cmd

@@ -65,7 +65,8 @@ def with_service_definition(function: Function) -> Function:
         click.option(
             "--role",
             metavar="ROLE",
-            help="The name of the service in the cluster [default: the last service unit, without .service].",
+            help="The service's name [default: the last service or else mount unit, without its suffix, or "
+            "the first --ip].",
         ),
         click.option(
             "--ip",
@@ -116,7 +117,8 @@ def with_service_definition(function: Function) -> Function:
             default=_DEFAULT_LEASE_S,
             show_default=True,
             callback=whole_seconds,
-            help="How soon another node takes over if this node dies. --fence watchdog adds about 4 seconds.",
+            help="How soon another node takes over if this node dies. Units need at least 3. --fence "
+            "watchdog adds a delay, by default about 4 seconds.",
         ),
         max_option,
         health_options("the service", "and fail over"),

@@ -45,8 +45,8 @@ def remove(unit: str, keep_running: bool, dry_run: bool, as_json: bool) -> int:
     """Undo `polity service add` on this node: stop the service, release its role, and delete polity's files.
 
     UNIT is the role name or any resource of the service; the whole group is removed, and stays stopped.
-    However, a unit that is enabled starts at the next boot, with the mounts that it needs, even if another
-    node is running the service.
+    However, enabled units start at the next boot, and any unit can mount the disks, even if another node runs
+    the service.
 
     If all other nodes confirm that they do not have the service, its role is also retired, as with `polity
     forget`.

@@ -23,7 +23,7 @@ from polity_cli.wire.fence import Fence
     exits=(2, 3, 5, 7, 8, 130),
     meanings={
         3: "this node is not a standby (disk), or is not drained (watchdog)",
-        8: "the fence does not work",
+        8: "the fence does not work, or cannot be tested",
     },
     example="polity service test-fence",
 )

@@ -55,8 +55,8 @@ def _explain_extra_arguments(word: str, *_: str) -> BadInput:
 @click.option(
     "--zone",
     metavar="NAME",
-    help="This node's availability zone or rack. The agents spread the votes so that the quorum survives the "
-    "loss of a zone. Overrides POLITY_ZONE and the setting zone.",
+    help="This node's availability zone or rack. Given at least three, the agents spread the votes to "
+    "survive losing one. Overrides POLITY_ZONE and the setting zone.",
 )
 @click.option(
     "--detach",

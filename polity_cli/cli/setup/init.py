@@ -37,7 +37,7 @@ _NO_KEY = (
     "--expect",
     type=click.IntRange(1, MOST_VOTERS),
     metavar="N",
-    help="Bootstrap the cluster when N voters have joined [default: 3].",
+    help="Bootstrap when N voters have joined; 2 is refused [default: 3].",
 )
 @click.option(
     "--key-file",
