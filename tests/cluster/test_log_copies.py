@@ -67,6 +67,7 @@ def test_a_new_voter_copies_the_log_from_a_release_without_log_copies(cluster, t
     wait_for(marker.exists, TIMEOUT_S, "the restarted agent to resume the copy")
 
 
+@pytest.mark.alone
 @pytest.mark.release
 def test_a_new_hook_copies_the_log_when_it_checks_the_voter_list(cluster):
     made = cluster(3, voters="hook")
