@@ -908,8 +908,8 @@ status 1.
 ## JSON
 
 With `--json`, a command prints one JSON object on a single line of ASCII. Commands that watch for changes
-print one object per change. `polity run --report FILE` writes its object to FILE, with `reason` instead of
-`error` and `hint`.
+print one object per change. `polity run` writes its object to the `--report` file, with `reason`
+instead of `error` and `hint`.
 
 - Every command's object has a `command` key with the name of the command, or null if none was given.
 - If the exit code is not 0, the object also has `error` (what happened), `hint` (what to do) and `exit_code`.
