@@ -59,7 +59,10 @@ def power_on(site):
 
 
 def wait_for_log(host, text):
-    wait_for(lambda: text in host.run("polity log store").stdout, 60, f"{text!r} in the log")
+    def log():
+        return host.run("polity log store").stdout
+
+    wait_for(lambda: text in log(), 60, f"{text!r} in the log", seen=lambda: log() + host.log())
 
 
 def test_the_service_saves_its_data_when_all_nodes_shut_down_together(site):
@@ -72,6 +75,7 @@ def test_the_service_saves_its_data_when_all_nodes_shut_down_together(site):
     assert "killed" not in log
 
 
+@pytest.mark.alone  # there is no quorum while db3's agent restarts, so that must take less than the lease
 @pytest.mark.release
 @pytest.mark.parametrize("options", ["", "--ip 10.0.0.100/24 --fence manual"])
 def test_only_the_voter_that_the_quorum_needs_waits_for_the_service(site, options):
