@@ -15,7 +15,7 @@ import pytest
 
 from tests.support import late_imports
 from tests.support.late_imports import path_of
-from tests.support.releases import LATEST, RELEASES, ROOT, exported
+from tests.support.releases import BEFORE_CATCH_UP, LATEST, RELEASES, ROOT, exported
 
 pytestmark = pytest.mark.slow
 
@@ -35,24 +35,11 @@ PROCESSES = {
 """The modules that each kind of process loads as it starts."""
 
 NEVER_NEEDED = {
-    ("guard", "membership.auto_bootstrap"): "`polity guard` runs no election",
     ("agent", "agent.detach"): "`--detach` imports it before the agent starts",
     ("agent", "agent.detach_report"): "`--detach` imports it before the agent starts",
     ("agent", "agent.stop"): "only `--stop` imports it",
-    (
-        "supervisor",
-        "units/guards/unit_texts.py",
-    ): "a missing file counts as an upgrade, as a changed one does",
 }
 """The imports and files that a process has the code for, but does not depend on."""
-
-NEEDS_RESTART = {
-    ("election", "membership.auto_bootstrap"): "A first election that is still waiting for the agents",
-}
-"""The imports that may fail until the process restarts, each with its sentence in the upgrade notes.
-
-None of them may cost a vote, a role or running work.
-"""
 
 
 @pytest.fixture(scope="module")
@@ -78,7 +65,7 @@ def test_every_late_import_works(upgraded):
         f"{kind}, {module}: {fault}"
         for kind, process in upgraded.items()
         for module, found in process["imports"].items()
-        if (kind, module) not in NEVER_NEEDED | NEEDS_RESTART
+        if (kind, module) not in NEVER_NEEDED
         for fault in found
     ]
     assert not faults, "\n".join(faults)
@@ -90,13 +77,17 @@ def test_the_files_that_a_process_reads_later_are_still_there(upgraded):
     assert not [it for it in files - NEVER_NEEDED.keys() if not (PACKAGE / it[1]).is_file()]
 
 
-def test_each_exception_is_real_and_the_upgrade_notes_list_the_restarts(upgraded):
-    notes = (ROOT / "docs/operations/upgrading.md").read_text()
+def test_each_exception_is_real(upgraded):
     for kind, name in NEVER_NEEDED:
         assert name in (*upgraded[kind]["imports"], *upgraded[kind]["files"])
-    for (kind, module), sentence in NEEDS_RESTART.items():
-        assert upgraded[kind]["imports"][module], f"{module} works"
-        assert sentence in notes
+
+
+def test_the_services_jobs_and_programs_of_an_older_release_keep_running(tmp_path):
+    """Users who skip a release restart only their agents right away."""
+    older = exported(BEFORE_CATCH_UP, tmp_path) / "polity_cli"
+    processes = {kind: PROCESSES[kind] for kind in ("supervisor", "watchdog", "job", "program")}
+    for kind, process in upgrade(older, PACKAGE, tmp_path, processes).items():
+        assert not any(process["imports"].values()), kind
 
 
 def test_the_release_computes_no_other_imports(release):

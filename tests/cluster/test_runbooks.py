@@ -734,7 +734,7 @@ def test_a_suspended_job_keeps_its_lock_next_to_the_latest_release(type_job, clu
     job.suspend()
     contender = old.polity("run", role, "--take-over", "--wait-for", str(2 * LEASE_S), "--", "true")
     assert contender.returncode == 3, contender.stderr
-    assert old.polity("status").returncode == 0
+    assert "its command is suspended" in old.polity("status").stdout
     shown = other.polity("status").stdout
     assert f"n1 holds {role} (term 1), but its command is suspended" in shown
     assert [role, "suspended", "n1"] in [line.split()[:3] for line in shown.splitlines()]

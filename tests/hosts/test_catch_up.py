@@ -7,7 +7,7 @@ import pytest
 
 from tests.hosts.hosts import on_all, set_up, wait_for
 from tests.hosts.machine import Host
-from tests.support.releases import LATEST, exported
+from tests.support.releases import BEFORE_CATCH_UP, exported
 from tests.support.shapes import mismatches
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
@@ -42,7 +42,7 @@ def test_the_whole_site_is_off_at_the_scheduled_time(site_of):
     site = site_of(3)
     db1, db2, db3 = site.hosts
     (runs := site.shared / "runs").touch()
-    old = f"PYTHONPATH={exported(LATEST, site.shared)} PYTHONSAFEPATH=1"
+    old = f"PYTHONPATH={exported(BEFORE_CATCH_UP, site.shared)} PYTHONSAFEPATH=1"
     db3.install("/etc/systemd/system/service.d/old.conf", f"[Service]\nEnvironment={old}\n")
     set_up(site)
     assert "--catch-up" not in db3.do(f"{old} polity job add --help")

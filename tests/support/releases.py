@@ -29,9 +29,12 @@ RELEASES = (
     "0e60ab10",
     "02d51dd0",
     "aa49b4dc",
+    "6235a321",
 )
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
+BEFORE_CATCH_UP = "aa49b4dc"
+"""A release that has no `job add --catch-up`, and does not report suspended commands."""
 BEFORE_STOP = "02d51dd0"
 """A release that has `agent --detach`, but not `agent --stop`."""
 BEFORE_DETACH = "0e60ab10"
