@@ -254,10 +254,6 @@ class Session:
         """Return the current voter list."""
         return self.records.require(deadline or Deadline(DEFAULT_TIMEOUT_S))
 
-    def electorate(self, *, deadline: Deadline | None = None) -> VoterList:
-        """The name of `voter_list` in 0.8.0, for the files that its running processes import late."""
-        return self.voter_list(deadline=deadline)
-
     def failover_of(self, role: str) -> FailoverPolicy | None:
         """Return this node's table [roles.ROLE], if it has one."""
         return self.connections.settings.failover_of(role)

@@ -4,7 +4,6 @@ The other steps of an election are the manager's own, because it must not block:
 holder's absence across all its roles, and leaves the bootstrap to `membership/bootstrapper.py`.
 """
 
-from collections.abc import Callable
 from contextlib import suppress
 
 from polity_cli.client.explain import error_of
@@ -64,13 +63,3 @@ def release_if_drained(session: Session, role: str, won: Tenure) -> Tenure:
         if is_drained(session, session.node, new_deadline(session)):
             return release_for_drain(session, role, won, new_deadline(session)).tenure or won
     return won
-
-
-class TakeOverElection:
-    """What a `polity elect --take-over` of 0.8.0 imports from this file if it starts during an upgrade.
-
-    That process runs only the plain election, so the holder keeps working. The next one can take over.
-    """
-
-    def __init__(self, session: Session, elect: Callable[..., Outcome], *, reason: str = "") -> None:
-        self.run = elect

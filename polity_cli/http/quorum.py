@@ -114,7 +114,7 @@ class Quorum:
     def all_roles(self) -> ListedTenures | None:
         """Return the list of all roles, or None if no quorum sends it in time. Query errors propagate."""
         with self._session() as session:
-            session.electorate(deadline=Deadline(TIMEOUT_S))
+            session.voter_list(deadline=Deadline(TIMEOUT_S))
             with suppress(NoQuorum):  # a query for a single role will show whether there is a quorum
                 if listed := session.list_holders(Deadline(_LIST_TIMEOUT_S)):
                     self._failed_lists = 0

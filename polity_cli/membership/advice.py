@@ -1,31 +1,25 @@
 """Builds the JSON output of `polity voters`, and advice on any problems with the voters."""
 
-from __future__ import annotations
-
-from typing import TYPE_CHECKING
-
 from polity_cli.client.sightings import STILL_HEARD
 from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.membership.fault_tolerance import advice
+from polity_cli.membership.voters import VoterListStatus
 from polity_cli.serf.member_status import MemberStatus
-
-if TYPE_CHECKING:  # a running agent of 0.8.0 imports this file late, and lacks this name
-    from polity_cli.membership.voters import VoterListStatus
 
 
 def summary(voter_status: VoterListStatus) -> dict[str, object]:
     """Return the voters and how many may fail, with the keys of docs/reference/json.md."""
     return {
-        "polity": voter_status.electorate.polity.hex(),
-        "epoch": voter_status.electorate.epoch,
+        "polity": voter_status.voter_list.polity.hex(),
+        "epoch": voter_status.voter_list.epoch,
         "quorum": voter_status.quorum,
         "population": voter_status.population,
         "may_fail": max(0, voter_status.quorum_margin),
         "may_fail_at_most": voter_status.may_fail,
         "has_quorum": voter_status.quorum_margin >= 0,
-        "is_changing": voter_status.electorate.is_joint,
-        "rule": str(voter_status.electorate.current.rule),
+        "is_changing": voter_status.voter_list.is_joint,
+        "rule": str(voter_status.voter_list.current.rule),
         "voters": [row._asdict() for row in voter_status.voters],
         "spares": list(voter_status.spares),
         "zones": _zones(voter_status),
@@ -35,7 +29,7 @@ def summary(voter_status: VoterListStatus) -> dict[str, object]:
 
 def _zones(voter_status: VoterListStatus) -> list[dict[str, object]]:
     zones = voter_status.zones
-    voters = sorted({entry.node for entry in voter_status.electorate.voters} & zones.keys())
+    voters = sorted({entry.node for entry in voter_status.voter_list.voters} & zones.keys())
     spares = [node for node in voter_status.spares if node in zones]
     return [
         {
@@ -66,7 +60,7 @@ def advice_on_voters(voter_status: VoterListStatus) -> str:
         and row.node not in (*replaced, *rolled_back, *voter_status.disk_faults)
     ]
     parts = []
-    if voter_status.electorate.is_joint:
+    if voter_status.voter_list.is_joint:
         parts.append(
             "A change to the voter list is in progress. Run `polity voters sync` on any node to complete it."
         )
@@ -110,7 +104,7 @@ def advice_on_voters(voter_status: VoterListStatus) -> str:
     elif gone and quorum_margin <= 0:
         remedy = voter_status.rescue_advice if quorum_margin < 0 else "use `polity voters remove`"
         parts.append(_advice_on_gone(gone, remedy))
-    return " ".join(parts) or advice(voter_status.electorate)
+    return " ".join(parts) or advice(voter_status.voter_list)
 
 
 def _advice_on_gone(nodes: list[str], remedy: str) -> str:

@@ -83,11 +83,6 @@ class VoterListStatus(NamedTuple):
     """The nodes that `check_spares` has removed from `spares`."""
 
     @property
-    def electorate(self) -> VoterList:
-        """The name of `voter_list` in 0.8.0, for the files that its running processes import late."""
-        return self.voter_list
-
-    @property
     def quorum_margin(self) -> int:
         """How many more voters answer and can write than a quorum needs; negative if too few do."""
         present = {bytes.fromhex(row.voter) for row in self.voters if row.counts}

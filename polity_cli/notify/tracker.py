@@ -59,7 +59,7 @@ _MAX_FAILOVERS = 3
 _ERRORS_OF_ONE_NODE = (
     ProblemKind.DATA_UNWRITABLE,
     ProblemKind.STRAY,
-    "suspended",  # a 0.8.0 agent may load this file after an upgrade, and its `ProblemKind` lacks that name
+    ProblemKind.SUSPENDED,
     ProblemKind.UNGUARDED,
     ProblemKind.WITHOUT_MOUNT,
     ProblemKind.DOUBLE_MOUNT,

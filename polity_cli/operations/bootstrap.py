@@ -1,13 +1,9 @@
-"""Runs the bootstrap protocol. `membership/bootstrap.py` selects the voters and explains failures.
-
-A process of the previous release may import this file after an upgrade, and pass its own kind of session.
-"""
+"""Runs the bootstrap protocol. `membership/bootstrap.py` selects the voters and explains failures."""
 
 from collections.abc import Iterable
 
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.first_list import AUTOMATIC_SUFFIX
-from polity_cli.client.first_list import is_automatic as is_automatic
 from polity_cli.client.session import Session
 from polity_cli.consensus import bootstrap
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict

@@ -41,7 +41,7 @@ def is_drained(
 ) -> bool:
     """Ask a quorum whether `node` is drained. Query errors mention `role`, if it is given."""
     outcome = session.query(mark_of(node), deadline=deadline, retry=retry)
-    return answered(role or f"the drain of {node}", outcome, session.electorate()).holder == node
+    return answered(role or f"the drain of {node}", outcome, session.voter_list()).holder == node
 
 
 def seems_drained(session: Session, node: str = "") -> bool:
@@ -90,7 +90,7 @@ def list_drained(session: Session, deadline: Deadline) -> dict[str, Tenure]:
 
     The result is empty if the voters are too old to support lists. Raises NoQuorum.
     """
-    voter_list = session.electorate(deadline=deadline)
+    voter_list = session.voter_list(deadline=deadline)
     prefix = drain_marks.PREFIX
     listed = queries.list_holders(
         session.voters, voter_list, deadline=deadline, after=prefix, until=f"{prefix}\x7f"

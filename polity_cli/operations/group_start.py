@@ -1,7 +1,6 @@
 """Keeps the nodes of a large group quiet while one agent bootstraps the cluster and trims its voter list.
 
 Both steps involve every node. If all nodes held an election meanwhile, each would connect to all others.
-A process of an earlier version may import this file after an upgrade, and pass its own kind of session.
 """
 
 from contextlib import suppress

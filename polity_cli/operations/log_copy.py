@@ -37,7 +37,7 @@ def wait_for_log_copies(session: Session, deadline: Deadline) -> list[str]:
     deadline = deadline.within(LOG_COPY_S)
     copying: set[str] = set()
     with suppress(PolityError):
-        voter_list = session.electorate(deadline=deadline)
+        voter_list = session.voter_list(deadline=deadline)
         asked = {entry.node for entry in voter_list.goal.voters}.intersection(alive_nodes(session))
         body = {"epoch": voter_list.epoch}
         is_first_round = True

@@ -53,7 +53,7 @@ def _read_lists(
     session: Session, role: str, deadline: Deadline, *, is_quorum_enough: bool
 ) -> list[Sequence[Place]]:
     """Return one list of places for each voter that answers."""
-    voter_list = session.electorate(deadline=deadline)
+    voter_list = session.voter_list(deadline=deadline)
     # Only the local list is complete if the queue is too long for a reply.
     local = queue_of(session, role, deadline=deadline) if has_local_queues(session, deadline) else None
     by_voter: dict[bytes, Sequence[Place]] = {}

@@ -100,7 +100,7 @@ def seat_names(session: Session, role: str, seats: int, deadline: Deadline) -> l
 
 def read_seats(session: Session, role: str, names: Sequence[str], deadline: Deadline) -> Seating:
     """Read the seats with these `seat_names` from a quorum in one list query. Raises query errors."""
-    voter_list = session.electorate(deadline=deadline)
+    voter_list = session.voter_list(deadline=deadline)
     stem = composed(role)
     # In byte order, all seats come after the name without its last character, and before ROLE$.
     listed = queries.list_holders(
@@ -183,7 +183,7 @@ def _with_holder_notes(error: LostElection | Busy, session: Session, held: list[
 
 def note_on_quorum(session: Session, role: str, seats: int) -> str:
     """Return a warning if rebooting all holders at once could lose the quorum, or ""."""
-    voter_set = session.electorate().current
+    voter_set = session.voter_list().current
     if seats <= voter_set.n - voter_set.q:
         return ""
     return (

@@ -96,7 +96,7 @@ def _may_have_record(session: Session, role: str, deadline: Deadline) -> bool:
 def active_records(session: Session, role: str, deadline: Deadline) -> dict[str, Tenure]:
     """Ask a quorum for the registers that record the current use of a role. Raises PolityError."""
     stem = uses.stem_of(role)
-    voter_list = session.electorate(deadline=deadline)
+    voter_list = session.voter_list(deadline=deadline)
     listed = queries.list_holders(
         session.voters, voter_list, deadline=deadline, after=stem.rstrip(), until=f"{stem}~"
     )

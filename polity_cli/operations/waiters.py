@@ -24,7 +24,7 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     """
     if queue := _read_as_voter(session, lambda ledger: ledger.queue(role), deadline):
         return queue
-    voter_list = session.electorate(deadline=deadline)
+    voter_list = session.voter_list(deadline=deadline)
     sends = 2 if session.has_own_voter(deadline) else 1  # the second one goes to all voters
     session.voters.start()
     query = m.AskQueue(session.voters.rng.id(), voter_list.polity, role)
@@ -38,7 +38,7 @@ def excerpt_of(
     session: Session, role: str, place: Place, *, deadline: Deadline
 ) -> tuple[RoleQueue, int] | None:
     """Ask all voters for `RoleQueue.excerpt`. Returns None if none of them answers. Raises SerfError."""
-    voter_list = session.electorate(deadline=deadline)
+    voter_list = session.voter_list(deadline=deadline)
     session.voters.start()
     query = m.AskExcerpt(session.voters.rng.id(), voter_list.polity, role, place)
     for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, 1)):
@@ -51,7 +51,7 @@ def places_by_voter(
     session: Session, role: str, deadline: Deadline
 ) -> Iterator[tuple[bytes, tuple[Place, ...]]]:
     """Ask all voters for the queue of a role, and yield each voter with its places. Raises SerfError."""
-    voter_list = session.electorate(deadline=deadline)
+    voter_list = session.voter_list(deadline=deadline)
     session.connections.network.own_voter = ""  # otherwise the query would go only to that voter
     session.voters.start()
     silent = set(session.voters.alive(voter_list.voters))
@@ -78,7 +78,7 @@ def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> boo
     Returns None in place of False unless a quorum and that node's voter answer. Voters of earlier versions
     never do.
     """
-    voter_list = session.electorate(deadline=deadline)
+    voter_list = session.voter_list(deadline=deadline)
     own = next((entry.voter for entry in voter_list.voters if entry.node == node), None)
     if own is None:
         return None
@@ -169,7 +169,7 @@ def has_heartbeats_here(session: Session, role: str, deadline: Deadline) -> bool
 def has_voting_ledger(session: Session, deadline: Deadline) -> bool:
     """Return whether this user can read the local ledger, and its voter receives messages about roles."""
     me = session.ledger_reader.read(lambda ledger: ledger.me(), None)
-    return me is not None and session.electorate(deadline=deadline).node_of(me.voter) == session.node
+    return me is not None and session.voter_list(deadline=deadline).node_of(me.voter) == session.node
 
 
 def _read_as_voter(session: Session, read: Callable[[Ledger], T], deadline: Deadline) -> T | None:

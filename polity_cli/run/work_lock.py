@@ -216,7 +216,7 @@ class WorkLock:
             client=self._client,
             node=session.node,
             tenure=tenure,
-            voter_list=session.electorate(),
+            voter_list=session.voter_list(),
             lock=cast(RunLock, None),  # a work lock has no run file
             confirmed_s=boottime_s(),
         )
@@ -238,7 +238,7 @@ def free(session: Session, name: str, reason: str) -> None:
         logger.debug(
             "%s: released the lock, because this node held it without running the service: %s", name, reason
         )
-        session.leases.note_end(name, outcome.tenure.term - 1, session.electorate().polity)
+        session.leases.note_end(name, outcome.tenure.term - 1, session.voter_list().polity)
 
 
 def is_in_use(session: Session, name: str, lock: Tenure, deadline: Deadline) -> bool:

@@ -24,8 +24,7 @@ def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Ite
 
 def _is_suspended(facts: RoleFacts, seat: SeatFacts) -> bool:
     report = facts.view.reports.get(seat.tenure.holder or "")
-    # A 0.8.0 process may load this file after an upgrade, and its `NodeReport` lacks the field.
-    return seat.name in getattr(report, "suspended", ())
+    return report is not None and seat.name in report.suspended
 
 
 def _suspended_problem(role: str, seat: SeatFacts, level: Level) -> Problem:

@@ -4,11 +4,9 @@ The voters are queried only on demand. The result is cached for a few seconds, s
 on how many browsers have the page open.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from polity_cli.client.client import Client
 from polity_cli.client.explain import recall_command
@@ -17,7 +15,7 @@ from polity_cli.config.settings import Settings
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, TwoPolities
 from polity_cli.membership.advice import advice_on_voters, summary
-from polity_cli.membership.voters import answering_voters
+from polity_cli.membership.voters import VoterListStatus, answering_voters
 from polity_cli.operations import own_voter
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.status.changes import HolderChange
@@ -28,9 +26,6 @@ from polity_cli.system.clock import Deadline, monotonic, thread_time, time, utc
 from polity_cli.system.waits import waiting_for
 from polity_cli.transport.port import Node
 from polity_cli.wire.report import NodeReport
-
-if TYPE_CHECKING:  # a running agent of 0.8.0 imports this file late, and lacks this name
-    from polity_cli.membership.voters import VoterListStatus
 
 _MIN_CACHE_S = 2.0
 """The minimum cache time limits the load on the voters, while keeping the status page responsive."""
@@ -182,7 +177,7 @@ class Status:
 
         If no quorum has answered since this process started, fall back on the tenures in this node's ledger.
         """
-        self._reset_if_cluster_changed(session.electorate(deadline=Deadline(_ROLES_TIMEOUT_S)).polity)
+        self._reset_if_cluster_changed(session.voter_list(deadline=Deadline(_ROLES_TIMEOUT_S)).polity)
         try:
             tenures = session.holders(deadline=Deadline(self._list_timeout_s(voters)))
         except NoQuorum:
@@ -215,7 +210,7 @@ class Status:
         self._facts = self._survey.update(session, tenures, may_ask=has_quorum)
         members = {node.name: node for node in session.last_members}
         holders = {tenure.holder for tenure in tenures.values()}
-        voters = {voter.node for voter in session.electorate().voters}
+        voters = {voter.node for voter in session.voter_list().voters}
         self._addresses = {
             name: node.address.rpartition(":")[0]
             for name, node in members.items()

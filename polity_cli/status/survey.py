@@ -89,7 +89,7 @@ class StatusSurvey:
     def ask_nodes(self, session: Session) -> None:
         """Read the reports. Do that after the registers, so that no report is older than its node's term."""
         self.reports = read_reports(session, fresh_s=self._max_age_s)
-        voters = {voter.node for voter in session.electorate().voters}
+        voters = {voter.node for voter in session.voter_list().voters}
         self._asked_at = cluster_time(self.reports, voters)
         self._asked_s = monotonic()
 

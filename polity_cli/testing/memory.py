@@ -131,10 +131,6 @@ class FakeSession(Session):
     def voter_list(self, *, deadline: Deadline | None = None) -> VoterList:
         return self._memory.voter_list
 
-    def electorate(self, *, deadline: Deadline | None = None) -> VoterList:
-        """The name of `voter_list` in 0.8.0, for the files that its running processes import late."""
-        return self.voter_list(deadline=deadline)
-
     def failover_of(self, role: str) -> None:
         return None
 

@@ -260,7 +260,7 @@ def ask_quorum(
 
 def _read_roles(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
     known_contacts = cache(session.contacts)  # most polls find no change, and do not need the contacts
-    voter_list = session.electorate(deadline=Deadline(DEFAULT_TIMEOUT_S))
+    voter_list = session.voter_list(deadline=Deadline(DEFAULT_TIMEOUT_S))
     cluster_id = voter_list.polity.hex()
     tenures = session.holders(roles, deadline=Deadline(DEFAULT_TIMEOUT_S))
     if roles is None:

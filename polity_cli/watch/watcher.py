@@ -26,6 +26,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.announcements import EVENTS_WANTED_S, epoch_notice
 from polity_cli.transport.endpoint import peers_of
+from polity_cli.transport.news import ANY_ROLE
 from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.watch.delivery import FIRST_RETRY_S, LONGEST_RETRY_S, DeliveryWorker
 from polity_cli.watch.outbox import Outbox
@@ -34,8 +35,6 @@ from polity_cli.watch.sinks import CommandSink, LineSink, Sink, SinkClosed
 from polity_cli.watch.webhook import WebhookSink, import_requests
 from polity_cli.wire import codec
 
-_ANNOUNCED_ROLES = ""
-"""Makes a `Follower` report every role that the agent announces."""
 _TICK_S = 0.5
 """How often the subscription checks the stop flag while Serf has no events."""
 _REQUEST_EVENTS_EVERY_S = EVENTS_WANTED_S / 3
@@ -146,7 +145,7 @@ def run_watcher(
     """
     client = Client(settings, is_service=True)
     ask = partial(ask_quorum, client, stop)
-    follower = client.follow(node, [_ANNOUNCED_ROLES], stop) if subscribes else None
+    follower = client.follow(node, [ANY_ROLE], stop) if subscribes else None
     wake_up = wake_up or WakeUp(follower)
     watcher = Watcher(plan, node=node, ask=ask, state=state, since=since, lines=lines, wake_up=wake_up)
     subscriber = None

@@ -21,6 +21,7 @@ from functools import partial
 import pytest
 
 from polity_cli.client.client import Client
+from polity_cli.client.first_list import is_automatic
 from polity_cli.client.local import entered_record
 from polity_cli.client.session import Session
 from polity_cli.consensus.messages import NO_POLITY, Refusal
@@ -30,7 +31,6 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError, TwoPolities
 from polity_cli.membership.bootstrapper import Bootstrapper
 from polity_cli.membership.voters import answering_voters
-from polity_cli.operations.bootstrap import is_automatic
 from polity_cli.operations.voter_list import fetch_voter_list
 from polity_cli.reports.affiliation import AffiliationReporter
 from polity_cli.reports.store import ReportStore

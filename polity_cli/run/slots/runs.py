@@ -178,7 +178,7 @@ def read_runs(
     The list includes the latest `count` runs for which `counts` is true, if the voters have that many.
     """
     name, outcome = session.who_is_meant(role, deadline=deadline)
-    current = answered(name, outcome, session.electorate())
+    current = answered(name, outcome, session.voter_list())
     if current.slot == NO_SLOT:
         return []
     runs = slot_runs(read_log(session, name, current, count, deadline=deadline, counts=counts), current)

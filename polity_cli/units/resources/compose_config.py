@@ -20,7 +20,7 @@ _RESTART_POLICY = re.compile(
     rf"^(    restart|        condition): ['\"]?(any|{AUTO_RESTART_POLICIES})", re.MULTILINE
 )
 _VARIABLES_FILE = os.path.join(os.path.dirname(__file__), "..", "members", "compose_variables.yaml")
-"""It is in `members/`, because running supervisors of 0.8.0 read it there."""
+"""It is in `members/`, because running supervisors up to 0.9.0 read it there."""
 
 
 class ComposeConfig(NamedTuple):
