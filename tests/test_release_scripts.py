@@ -27,7 +27,7 @@ def run(tmp_path):
         path.write_text(f"#!/bin/sh\n{text}\n")
         path.chmod(0o755)
     (tmp_path / "polity_cli").mkdir()
-    for name in ("scripts/release", "scripts/soak", "polity_cli/version.py"):
+    for name in ("scripts/release", "scripts/soak", "scripts/help.sh", "polity_cli/version.py"):
         shutil.copy(ROOT / name, tmp_path / name)
 
     def run_script(name, *arguments, **env):

@@ -30,7 +30,7 @@ def measure_take_overs(report, rounds, lease_s):
     if reason := obstacle():
         sys.exit(f"not here: {reason}")
     if shutil.which("keepalived", path=ENV["PATH"]) is None:
-        sys.exit("not here: there is no `keepalived`; `scripts/setup --bench` installs it")
+        sys.exit("not here: there is no `keepalived`; as root, `scripts/bench` installs it")
     with TemporaryDirectory() as folder, service(Path(folder), lease_s) as runs, keepalived() as peer:
         for fault in FAULTS:
             ours, theirs, peer.overlaps = [], [], 0

@@ -1,0 +1,62 @@
+"""The scripts install only what is needed, and nothing for --help."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from tests.bench import packages
+from tests.support.releases import ROOT
+
+SCRIPTS = sorted(f"scripts/{it.name}" for it in ROOT.glob("scripts/*") if it.is_file() and not it.suffix)
+
+
+@pytest.fixture
+def clone(tmp_path, monkeypatch):
+    """A copy of the scripts, on a machine where every installation is recorded and fails."""
+    for folder in ("scripts", ".ci"):
+        shutil.copytree(ROOT / folder, tmp_path / folder)
+    stand_in(tmp_path / "apt-get", f'echo "$*" >>{tmp_path}/installed; [ "$2" = update ]')
+    stand_in(tmp_path / "id", "echo 0")
+    stand_in(tmp_path / "serf", "")
+    stand_in(tmp_path / "dpkg-query", '[ "$3" = iproute2 ] && echo installed')
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    return tmp_path
+
+
+def stand_in(path, text):
+    path.write_text(f"#!/bin/sh\n{text}\n")
+    path.chmod(0o755)
+
+
+def run(clone, line, **env):
+    return subprocess.run(line.split(), cwd=clone, env=os.environ | env, capture_output=True, text=True)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *SCRIPTS,
+        ".ci/run",
+        "scripts/bench pacemaker",
+        "scripts/test --all",
+        "scripts/soak machines",
+        "scripts/soak proofs",
+    ],
+)
+def test_help_changes_nothing(clone, line):
+    files = set(clone.rglob("*"))
+    done = run(clone, f"{line} --help")
+    assert (done.returncode, done.stderr, set(clone.rglob("*"))) == (0, "", files)
+    assert len(done.stdout.split()) > 10
+
+
+def test_a_benchmark_installs_only_its_missing_packages(clone, monkeypatch):
+    monkeypatch.setattr(packages, "ROOT", clone)
+    packages.install_packages("elections")
+    assert not (clone / "installed").exists()
+    with pytest.raises(SystemExit):
+        packages.install_packages("takeover")
+    installed = (clone / "installed").read_text().partition("--no-install-recommends")[2]
+    assert [it for it in installed.split() if "python" not in it] == ["nftables", "keepalived"]
