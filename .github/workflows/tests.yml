@@ -1,0 +1,56 @@
+name: Tests
+
+on:
+  push:
+  pull_request:
+  schedule:
+    - cron: "23 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  quick:
+    name: Checks and quick tests on Python ${{ matrix.python }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.15"]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the compatibility tests read earlier releases from git
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      # Without an environment, the scripts would create one with the distribution's Python.
+      - run: python -m venv .venv
+      - run: scripts/check
+      # With CI=true, a test that needs root would fail instead of being skipped.
+      - run: env -u CI scripts/test
+
+  all:
+    name: All tests of CI
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Install the servers that scripts/setup leaves out under systemd
+        run: |
+          sudo apt-get -qq update
+          sudo apt-get -qq install -y --no-install-recommends haproxy nginx openssh-server prometheus redis-server
+      # Some tests run polity as other users, who cannot enter the home directory.
+      - run: sudo cp -r . /polity-ci
+      - run: sudo CI=true /polity-ci/.ci/run
