@@ -163,6 +163,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.serf)
         if item.get_closest_marker("release") or item.get_closest_marker("alone"):
             item.add_marker(pytest.mark.slow)
+        is_long_simulation = folder in _SIMULATIONS and item.path not in QUICK_SIMULATIONS
+        if not is_long_simulation and not item.get_closest_marker("slow"):
+            item.add_marker(pytest.mark.quick)
     if seed := config.option.shuffle:
         # The tests of a file stay together, because they share clusters.
         items.sort(key=lambda item: [Random(seed + node.nodeid).random() for node in item.listchain()])
