@@ -80,9 +80,7 @@ def add(units: JobUnits, changes: FileChanges, *, catches_up: bool) -> bool:
     """
     needrestart.exempt_units()
     delete_removal_note(units)
-    states = systemd.show([units.timer, units.service], ["NeedDaemonReload"])
-    is_loaded = all(state["NeedDaemonReload"] == "no" for state in states)
-    if not changes.paths and is_loaded and units.is_enabled() and units.is_active():
+    if is_up_to_date(units, changes):
         return False
     if catches_up and not _is_catching_up(units):
         timer_stamp.write(units, time())
@@ -92,6 +90,15 @@ def add(units: JobUnits, changes: FileChanges, *, catches_up: bool) -> bool:
     if not catches_up:
         timer_stamp.delete(units)
     return True
+
+
+def is_up_to_date(units: JobUnits, changes: FileChanges) -> bool:
+    """Return whether the timer is already running with this definition."""
+    if changes.paths:
+        return False
+    states = systemd.show([units.timer, units.service], ["NeedDaemonReload"])
+    is_loaded = all(state["NeedDaemonReload"] == "no" for state in states)
+    return is_loaded and units.is_enabled() and units.is_active()
 
 
 def _is_catching_up(units: JobUnits) -> bool:

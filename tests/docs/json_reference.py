@@ -661,6 +661,9 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
             "adopts", "yes/no", "whether unmanaged resources that were running here keep running under polity"
         ),
         Key("holds", "yes/no", "whether this node was already running the service as its holder"),
+        Key(
+            "has_changes", "yes/no", "whether the command writes a file, or starts or reloads the supervisor"
+        ),
     ),
     "service reload": (
         Key("outcome", "reloaded|incomplete", "`incomplete`: a supervisor could not be replaced"),
@@ -713,6 +716,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("line", "text", "the complete `polity job add` command, quoted for a shell"),
         Key("change", "none|extra_run|skipped_run?", "the effect of a changed schedule"),
         Key("files", "[text]", "the files that change"),
+        Key("has_changes", "yes/no", "whether the command writes a file, or enables or starts the timer"),
         Key("crontab", "text?", "the entry for /etc/cron.d, on a machine without systemd"),
     ),
     "job list": (

@@ -62,10 +62,13 @@ def _add(
     if dry_run:
         heading = f"would enable and start {units.timer} with this definition:"
         _warn_if_redirected(invocation, job, heading)
-        return preview(data, changes, [heading, *lines])
+        return preview(
+            data | {"has_changes": not install.is_up_to_date(units, changes)}, changes, [heading, *lines]
+        )
     outcome = "added" if old is None else "changed"
     if not install.add(units, changes, catches_up=job.catches_up):
         outcome = "unchanged"
+    data["has_changes"] = outcome != "unchanged"
     heading = f"{job.role} is {outcome} on this node, as:"
     _warn_if_redirected(invocation, job, heading)
     return Answer({"outcome": outcome, **data}, "\n".join([heading, *lines]))
@@ -104,6 +107,7 @@ def _job_data(job: JobDefinition, now: datetime) -> dict[str, object]:
         "line": _stored_command(job).strip(),
         "change": None,
         "files": [],
+        "has_changes": False,
         "crontab": None,
     }
 

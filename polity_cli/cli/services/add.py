@@ -183,6 +183,7 @@ def _add_service(
             **facts_of(definition),
             "role": spec.role,
             "files": changes.paths,
+            "has_changes": bool(changes.paths) or plan.way is not ApplyMethod.KEEP,
             "interrupts": plan.interrupts,
             "adopts": plan.way is ApplyMethod.ADOPT,
             "holds": plan.holds,
