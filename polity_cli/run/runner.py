@@ -357,7 +357,7 @@ class Runner:
     def _on_left_behind(self, names: str) -> None:
         """Note that the watchdog stops these processes, which have outlived the command."""
         spec = self._held.spec
-        if spec.slot:
+        if spec.slot and not self._command.leaves_running:
             self._has_stopped_children = self._command.linger_s > 0
             logger.warning(
                 "the command of %s exited but left background processes, which polity is stopping: %s. Use "

@@ -39,6 +39,12 @@ def test_any_lock_may_leave_processes_running(job_of, words):
     assert job_of(f"--leave-running {words}").command.leaves_running
 
 
+@pytest.mark.parametrize("words", ["", "--wait", "--rerun"])
+def test_a_slot_id_may_leave_processes_running_and_then_does_not_linger(job_of, words):
+    command = job_of(f"--leave-running --slot-id 7 {words}").command
+    assert (command.leaves_running, command.linger_s) == (True, 0)
+
+
 def test_limits_and_signals_are_accepted_in_common_notations(job_of):
     job = job_of("--lease 1m --wait-for 10m --stop-signal sigint")
     assert (job.bounds, job.wait, job.wait_for_s, job.command.stop_signal) == (
@@ -59,7 +65,8 @@ def test_limits_and_signals_are_accepted_in_common_notations(job_of):
         ("--lease 2.5", "whole seconds"),
         ("--lease 0", "not in the range"),
         ("--lease 3 --grace 30", "--lease and --grace cannot be used together"),
-        ("--leave-running --slot-id 7", "cannot be used with --slot"),
+        ("--leave-running --slot-id 7 --retries 1", "cannot be used with --retries"),
+        ("--leave-running --slot-id 7 --linger 30", "--leave-running and --linger cannot"),
         ("--leave-running --slot @daily", "cannot be used with --slot"),
         ("--leave-running --wait --lease 3", "would start on every node"),
         ("--leave-running --wait --take-over --max 2", "would start on every node"),

@@ -118,8 +118,9 @@ def test_an_agent_under_nohup_ignores_sigint_but_reloads(start, tmp_path):
 
 
 @pytest.mark.parametrize("code", [0, 4])
-def test_servers_that_are_left_running_hold_nothing(start, role, tmp_path, code):
-    options = ("--leave-running", "--grace", "600")
+@pytest.mark.parametrize("slot", [(), ("--slot-id", "2.1")], ids=["lock", "slot"])
+def test_servers_that_are_left_running_hold_nothing(start, role, tmp_path, code, slot):
+    options = ("--leave-running", "--grace", "600", *slot)
     assert start("run", role, *options, "sh", "-c", f"{SERVERS}; exit {code}").wait(TIMEOUT_S) == code
     assert start("run", role, "true").wait(TIMEOUT_S) == 0
     for name in ("child", "daemon"):
@@ -145,6 +146,13 @@ def test_a_command_that_is_stopped_leaves_nothing_running(start, node, role, tmp
         process.send_signal(signal.Signals[cause])
     process.wait(TIMEOUT_S)
     wait_until_gone(child)
+
+
+def test_a_deployment_that_is_killed_leaves_nothing_running(start, role, tmp_path):
+    process = start("run", role, "--leave-running", "--slot-id", "1", "sh", "-c", f"{SERVERS}; kill -9 $$")
+    assert process.wait(TIMEOUT_S) == 128 + signal.SIGKILL
+    assert not is_running(pid_in(tmp_path / "daemon"))
+    assert "--leave-running does not apply" in (tmp_path / "log").read_text()
 
 
 @pytest.mark.parametrize("options", [(), ("--wait", "--take-over")], ids=["lock", "service"])

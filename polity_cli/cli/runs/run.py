@@ -128,7 +128,8 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     default=3,
     show_default=True,
     help="Replace polity's status 3 with CODE. With 0, print nothing, unless the holder is gone or no "
-    "node completes the scheduled run; with --retries, those cases keep status 3.",
+    "node completes the scheduled run; with --retries, those cases keep status 3. Without --retries, a "
+    "--slot-id that has failed or sorts too early is also reported.",
 )
 @click.option(
     "--report",
@@ -227,7 +228,7 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     "--leave-running",
     is_flag=True,
     help="If CMD exits by itself, leave its background processes running without ROLE, for example a server "
-    "that an init script has started. Not for slots or services.",
+    "that an init script has started. Not for services, or with --slot, --retries or --linger.",
 )
 @health_options("CMD", "and exit with status 123")
 @click.option(
@@ -291,7 +292,7 @@ def run(
             bounds = bounds_of(timing.lease)
         slot = _slot(slots.line, slots.slot_id, holding.keep)
         health_check = health_of(*health)
-        linger_s = _linger_s(process.linger, slot)
+        linger_s = _linger_s(process, slot)
         spec = RunSpec(
             role,
             CommandSpec(argv, options.location.args(), process.stop_signal, linger_s, process.leave_running),
@@ -308,7 +309,7 @@ def run(
             seats=holding.seats,
         )
         if process.leave_running:
-            _check_leave_running(spec)
+            _check_leave_running(spec, slots.retries)
         spec = with_attempts(spec, slots.retries, slots.retry_delay, slots.rerun, slots.start_within)
         with suggesting_shell(argv):
             run_command.check(spec, options)
@@ -371,24 +372,35 @@ def _check_attempts(slot: Slot | None, option: str) -> None:
         check_id_for_attempts(slot.name, option)
 
 
-def _linger_s(linger: float, slot: Slot | None) -> float:
+def _linger_s(process: ProcessOptions, slot: Slot | None) -> float:
     """Return how long background processes may outlive the command. Raises BadInput."""
-    if slot:
-        return linger
-    if click.get_current_context().get_parameter_source("linger") is not ParameterSource.DEFAULT:
+    is_given = click.get_current_context().get_parameter_source("linger") is not ParameterSource.DEFAULT
+    if is_given and process.leave_running:
+        raise BadInput(
+            "--leave-running and --linger cannot be used together",
+            hint="use --leave-running for a server that should keep running, or --linger for background "
+            "processes that need time to finish",
+        )
+    if is_given and not slot:
         raise BadInput(
             "--linger needs --slot or --slot-id",
             hint="omit --linger, and make CMD wait for the processes that it starts, or use --leave-running",
         )
-    return 0.0
+    return process.linger if slot and not process.leave_running else 0.0
 
 
-def _check_leave_running(spec: RunSpec) -> None:
-    """Raise BadInput unless the job is a plain lock."""
-    if spec.slot:
+def _check_leave_running(spec: RunSpec, retries: int) -> None:
+    """Raise BadInput if the command would automatically start again while its processes are running."""
+    if spec.slot and spec.slot.line:
         raise BadInput(
-            "--leave-running cannot be used with --slot or --slot-id",
+            "--leave-running cannot be used with --slot",
             hint="use --linger DURATION to give a job's background processes time to finish",
+        )
+    if retries:
+        raise BadInput(
+            "--leave-running cannot be used with --retries, because the processes of a failed attempt would "
+            "keep running during the next one",
+            hint="omit --retries, and retry within CMD if necessary",
         )
     if is_service(spec):
         raise BadInput(
