@@ -49,3 +49,20 @@ def test_a_commit_id_that_sorts_too_early_is_reported(nodes: DevCluster) -> None
     assert out == ""
     assert "nothing was started for the slot e41b7d0 of commits: the later slot 3f9a1c2" in err
     assert "nothing was started" in deploy("e41b7d0", "--retries", "1", code=3)[1]
+
+
+@pytest.mark.slow
+def test_a_release_that_does_not_run_is_explained_in_one_line(nodes: DevCluster) -> None:
+    def deploy(node, release, code=0):
+        line = ("run", "releases", "--wait", "--slot-id", release, "--conflict-exit-code", "0")
+        return run(nodes[node], *line, "--", "test", release, "!=", "2.3", code=code)[1].splitlines()
+
+    assert deploy("n1", "2.1") == deploy("n1", "2.2") == deploy("n2", "2.2") == []
+    for release in ("2.0", "2.1", "2.1.5"):
+        (line,) = deploy("n2", release)
+        assert "the later slot 2.2 has already been used" in line
+        assert ("its earlier run exited with status 0" in line) == (release == "2.1")
+    deploy("n1", "2.3", code=1)
+    for node in ("n1", "n2"):
+        (line,) = deploy(node, "2.3")
+        assert "it has already failed on n1 (exited with status 1" in line

@@ -717,7 +717,7 @@ def test_slot_ids_run_in_order_and_do_not_wait(nodes: DevCluster, tmp_path: Path
     ):
         with running(node, "job", "--wait", "--slot-id", slot, "--", "true") as run:
             ended, _, err = end(run)
-        is_told = any(words in err for words in ("has already used the slot", "started first"))
+        is_told = any(words in err for words in ("has already used the slot", "sorts too early"))
         assert (ended, is_told) == (code, code == NO), (slot, err)
     started, report = tmp_path / "started", tmp_path / "report"
     with running(

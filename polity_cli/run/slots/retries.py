@@ -68,6 +68,11 @@ _WAIT_FOR_OTHERS_S = 60.0
 
 A drained node waits for MAY_TAKE_S, because its drain may have caused a handover.
 """
+_DRAINED_WAIT_FOR_ID_S = 10.0
+"""How long a drained node waits instead if the slot is an ID without retries.
+
+Its caller is usually a hook that must not hang, and the other nodes get the same event within seconds.
+"""
 _QUERY_INTERVAL_S = 60.0
 """How often to query a quorum while nothing seems to change, in case the local voter missed a change."""
 _POLL_S = 1.0
@@ -135,7 +140,10 @@ def _wait_limit_s(spec: RunSpec, conflict: PolityError) -> float:
     """Return how long a run that has not started waits for another node to use the slot."""
     if spec.wait or not isinstance(conflict, NotFit):
         return 0.0
-    return MAY_TAKE_S if isinstance(conflict, Drained) else _WAIT_FOR_OTHERS_S
+    if not isinstance(conflict, Drained):
+        return _WAIT_FOR_OTHERS_S
+    is_scheduled = spec.slot is not None and bool(spec.slot.line)
+    return MAY_TAKE_S if is_scheduled or spec.has_retries else _DRAINED_WAIT_FOR_ID_S
 
 
 class Attempts:

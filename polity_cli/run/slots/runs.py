@@ -4,6 +4,7 @@ The reason that is recorded when a role is released contains the command's resul
 nothing, so for the current tenure the lease shows whether the command can still be running.
 """
 
+import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -34,6 +35,7 @@ SHARED_ROLE_HINT = Hint(
     "minute later with --wait",
     for_library="a role uses each slot once: give this work a role of its own",
 )
+_COMMIT_ID = re.compile(r"(?=.*[a-f])[0-9a-f]{7,}")
 _TENURES_PER_SLOT = 4
 """How many log entries to read initially per slot. A slot adds two, and other holders add more."""
 _MAX_PARTIAL_READ = 64
@@ -391,6 +393,9 @@ def _used_slot_error(runs: Sequence[SlotRun], spec: RunSpec, slot: Slot, node: s
     """Return the error to report for a used slot, or None if the job simply ran on another node."""
     if not runs or is_after(slot.name, runs[0].recorded):
         return None
+    is_single_attempt_id = not slot.line and not slot.retries
+    if is_single_attempt_id and runs[0].slot != slot.name:
+        return _earlier_id_error(runs, spec.role, slot)
     run = _latest_for(runs, slot.name)
     if run is None:
         return _incomplete_slot_error(runs, spec.role, slot) or _later_slot_error(runs, spec.role, slot)
@@ -399,6 +404,8 @@ def _used_slot_error(runs: Sequence[SlotRun], spec: RunSpec, slot: Slot, node: s
         return lost
     if _is_another_job(run, spec, slot, node):
         return _other_job_error(run, spec.role, slot)
+    if is_single_attempt_id and run.exit_code:
+        return _failed_id_error(run, spec.role)
     may_be_retried = slot.retries and run.exit_code != 0
     # Finding another node's old run is normal for a deliberately late start. Finding this node's own run from
     # hours ago means that cron starts the job at times that --slot does not include.
@@ -427,23 +434,46 @@ def _incomplete_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> Sl
 
 def _later_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> SlotTaken | None:
     """Return the error for a slot that has no recorded run, and sorts before the latest one."""
-    if slot.line:
-        hint = (
-            "if the schedule is new, the job will run at its next scheduled time. Otherwise, compare the "
-            "clocks and time zones of the nodes"
-        )
-    elif slot.retries:
+    if not slot.line:
         return None  # `retries.py` reports it, after reading the log again if that has failed here.
-    else:
-        hint = (
-            "each ID must sort after the previous one; use a rising number or a date, and not a commit ID. "
-            f"If those sort before {runs[0].recorded}, use a new role name on all nodes"
-        )
     return SlotTaken(
         f"nothing was started for the slot {slot.name} of {role}: the later slot {runs[0].recorded} has "
         "already been used, and no run is recorded for this one",
         is_news=True,
-        hint=hint,
+        hint="if the schedule is new, the job will run at its next scheduled time. Otherwise, compare the "
+        "clocks and time zones of the nodes",
+    )
+
+
+def _earlier_id_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> SlotTaken:
+    """Return the error for an ID that sorts before the latest one.
+
+    It is reported even if the ID has run, because the caller may want a rollback. It has only one line,
+    because Serf can replay hundreds of old events at once.
+    """
+    latest = runs[0].recorded
+    run = _latest_for(runs, slot.name)
+    earlier = f"its earlier run {run.how_it_ended}" if run else "no run is recorded for it"
+    advice = "To run it now, use a later ID"
+    if _COMMIT_ID.fullmatch(latest) or _COMMIT_ID.fullmatch(slot.name):
+        advice = (
+            "Use a rising number or a date, and not a commit ID. "
+            f"If those sort before {latest}, use a new role name on all nodes"
+        )
+    return SlotTaken(
+        f"nothing was started for the slot {slot.name} of {role}: the later slot {latest} has already been "
+        f"used, so {slot.name} sorts too early; {earlier}. {advice}",
+        is_news=True,
+    )
+
+
+def _failed_id_error(run: SlotRun, role: str) -> SlotTaken:
+    """Return the error for an ID whose run has failed, because the caller may expect another attempt."""
+    where = f" on {run.node}" if run.node else ""
+    return SlotTaken(
+        f"nothing was started for the slot {run.slot} of {role}: it has already failed{where} "
+        f"({run.how_it_ended}). To try again, use a later ID",
+        is_news=True,
     )
 
 

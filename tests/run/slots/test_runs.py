@@ -232,12 +232,22 @@ def test_a_slot_that_is_hours_old_is_reported_only_on_the_node_that_ran_it(clust
 
 @pytest.mark.parametrize(
     ("slot_id", "is_news"),
-    [("e41b7d0", True), ("2", True), ("3", False), ("5", True), ("7", False), ("7+build1", True)],
+    [("e41b7d0", True), ("2", True), ("3", True), ("5", True), ("7", False), ("7+build1", True)],
 )
-def test_a_refused_id_is_silent_only_if_it_has_run(cluster, slot_id, is_news) -> None:
+def test_a_refused_id_is_silent_only_if_it_is_the_latest(cluster, slot_id, is_news) -> None:
     for used in ("3", "7", "7+try2"):
         ran(cluster, backup_with(name=used, line=""))
     assert slots.refusal(cluster.session("n2"), backup_with(name=slot_id, line="")).is_news == is_news
+
+
+def test_a_failed_id_is_reported_until_a_rerun_succeeds(cluster) -> None:
+    ran(cluster, spec := backup_with(name="7", line=""), ended_with(4))
+    error = slots.refusal(cluster.session("n2"), spec)
+    assert error.is_news
+    assert "it has already failed on n1 (exited with status 4" in str(error)
+    assert not slots.refusal(cluster.session("n2"), backup_with(name="7", line="", retries=1)).is_news
+    ran(cluster, backup_with(name="7+try2", line=""))
+    assert not slots.refusal(cluster.session("n2"), spec).is_news
 
 
 def test_an_earlier_id_is_reported_if_the_log_cannot_be_read(cluster, monkeypatch) -> None:
@@ -248,7 +258,8 @@ def test_an_earlier_id_is_reported_if_the_log_cannot_be_read(cluster, monkeypatc
     assert not slots.refusal(cluster.session("n2"), backup_with(name="7", line="")).is_news
 
 
-def test_the_hint_has_a_way_out_after_a_commit_id_that_sorts_after_every_date():
+def test_the_error_has_a_way_out_after_a_commit_id_that_sorts_after_every_date(cluster):
     assert is_after("8412f3a", "2027-01-03")
-    error = slots._later_slot_error([Mock(recorded="8412f3a")], "deploy", Mock(line="", retries=0))
-    assert error.hint.endswith("If those sort before 8412f3a, use a new role name on all nodes")
+    ran(cluster, backup_with(name="8412f3a", line=""))
+    error = slots.refusal(cluster.session("n2"), backup_with(name="2027-01-03", line=""))
+    assert str(error).endswith("If those sort before 8412f3a, use a new role name on all nodes")

@@ -9,7 +9,11 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.client.session import Session
-from polity_cli.errors import NoQuorum
+from polity_cli.errors import Drained, NoQuorum
+from polity_cli.operations.drains import DrainWatch
+from polity_cli.run.slots import retries as slot_retries
+from polity_cli.run.slots import runs
+from tests.checkers.operation import Violation
 from tests.simulation.runs.bugs import plan_of
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Stall
 from tests.simulation.runs.retries import SLOT, Script, line_on, simulate
@@ -117,3 +121,57 @@ def test_a_skipped_slot_is_reported_even_if_the_log_cannot_be_read(monkeypatch) 
     monkeypatch.setattr(Session, "tenures", fail)
     simulation = simulate(NOT_RUN["a later slot came first"][0]._replace(retries=0))
     assert f"the later slot {NEXT_NIGHT} has already been used" in simulation.reports["n1"][1]
+
+
+def with_id(*of: RunPlan, code: int = 0) -> Script:
+    return script(*of, codes=(code,), retries=0)._replace(line="")
+
+
+def test_a_rollback_is_reported_except_with_an_injected_bug(monkeypatch) -> None:
+    rollback = with_id(line_on("n0"), line_on("n0", 4.0, slot=NEXT_NIGHT), line_on("n1", 8.0))
+    code, said = simulate(rollback).reports["n1"]
+    assert (code, "sorts too early" in said) == (0, True)
+    monkeypatch.setattr(runs, "_earlier_id_error", lambda *_: None)
+    assert simulate(rollback).reports == {}
+
+
+def test_a_failed_id_is_reported_except_with_an_injected_bug(monkeypatch) -> None:
+    repeated = with_id(line_on("n0"), line_on("n1", 5.0), code=7)
+    code, said = simulate(repeated).reports["n1"]
+    assert (code, "has already failed on n0" in said) == (0, True)
+    monkeypatch.setattr(runs, "_failed_id_error", lambda *_: None)
+    with pytest.raises(Violation, match="A4"):
+        simulate(repeated)
+
+
+@pytest.fixture
+def drained_n1(monkeypatch) -> None:
+    def check(self, session, *_, **__):
+        if session.node == "n1":
+            raise Drained("n1 is drained")
+
+    monkeypatch.setattr(DrainWatch, "check", check)
+
+
+@pytest.mark.usefixtures("drained_n1")
+@pytest.mark.parametrize(
+    ("options", "other_at_s", "gives_up"),
+    [
+        ({}, 0.0, False),
+        ({}, 9.0, False),
+        ({}, 12.0, True),
+        ({"retries": 1}, 50.0, False),
+        ({"line": "0 3 * * *"}, 50.0, False),
+    ],
+)
+def test_a_drained_node_waits_ten_seconds_for_an_id_without_retries(options, other_at_s, gives_up) -> None:
+    simulation = simulate(with_id(line_on("n1"), line_on("n0", other_at_s))._replace(**options))
+    assert [start.node for start in simulation.starts] == ["n0"]
+    report = f"polity: nothing was started for the slot {SLOT} of leader: n1 is drained"
+    assert simulation.reports == ({"n1": (0, report)} if gives_up else {})
+
+
+@pytest.mark.usefixtures("drained_n1")
+def test_an_injected_bug_that_waits_as_long_as_for_cron_is_found(monkeypatch) -> None:
+    monkeypatch.setattr(slot_retries, "_DRAINED_WAIT_FOR_ID_S", runs.MAY_TAKE_S)
+    assert simulate(with_id(line_on("n1"), line_on("n0", 12.0))).reports == {}
