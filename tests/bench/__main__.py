@@ -50,6 +50,7 @@ from tests.bench.notify import measure_notifications
 from tests.bench.pacemaker import measure_beside_pacemaker, measure_crowded_machine
 from tests.bench.queue import measure_queue
 from tests.bench.recipes import measure_recipes
+from tests.bench.scale import measure_fan_out, measure_simulated_cron, measure_spares
 from tests.bench.soak import measure_long_life
 from tests.bench.start import measure_elect_start
 from tests.bench.status import measure_status
@@ -83,6 +84,9 @@ _BENCHMARKS = {
     "jobs": "many cron jobs that start in the same second",
     "recipes": "failover time of the samples after a power failure (needs root)",
     "fleet": "up to 48 agents that start together, compared with Consul (needs consul in PATH); see --part",
+    "simulated": "the README's cron line on 10, 100 and 1,000 simulated nodes",
+    "spares": "real voters with the connections of 1,000 emulated spares",
+    "fan-out": "a real voter's member list, announcements and status with 1,000 emulated spares",
     "swaps": "unwanted stops while voters are replaced",
     "swap-time": "the duration of a voter swap with 500 roles, compared with the latest release",
     "status": "`polity status` with 500 roles",
@@ -135,6 +139,12 @@ def main() -> None:
         measure_recipes(report, 2 if options.quick else 10)
     elif options.what == "fleet":
         measure_fleet(report, options.nodes, options.part or [DEFAULT_PART], options.quick)
+    elif options.what == "simulated":
+        measure_simulated_cron(report)
+    elif options.what == "spares":
+        measure_spares(report)
+    elif options.what == "fan-out":
+        measure_fan_out(report)
     elif options.what == "swaps":
         measure_swaps(report, 6 if options.quick else 20, options.spinners or 0)
     elif options.what == "swap-time":

@@ -137,7 +137,7 @@ class Fleet:
             usage[node]["packets"] = sum(n - own_before.get(it, 0) for it, n in own.items()) / seconds
             usage[node]["connections"] = len(own)
             for kind, pids in self._processes(node).items():
-                usage[node][f"{kind} MB"] = sum(_field(pid, "status", "VmRSS") for pid in pids) / 1024
+                usage[node][f"{kind} MB"] = sum(map(resident_mb, pids))
         return usage
 
     def agents_cpu_s(self):
@@ -178,6 +178,10 @@ def processor_s(pid):
     with suppress(OSError):
         return time.clock_gettime(~pid << 3 | 2)  # what clock_getcpuclockid(3) returns
     return 0.0
+
+
+def resident_mb(pid):
+    return _field(pid, "status", "VmRSS") / 1024
 
 
 def _field(pid, file, name):

@@ -1,0 +1,176 @@
+"""Measures clusters that are too large for one machine: `simulated`, `spares` and `fan-out`."""
+
+import asyncio
+import json
+import os
+import time
+from collections import Counter
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+
+from polity_cli.config.duration import TAKE_OVER_TIMEOUT_S
+from polity_cli.consensus.ballot import ID_BYTES
+from polity_cli.consensus.messages import Read
+from polity_cli.devcluster import DevCluster
+from polity_cli.transport.endpoint import peers_of
+from polity_cli.transport.exchange.limits import claim_descriptors
+from polity_cli.transport.exchange.link import Link
+from polity_cli.transport.exchange.tls import client_context
+from polity_cli.transport.questions import decode, question
+from polity_cli.wire import codec
+from polity_cli.wire.report import REPORT
+from tests.bench.emulated_spares import ListedSpares, SpareLink, ask
+from tests.bench.nodes import VOTERS, processor_s, resident_mb
+from tests.cluster.autoscaling import AGENT, CRON_LINE, OPTIONS, record_of, wait_for_agents
+from tests.cluster.commands import NO, OK
+from tests.cluster.cron_run import serf_queries
+from tests.cluster.group_start import wait_until_trimmed
+from tests.simulation.cron_fleet import SITUATIONS, simulate
+
+SPARES = 1000
+_CRON_AGENT = "prlimit", "--nofile=1024:8192", *AGENT
+"""The agent, with cron's soft limit on open files, and the hard limit of the units."""
+_ASK_REPORT = question(REPORT, {"roles": [], "fresh_s": None})
+
+
+def measure_simulated_cron(report):
+    for situation in SITUATIONS:
+        for size in (10, 100, 1000):
+            result, what = simulate(situation, size), f"{size} simulated nodes, {situation}"
+            codes = result.exit_codes
+            wrong = abs(codes[OK] - 1) + codes.total() - codes[OK] - codes[NO]
+            report.at_most(f"{what}: wrong results", wrong, 0, "")
+            detail = f"won after {result.won_s:.1f} s; {result.queries} Serf queries"
+            report.at_most(f"{what}: last exit", result.last_exit_s, TAKE_OVER_TIMEOUT_S, "s", detail)
+            report.at_most(f"{what}: messages per voter", result.messages, 50 + 5 * size, "")
+
+
+def measure_spares(report):
+    """The spares read a held role from real voters twice, and then each opens its link for questions."""
+    claim_descriptors(0, 0)  # raises this process's limit on open files
+    with _voters() as nodes:
+        failures = {}
+        # The voters take turns, so that each has a core to itself, as it would on its own machine.
+        for node in nodes:
+            _run(partial(_load_voter, report, node, failures))
+        for step, by_spare in failures.items():
+            fallbacks = sum(2 * count > VOTERS for count in by_spare.values())
+            report.at_most(f"{step}: spares that would need Serf", fallbacks, 0, "")
+
+
+async def _load_voter(report, node, failures, tasks):
+    peer, context, evictions = _peer_of(node), client_context(), []
+    hosts = [f"127.90.{number // 250}.{number % 250 + 1}" for number in range(SPARES)]
+    main, second = (
+        [SpareLink(host, peer, context, tasks, partial(evictions.append, host)) for host in hosts]
+        for _ in range(2)
+    )
+    read = codec.encode(Read(os.urandom(ID_BYTES), *record_of(node)[:2], "report"))
+    for step, links, message in (
+        ("first cron run", main, read),
+        ("next cron run", main, read),
+        ("second links", second, _ASK_REPORT),
+    ):
+        evictions.clear()
+        usage, answers = _Usage(node), []
+        for link in links:
+            answers.append(tasks.create_task(ask(link, message)))
+            await asyncio.sleep(0)  # a real spare sends its preamble without waiting for the others
+        failed = [host for host, answer in zip(hosts, answers, strict=True) if not await answer]
+        if links is main:
+            failures.setdefault(step, Counter()).update(failed)
+        detail = f"{len(failed)} unanswered; {usage}"
+        report.at_most(f"{node.name}, {step}: evictions", len(evictions), 0, "", detail)
+
+
+def measure_fan_out(report):
+    """One real voter sees the spares in its member list, and sends to all of them."""
+    with _voters() as nodes:
+        _run(partial(_fan_out, report, nodes[0]))
+
+
+async def _fan_out(report, node, tasks):
+    model = decode(await ask(Link(_peer_of(node), client_context(), tasks), _ASK_REPORT))
+    spares = ListedSpares(node, SPARES, model, tasks)
+    proxy = await spares.start()
+    node.kill_voter()
+    node.settings = replace(node.settings, env={**node.settings.env, "SERF_RPC_ADDR": proxy})
+    node.start_voter()
+    await asyncio.sleep(10)
+    link, queries = Link(_peer_of(node), client_context(), tasks), serf_queries(node)
+
+    usage = _Usage(node)
+    await asyncio.sleep(20)
+    report.at_most("an idle voter: share of a core", 100 * usage.cpu_s / 20, 5, "%", str(usage))
+
+    usage = _Usage(node)
+    spares.received.clear()
+    await asyncio.to_thread(node.polity, "elect", "other")
+    while spares.received["announcements"] < SPARES and usage.elapsed_s < 30:
+        await asyncio.sleep(0.1)
+    missed = SPARES - spares.received["announcements"]
+    report.at_most("an announcement: spares that miss it", missed, 0, "", str(usage))
+
+    for step in ("first status", "next status"):
+        await asyncio.sleep(5)
+        usage, longest_s = _Usage(node), 0.0
+        status = tasks.create_task(asyncio.to_thread(node.polity, "status", "--json"))
+        while not status.done():
+            asked_s = time.monotonic()
+            await ask(link, _ASK_REPORT)
+            longest_s = max(longest_s, time.monotonic() - asked_s)
+            await asyncio.sleep(0.05)
+        reports = sum(row["has_report"] for row in json.loads(status.result().stdout)["nodes"])
+        report.at_most(f"{step}: missing reports", VOTERS + SPARES - reports, 0, "", str(usage))
+        report.at_most(f"{step}: the voter's slowest answer meanwhile", longest_s, 0.5, "s")
+    report.at_most("Serf queries", serf_queries(node) - queries, 0, "")
+
+
+class _Usage:
+    """What a node's agent has used since this object was created."""
+
+    def __init__(self, node):
+        self._pid = node.voter_pid
+        self._started_s = time.monotonic()
+        self._cpu_s = processor_s(self._pid)
+        self._mb = resident_mb(self._pid)
+
+    @property
+    def elapsed_s(self):
+        return time.monotonic() - self._started_s
+
+    @property
+    def cpu_s(self):
+        return processor_s(self._pid) - self._cpu_s
+
+    def __str__(self):
+        memory = f"{self._mb:.0f} to {resident_mb(self._pid):.0f} MB"
+        return f"{self.elapsed_s:.1f} s, {self.cpu_s:.1f} s of CPU time, {memory}"
+
+
+@contextmanager
+def _voters():
+    options = OPTIONS | {"agent_command": (*_CRON_AGENT, "--expect", str(VOTERS)), "log_level": "warn"}
+    with DevCluster(VOTERS, **options) as cluster:
+        wait_until_trimmed(cluster.nodes)
+        wait_for_agents(cluster, "[0-9a-f]{8}")
+        assert cluster.nodes[0].polity(*CRON_LINE).returncode == OK
+        yield cluster.nodes
+
+
+def _peer_of(node):
+    with node.serf() as serf:
+        return peers_of(serf, "polity")[node.name]
+
+
+def _run(work):
+    """Await `work` with a task group, and then cancel the tasks that it has left."""
+
+    async def main():
+        async with asyncio.TaskGroup() as tasks:
+            await work(tasks)
+            raise asyncio.CancelledError
+
+    with suppress(asyncio.CancelledError):
+        asyncio.run(main())
