@@ -294,7 +294,7 @@ class Polity:
         self._check_table(role)
         spec = RunSpec(
             role,
-            BlockSpec(is_service=service),
+            BlockSpec(is_service=service, is_lock=not isinstance(wait, bool) and wait < inf),
             Bounds.of(lease_s, check_s, grace_s, kill_grace_s),
             Slot(check_slot(slot)) if slot else None,
             reason=user_reason(reason),

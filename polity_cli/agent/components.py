@@ -18,6 +18,7 @@ from polity_cli.reports.affiliation import AffiliationReporter
 from polity_cli.reports.inspector import Inspector
 from polity_cli.reports.store import ReportStore
 from polity_cli.run.abandoned_roles import keep_releasing
+from polity_cli.run.known_locks import lock_topics
 from polity_cli.run.lender import RunFileService
 from polity_cli.serf.types import Event
 from polity_cli.shutdown.coordinator import ShutdownCoordinator
@@ -65,7 +66,8 @@ class Components:
         self._context = context
         self._notify_topics: dict[str, Topic] = {}
         """The questions that the notifier answers. It is updated in place, because the exchange keeps it."""
-        self._affiliation_topics: dict[str, Topic] = {}
+        self._node_topics: dict[str, Topic] = {}
+        """The questions that can be answered once the node's name is known."""
         self._report_store = ReportStore()
         self._report_store.on_probation = context.on_probation
         self._node: str | None = None
@@ -88,7 +90,7 @@ class Components:
         reporter = AffiliationReporter(
             self._context.client, node, self._report_store, lambda: voter_tags.is_replaceable
         )
-        self._affiliation_topics.update(reporter.topics)
+        self._node_topics.update(reporter.topics)
         return reporter.current
 
     def delay_shutdown(self) -> None:
@@ -110,6 +112,7 @@ class Components:
 
     def start_as(self, node: str) -> None:
         self._node = node
+        self._node_topics.update(lock_topics(self._settings, node))
         self._restart_notifier(self._settings, node)
         start_thread("orphans", keep_releasing, self._context.client, node, self._context.stopping)
 
@@ -127,7 +130,7 @@ class Components:
 
     def topics(self) -> MutableMapping[str, Topic]:
         job_output = output_topics(self._settings)
-        return ChainMap(self._notify_topics, self._report_store.topics, self._affiliation_topics, job_output)
+        return ChainMap(self._notify_topics, self._report_store.topics, self._node_topics, job_output)
 
     def run_files(self, node: str) -> RunFileService:
         return RunFileService(self._settings.state_dir, self._settings.namespace, node)

@@ -40,7 +40,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import HolderOrder
 from polity_cli.run.lifecycle import Run
-from polity_cli.run.spec import RunSpec
+from polity_cli.run.spec import BlockSpec, RunSpec
 from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import uwsgi
@@ -235,6 +235,7 @@ class Hold:
         The function does not receive the hold, so it cannot check for a loss. An async function is cancelled.
         A plain function keeps running and can overlap with the next holder, unless you pass `kill=True`.
         Like a block, the function is not re-entrant, and a call raises `RoleLost` if the role was lost.
+        A drain or a pause waits for the call to return, so pass `service=True` if it never does.
 
         Example:
             ```python
@@ -254,9 +255,9 @@ class Hold:
         return decorate(function, self._spec.role, self._unused_copy)
 
     def _unused_copy(self) -> Self:
-        return type(self)(
-            self._spec, self._client, self._closed, kill=self._kill_on_loss, log=self._frontend.log
-        )
+        """Return the hold for one call of a decorated function."""
+        spec = self._spec._replace(work=BlockSpec(is_service=is_service(self._spec), is_lock=True))
+        return type(self)(spec, self._client, self._closed, kill=self._kill_on_loss, log=self._frontend.log)
 
     def __enter__(self) -> Self:
         self._check_can_enter(None)
@@ -332,7 +333,7 @@ class Hold:
         self._run.is_nested = lambda: any(validity.may_work for validity in outer)
         if (spec := self._spec).wait:
             # A hold must not queue behind one that may be refused where it is not, as on a drained node.
-            kind = self._key, spec.seats, spec.slot, spec.takes_over, spec.work, bool(outer)
+            kind = self._key, spec.seats, spec.slot, spec.takes_over, is_service(spec), bool(outer)
             self._wait_list = _wait_lists.setdefault(kind, self._wait_list)
 
     def _encloses_caller(self, task: "asyncio.Task[object] | None") -> bool:

@@ -29,6 +29,7 @@ from polity_cli.maintenance.refusals import enforce
 from polity_cli.maintenance.retry_loop import Obstacle, blocked, operation_deadline, tenure_or_raise
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
+from polity_cli.run.known_locks import KnownLocks
 from polity_cli.run.takeover import FIRST_LEASE_S, DeadRunDetector
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
@@ -95,6 +96,7 @@ class Evacuation:
         self._checks = checks
         self.services = services
         self._dead_runs = dead_run_detector
+        self._locks = KnownLocks()
         self._departures = LeavingCommands(request.node, services)
         self._confirmations: dict[str, StandbyConfirmation] = {}
 
@@ -234,6 +236,8 @@ class Evacuation:
         if tenure.slot != tenure.after_slot:
             return MoveDeferred(f"is still running for the slot {tenure.slot}")
         if self._must_finish(kind):
+            return MoveDeferred("is still running")
+        if kind is not Kind.SERVICE and self._locks.must_wait(session, role, tenure):
             return MoveDeferred("is still running")
         view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)
         if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):

@@ -28,6 +28,7 @@ from polity_cli.operations.drains import check_unreserved
 from polity_cli.operations.seats import check_seats, read_seats, seat_name
 from polity_cli.run import disk_pins, pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
+from polity_cli.run.known_locks import KnownLocks
 from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
@@ -56,6 +57,7 @@ class Pause:
         self._reason = reason
         self._force = force
         self._dead_runs = DeadRunDetector()
+        self._locks = KnownLocks()
         self._already_paused: set[str] = set()
         """The seats that another command has paused."""
 
@@ -105,12 +107,14 @@ class Pause:
     def _runs_indefinitely(self, session: Session, seat: str, held: Tenure) -> bool:
         """Return whether the role is a service.
 
-        Earlier versions did not record how a role is used, so a role with waiters also counts, unless it is
-        known to be a job.
+        A server in a plain block records no use, so a role with waiters also counts, unless it is known to be
+        a job or a lock.
         """
         kind = read_use_view(session, seat, held, operation_deadline()).kind_of(seat)
         if kind in (Kind.SERVICE, Kind.JOB):
             return kind is Kind.SERVICE
+        if self._locks.must_wait(session, seat, held):
+            return False
         return bool(waiting(read_queue_view(session, self.role, Deadline(ANSWER_S)), self.role))
 
     def _pause_seats(self, session: Session) -> Obstacle | None:

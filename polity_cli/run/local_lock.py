@@ -18,6 +18,7 @@ from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import RunLock, has_runner, lock_run, term_of_block
 from polity_cli.run.slots.runs import slot_not_run_error
 from polity_cli.run.spec import QUERY_TIMEOUT_S, BlockSpec, RunSpec
+from polity_cli.run.use import is_known_lock
 from polity_cli.run.waiter import Waiter
 from polity_cli.system.clock import Deadline
 from polity_cli.system.forks import no_fork
@@ -53,6 +54,7 @@ class LocalLock:
                 raise self._lock_busy_error(session, spec)
             self._frontend.show_progress(ANOTHER_RUN + f" of {role} on {session.node}")
             self._frontend.stop.wait(_POLL_S)
+        lock.must_finish = is_known_lock(spec)
         return lock
 
     def close(self) -> None:

@@ -87,6 +87,8 @@ class RunRecord(NamedTuple):
     """Whether the command shares its caller's process group, which the kernel does not kill with polity."""
     invocation: RunInvocation | None = None
     """None without a terminal, and up to version 0.8.0."""
+    must_finish: bool = False
+    """Whether the work is known to be a lock (`use.py`). Version 0.9.0 does not record this."""
 
 
 class RunLock:
@@ -110,6 +112,7 @@ class RunLock:
         self.is_lent = False
         self.is_on_terminal = False
         self.invocation: RunInvocation | None = None
+        self.must_finish = False
         self._is_closed = False
 
     @property
@@ -123,8 +126,18 @@ class RunLock:
         Only term 0 is synced to disk, which is enough to release the role after a crash. Raises
         BadConfiguration.
         """
-        record = RunRecord(role, term, self.is_block, self.is_lent, is_on_terminal=self.is_on_terminal)
-        self._save(record._replace(invocation=self.invocation), is_durable=not term)
+        self._save(self._new_record(role, term), is_durable=not term)
+
+    def _new_record(self, role: str, term: int) -> RunRecord:
+        return RunRecord(
+            role,
+            term,
+            self.is_block,
+            self.is_lent,
+            is_on_terminal=self.is_on_terminal,
+            invocation=self.invocation,
+            must_finish=self.must_finish,
+        )
 
     def note_free(self, role: str, term: int, cluster_id: bytes) -> None:
         """Record that all previous commands have stopped.
@@ -133,7 +146,7 @@ class RunLock:
         """
         if self.is_block:
             with suppress(BadConfiguration):  # after a kill, the next holder then waits for the lease
-                self._save(RunRecord(role, term, True, self.is_lent, cluster_id), is_durable=False)
+                self._save(self._new_record(role, term)._replace(free_in=cluster_id), is_durable=False)
 
     def note_idle(self, exit_code: int | None = None) -> None:
         """Record that no work runs in the recorded term, until the next `write`."""
@@ -167,6 +180,7 @@ class RunLock:
                 exit_code=int(fields["exit"]) % 256 if "exit" in fields else None,
                 is_on_terminal="tty" in fields,
                 invocation=RunInvocation(str(fields["id"]), int(fields["sid"])) if "id" in fields else None,
+                must_finish="lock" in fields,
             )
         return None
 
@@ -199,6 +213,8 @@ class RunLock:
             fields["tty"] = 1
         if record.invocation is not None:
             fields |= {"id": record.invocation.id, "sid": record.invocation.session}
+        if record.must_finish:
+            fields["lock"] = 1
         if record.is_idle:
             fields["idle"] = 1
         if record.exit_code is not None:
@@ -338,11 +354,24 @@ def suspended_roles(state_dir: str, namespace: str, node: str) -> Iterator[str]:
     """Yield the roles whose commands are suspended on a terminal of this node."""
     for path in paths(state_dir, namespace, node):
         with suppress(OSError):
-            fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
-            with closing(RunLock(path, fd)) as file:
-                record = file.record()
+            record = _read_record(path)
             if record and record.invocation and _is_bound(_suspension_socket(record.invocation.id)):
                 yield record.role
+
+
+def record_of_term(state_dir: str, namespace: str, node: str, role: str, term: int) -> RunRecord | None:
+    """Return the record of the run that holds the role in `term`, or is in its election. Raises OSError."""
+    by_term = {}
+    for name in (role, role + _SPARE_LOCK_SUFFIX):
+        with suppress(FileNotFoundError):
+            if record := _read_record(file_of_role(state_dir, namespace, node, name, "run")):
+                by_term[record.term] = record
+    return by_term.get(term) or by_term.get(0)
+
+
+def _read_record(path: str) -> RunRecord | None:
+    with closing(RunLock(path, os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK))) as file:
+        return file.record()
 
 
 @contextmanager

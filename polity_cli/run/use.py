@@ -36,6 +36,18 @@ def is_service(spec: RunSpec) -> bool:
     return use is not None and use.kind is Kind.SERVICE
 
 
+def is_known_lock(spec: RunSpec) -> bool:
+    """Return whether the options show that the work is a lock, which a drain or a pause lets finish.
+
+    Other blocks and commands may be servers, which never finish.
+    """
+    if spec.slot or is_service(spec):
+        return False
+    if isinstance(spec.work, BlockSpec) and spec.work.is_lock:
+        return True
+    return spec.wait_for_s < inf
+
+
 def record_use_if_held_permanently(session: Session, spec: RunSpec, tenure: Tenure) -> bool:
     """Record a job or service whose role is held permanently, since no run may ever win and record it."""
     if spec.seats != 1 or spec.keep:

@@ -6,6 +6,7 @@ from polity_cli.client.client import Client
 from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.reports import inspector
 from polity_cli.reports.store import ReportStore
+from polity_cli.run.known_locks import lock_topics
 from polity_cli.run.run_locks import RunLock
 from polity_cli.system.stop import Stop
 from polity_cli.transport.questions import QUESTION, decode, encode
@@ -71,7 +72,8 @@ class Reporting:
         def answer(_):
             for node in sorted(self.boards.keys() & set(nodes)):
                 self._environment.machines.answering = node
-                answers.append((node, decode(encode(self.boards[node].topics[body["topic"]].answer(body)))))
+                topics = self.boards[node].topics | lock_topics(self._environment.settings(node), node)
+                answers.append((node, decode(encode(topics[body["topic"]].answer(body)))))
 
         self._net.call_at(self._net.now_s + _WAY_S, answer)
         back_s = self._net.now_s + 2 * _WAY_S
