@@ -98,6 +98,16 @@ def _command_in(args: list[str]) -> str | None:
     return next((arg for arg in args if arg in COMMANDS), None)
 
 
+def _with_subcommand(command: str, args: list[str]) -> str:
+    """Return the name that the command has in JSON, such as "voters add"."""
+    context = click.Context(cli)
+    group = cli.get_command(context, command)
+    word = next((arg for arg in args[args.index(command) + 1 :] if not arg.startswith("-")), None)
+    if isinstance(group, click.Group) and word in group.list_commands(context):
+        return f"{command} {word}"
+    return command
+
+
 def _report_error(error: BaseException, args: list[str]) -> int:
     """Print an error that no command handled (bad input, an early Ctrl-C, a bug); return its exit code."""
     as_json = "--json" in args
@@ -126,6 +136,8 @@ def _report_error(error: BaseException, args: list[str]) -> int:
             )
     if problem.exit_code in (BadInput.exit_code, _NOT_FOUND):
         problem.hint = typography_hint(args) or problem.hint
+    if as_json and command and isinstance(problem, BadInput):
+        command = _with_subcommand(command, args)
     return report(failure(command, problem), as_json=as_json, code=code)
 
 

@@ -32,6 +32,15 @@ def test_without_an_agent_the_error_has_its_address_and_a_hint(words: tuple[str,
     assert "--rpc-addr" in answer["hint"]
 
 
+@pytest.mark.parametrize(
+    ("words", "command"),
+    [("voters add", "voters add"), ("job add", "job add"), ("voters ad", "voters"), ("elect add x", "elect")],
+)
+def test_a_usage_error_has_the_full_name_of_its_command(words: str, command: str) -> None:
+    answer = answer_of(polity(*words.split(), "--json"))
+    assert (answer["command"], answer["exit_code"]) == (command, 2)
+
+
 def test_an_error_is_one_line_with_an_indented_hint() -> None:
     done = polity("who", "a")
     assert done.stdout == ""
