@@ -230,7 +230,7 @@ ELECTED = ROW | {"role": "primary", "is_elected": True}
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("others", "title"),
-    [([], "Elected roles"), ([ROW | {"holder": None}], "Elected roles"), ([ROW], "Elected roles and locks")],
+    [([], "Elected roles"), ([ROW | {"holder": None}], "Roles"), ([ROW], "Elected roles and locks")],
 )
 def test_elected_roles_have_their_own_heading(show, others, title):
     assert texts(show(roles=[ELECTED, *others]), "#roles-title") == [title]

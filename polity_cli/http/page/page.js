@@ -390,8 +390,8 @@ function tables(runs) {
 function rolesTitle(rows, isOnlyTable) {
   const held = rows.filter(isHeld);
   const elected = held.filter((row) => row.is_elected).length;
-  if (elected && elected === held.length) return "Elected roles";
-  if (elected && state.work) return "Elected roles and locks";
+  if (elected && elected === rows.length) return "Elected roles";
+  if (elected && elected < held.length && state.work) return "Elected roles and locks";
   return isOnlyTable ? "Roles" : "Other roles";
 }
 
