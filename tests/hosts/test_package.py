@@ -10,6 +10,7 @@ import sys
 import urllib.request
 from contextlib import suppress
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -103,6 +104,15 @@ def test_all_commands_load_without_the_libraries_that_debian_may_lack(package, t
     code = "import sys; sys.modules.update(cronsim=None, requests=None); from polity_cli.cli import main"
     modules = tmp_path / "usr/lib/python3/dist-packages"
     run("env", "-C", modules, sys.executable, "-c", f"{code}; main.main()", "--help")
+
+
+def test_the_man_page_has_one_example_per_line_and_the_installed_paths(package, tmp_path):
+    run("dpkg-deb", "--extract", package, tmp_path)
+    page = run("zcat", tmp_path / "usr/share/man/man1/polity.1.gz")
+    examples = page.partition(".SH DESCRIPTION")[2].partition(".SS")[0].splitlines()
+    assert all(before in (".IP", ".br") for before, line in pairwise(examples) if line.startswith("polity "))
+    assert "/usr/share/polity/docs/guides/elections.md" in page
+    assert page.count("/docs/") == 1
 
 
 def test_an_edited_conffile_survives_upgrades(package, former_package):
