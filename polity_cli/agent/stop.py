@@ -26,7 +26,7 @@ _POLL_S = 0.05
 
 def stop_agent(settings: Settings) -> RunningAgent | None:
     """Stop the detached agent and return it, or return None if the node has no agent. Raises Unfit."""
-    agent = _identify(settings)
+    agent = identify_agent(settings)
     if agent is None:
         return None
     if not agent.has_replied:
@@ -70,7 +70,7 @@ def wait_for_exit(pid: int, deadline: Deadline) -> bool:
 
 
 @waiting_for("the agent to respond")
-def _identify(settings: Settings) -> RunningAgent | None:
+def identify_agent(settings: Settings) -> RunningAgent | None:
     """Ask until two replies agree. At a start, the kernel first names the command that forks the agent."""
     deadline = Deadline(_REPLY_WAIT_S)
     previous = None

@@ -9,8 +9,8 @@ from polity_cli.config.settings import Settings, namespace_option
 from polity_cli.doctor.agent_version import check_agent_version
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.operations.agent_search import find_running_agent
+from polity_cli.serf.listener import account_name
 from polity_cli.system import systemd
-from polity_cli.system.sudo import sudo_for
 from polity_cli.transport.presence import log_path
 
 
@@ -38,6 +38,14 @@ def check_agent_process(settings: Settings, *, is_disk_hung: bool) -> Iterator[F
         yield Finding("agent", WARN, "`polity agent` is not running", advice)
 
 
+def other_agent_user(settings: Settings) -> str | None:
+    """Return the name of the user who runs this node's agent, unless that is this user or is unknown."""
+    agent = find_running_agent(settings)
+    if agent is None or agent.uid is None or agent.uid == os.geteuid():
+        return None
+    return account_name(agent.uid) or f"user {agent.uid}"
+
+
 def where_agent_logs(settings: Settings) -> str:
     """Return the place of the agent's log, to follow "see" in a hint."""
     agent = find_running_agent(settings)
@@ -59,7 +67,8 @@ def how_to_reload(settings: Settings, session: Session) -> str:
     agent = find_running_agent(settings)
     if agent is None or agent.pid is None:
         return "restart `polity agent`"
-    return f"run `{sudo_for(agent.uid)}kill -HUP {agent.pid}`"
+    as_user = "" if os.geteuid() in (0, agent.uid) else " as the agent's user"
+    return f"run `polity agent --reload`{as_user}"
 
 
 def how_to_start(settings: Settings, *, has_vote_option: bool) -> str:
@@ -69,4 +78,4 @@ def how_to_start(settings: Settings, *, has_vote_option: bool) -> str:
     if os.geteuid() == 0 and not has_vote_option and systemd.find_unit("polity.service"):
         return "run `systemctl enable --now polity`"
     option = f"{namespace_option(settings.namespace)}{' --vote' if has_vote_option else ''}"
-    return f"run `polity agent{option} --detach` as the owner of {settings.state_dir}"
+    return f"run `polity agent{option} --detach` as the user who owns this node's ledger"

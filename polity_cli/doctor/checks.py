@@ -14,8 +14,9 @@ from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_opt
 from polity_cli.config.voter_tag import tag_obstacle
 from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.address import check_address, configured_address, join_command, running_address
-from polity_cli.doctor.agent_process import check_agent_process
+from polity_cli.doctor.agent_process import check_agent_process, other_agent_user
 from polity_cli.doctor.agent_version import check_agent_version
+from polity_cli.doctor.configuration import check_reloaded
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.exposure import check_encryption, check_tags_file
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
@@ -69,12 +70,15 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
     ]
     client, hung = Client(settings), hung_disk(settings.state_dir)
     is_hung = client.avoid_hung_disk(HUNG_S)
-    findings += [Finding("disk", FAIL, str(hung), hung.hint)] if is_hung else check_state_dir(settings)
+    agent_user = other_agent_user(settings)
+    findings += (
+        [Finding("disk", FAIL, str(hung), hung.hint)] if is_hung else check_state_dir(settings, agent_user)
+    )
     handlers: Mapping[str, str] = {}
     try:
         with client, connect_to_serf(settings) as serf:
             handlers = serf.stats().get("event_handlers", {})
-            findings += _check_without_disk(client) if is_hung else _check_cluster(settings, serf)
+            findings += _check_without_disk(client) if is_hung else _check_cluster(settings, serf, agent_user)
             findings += check_keys(serf)
     except SerfError as error:
         findings += _check_absent_serf(settings, error)
@@ -114,7 +118,7 @@ def _check_absent_serf(settings: Settings, error: SerfError) -> Iterator[Finding
     yield from causes
 
 
-def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
+def _check_cluster(settings: Settings, serf: SerfClient, agent_user: str | None) -> Iterator[Finding]:
     """Run the checks that need the Serf agent. Raises SerfError if the agent fails."""
     node = node_name(serf)
     members = serf.members()
@@ -145,11 +149,11 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
     yield from check_tags_file(settings, config)
     votes = tags.get(settings.namespace) == VOTER_TAG
     yield _check_tag(settings, node, members)
-    ledger_findings = list(check_ledger(settings, node, votes))
+    ledger_findings = list(check_ledger(settings, node, votes, agent_user))
     yield from ledger_findings
     if votes:
         has_ledger = all(finding.level != FAIL for finding in ledger_findings)
-        yield from check_voter(settings, serf, node, has_ledger=has_ledger)
+        yield from check_voter(settings, serf, node, has_ledger=has_ledger, agent_user=agent_user)
     yield from check_direct(settings, serf, node)
     yield from check_handlers(serf, config)
     yield check_voters_table(settings.reconcile)
@@ -162,6 +166,7 @@ def _check_cluster(settings: Settings, serf: SerfClient) -> Iterator[Finding]:
             )
             findings += _check_unused_ledgers(settings, session, members)
             findings += check_notify(settings, session)
+            findings += check_reloaded(settings, session)
             findings += check_agent_version(session)
     yield from findings
     if ledger := own_ledger(settings, node):

@@ -149,7 +149,7 @@ def _unreachable_agent_finding(settings: Settings, serf: SerfClient, node: str, 
     needs_agent = tags.get(settings.namespace) == VOTER_TAG and not has_handler(settings, serf)
     if not needs_agent and tag_name(settings.namespace) not in tags:
         return Finding("direct", OK, "this node does not use `polity agent`, so messages go through Serf")
-    start = f"start `polity agent{namespace_option(settings.namespace)}` with this state directory"
+    start = f"start `polity agent{namespace_option(settings.namespace)}` with its usual user and options"
     if unit := enabled_unit(settings):  # its agent may keep the node's votes in another user's directory
         start = f"run `{unit.systemctl('start')}`"
     return Finding(

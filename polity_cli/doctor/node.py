@@ -1,10 +1,15 @@
-"""Checks this node's state directory, ledger and hook, and whether its voter answers."""
+"""Checks this node's state directory, ledger and hook, and whether its voter answers.
+
+`agent_user` is the user who runs the agent, if that is another one. Commands then work through the agent, and
+must not be sent into its state directory: the files that root creates there would lock its owner out.
+"""
 
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 
 from polity_cli.client.local import find_agent
+from polity_cli.config.paths import is_in_use
 from polity_cli.config.serf_handler import hook_path, state_dir_obstacle
 from polity_cli.config.settings import Settings, namespace_option
 from polity_cli.consensus.ballot import ID_BYTES
@@ -45,18 +50,22 @@ _MOVE_STATE = (
 )
 
 
-def check_state_dir(settings: Settings) -> Iterator[Finding]:
+def check_state_dir(settings: Settings, agent_user: str | None = None) -> Iterator[Finding]:
     """Check that the state directory is writable, is on a persistent local disk, and has free space."""
     path = existing = settings.state_dir
     while not os.path.isdir(existing):
         existing = os.path.dirname(os.path.abspath(existing))
-    if not os.access(existing, os.W_OK):
+    is_writable = os.access(existing, os.W_OK)
+    if agent_user and not (is_writable and is_in_use(path)):
+        yield Finding("state directory", OK, _left_to(agent_user))
+        return
+    if not is_writable:
         yield Finding(
             "state directory",
             FAIL,
             f"{path} cannot be written by this user",
-            "run this command as Serf's user, or set POLITY_STATE_DIR (--state-dir) to the same writable "
-            "directory for Serf and for your commands",
+            "run this command as the user of `polity agent` (or of Serf, if it uses polity-hook), or set "
+            "POLITY_STATE_DIR (--state-dir) to a directory of your own",
         )
         return
     kind = file_system(existing)
@@ -90,6 +99,10 @@ def check_state_dir(settings: Settings) -> Iterator[Finding]:
         yield Finding("state directory", OK, f"{path} ({missing}{kind}, {free_mb} MB free)")
 
 
+def _left_to(agent_user: str) -> str:
+    return f"not checked, because the agent runs as {agent_user}; `polity doctor` checks it for that user"
+
+
 def check_hook(settings: Settings, running_handlers: Mapping[str, str]) -> Finding:
     """Check that polity-hook is installed. `running_handlers` are Serf's, or empty if it is down."""
     configured = parse_handlers(read_serf_config(settings.rpc_addr).entries("event_handlers"))
@@ -102,9 +115,12 @@ def check_hook(settings: Settings, running_handlers: Mapping[str, str]) -> Findi
     return Finding("hook", OK, text, applies=is_used)
 
 
-def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding]:
+def check_ledger(settings: Settings, node: str, votes: bool, agent_user: str | None) -> Iterator[Finding]:
     """Check that the ledger exists and is intact, and warn if its cluster was created by a rescue."""
     path = ledger_path(settings.state_dir, settings.namespace, node)
+    if agent_user and not os.access(path, os.R_OK):
+        yield Finding("ledger", OK, _left_to(agent_user))
+        return
     if os.path.exists(path) and os.stat(path).st_uid != os.geteuid() and not os.access(path, os.R_OK):
         yield Finding(
             "ledger",
@@ -146,7 +162,9 @@ def check_ledger(settings: Settings, node: str, votes: bool) -> Iterator[Finding
         )
 
 
-def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: bool) -> Iterator[Finding]:
+def check_voter(
+    settings: Settings, serf: SerfClient, node: str, *, has_ledger: bool, agent_user: str | None = None
+) -> Iterator[Finding]:
     """Check that this node's own voter answers a query, as it would for other nodes.
 
     `has_ledger` says whether the node has a usable ledger, without which the voter cannot answer.
@@ -164,7 +182,7 @@ def check_voter(settings: Settings, serf: SerfClient, node: str, *, has_ledger: 
     if len(answers) > 1:
         text = f"one query to {node} received {len(answers)} answers"
         yield Finding("answers", WARN, text, "if two nodes have this name, rename one of them")
-    yield from _check_answer(settings, node, answers[0], took_ms)
+    yield from _check_answer(settings, node, answers[0], took_ms, agent_user)
 
 
 @waiting_for("this node's `polity agent`")
@@ -239,8 +257,9 @@ def _no_answer_finding(
     if not program:
         text = f"no program on {node} answers polity's queries"
         advice = (
-            f"start `polity agent --vote --detach{option}`, or configure Serf with the output of `polity "
-            f"serf-config{option}`. If the node should no longer vote, remove its voter tag"
+            f"start `polity agent --vote --detach{option}`, always as the same user, or configure Serf with "
+            f"the output of `polity serf-config{option}`. If the node should no longer vote, remove its "
+            "voter tag"
         )
     elif not has_ledger:
         advice = "it cannot vote without its ledger: see above"
@@ -254,7 +273,9 @@ def _no_answer_finding(
     return Finding("voter", FAIL, text, advice)
 
 
-def _check_answer(settings: Settings, node: str, payload: bytes, took_ms: float) -> Iterator[Finding]:
+def _check_answer(
+    settings: Settings, node: str, payload: bytes, took_ms: float, agent_user: str | None
+) -> Iterator[Finding]:
     """Check the answer of this node's own voter."""
     try:
         reply = codec.decode_reply(payload)
@@ -280,12 +301,13 @@ def _check_answer(settings: Settings, node: str, payload: bytes, took_ms: float)
         yield Finding("voter", WARN, text, advice)
     else:
         yield Finding("voter", OK, text)
-    if _own_voter_id(settings, node) != reply.voter:
+    if not agent_user and _own_voter_id(settings, node) != reply.voter:
         yield Finding(
             "memory",
             WARN,
             f"this node's voter keeps its ledger somewhere other than {settings.state_dir}",
-            "use the same POLITY_STATE_DIR (--state-dir) for your commands as for the voter. `polity "
+            "if the voter runs as another user, run `polity doctor` as that user, and do not share its "
+            "directory. Otherwise give your commands the voter's POLITY_STATE_DIR (--state-dir). `polity "
             "agent` logs the path of its ledger (its record of votes) when it starts: see "
             f"{where_agent_logs(settings)}. If Serf runs polity-hook instead, the path is under "
             "event_handlers in Serf's configuration",

@@ -40,19 +40,24 @@ def _serve(listener: socket.socket, reload: Callable[[], str]) -> None:
             caller.sendall((error or _OK).encode(errors="replace"))
 
 
-def request(pid: int) -> None:
-    """Ask a process to reload, and wait for it. An older version is only sent SIGHUP. Raises Unfit."""
+def request(pid: int, *, may_signal: bool = True, log: str = "`journalctl -u polity`") -> None:
+    """Ask a process to reload, and wait for it. Raises Unfit, with a hint that points to `log`.
+
+    With `may_signal`, a process that accepts no requests, such as an older version, is sent SIGHUP.
+    """
     try:
         with socket.socket(socket.AF_UNIX) as channel:
             channel.settimeout(_TIMEOUT_S)
             if channel.connect_ex(_socket_name(pid)) or _peer_of(channel)[0] != pid:
+                if not may_signal:
+                    raise Unfit(f"process {pid} does not accept reload requests", hint="restart it instead")
                 os.kill(pid, signal.SIGHUP)
                 return
             answer = channel.recv(4096).decode(errors="replace") or "it has exited"
     except OSError as error:
         answer = str(error)
     if answer != _OK:
-        raise Unfit(f"cannot reload process {pid}: {answer}", hint="see `journalctl -u polity` for details")
+        raise Unfit(f"cannot reload process {pid}: {answer}", hint=f"see {log} for details")
 
 
 def _socket_name(pid: int) -> str:

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from polity_cli.cli.common import new_node
 from polity_cli.config.paths import file_of
 from tests.support.commands import NO_AGENT, environment, polity
 
@@ -21,6 +22,18 @@ def test_without_serf_the_demo_is_offered_only_where_polity_has_never_run(tmp_pa
     with open(file_of(str(tmp_path), "polity", "n1", "ledger"), "w"):
         done = polity(*words)
     assert (done.returncode, "demo" in (done.stdout + done.stderr).replace(str(tmp_path), "")) == (7, False)
+
+
+def test_init_is_suggested_only_between_the_installation_of_the_unit_and_the_setup(tmp_path, monkeypatch):
+    unit, serf = tmp_path / "polity.service", tmp_path / "serf"
+    monkeypatch.setattr(new_node, "_UNIT_FILES", [unit])
+    monkeypatch.setattr(new_node, "_SERF_FOLDER", serf)
+    assert "polity init" not in new_node.first_steps()
+    for step in unit.touch, serf.mkdir:
+        step()
+        assert "`polity init`" in new_node.first_steps()
+    (serf / "node.json").touch()
+    assert "polity init" not in new_node.first_steps()
 
 
 def test_the_offer_says_if_serf_has_to_be_installed(tmp_path):

@@ -379,3 +379,26 @@ def test_the_command_waits_for_an_agent_that_is_slow_to_stop(node):
             old.kill()
             assert detaching.wait(60) == 0
     assert len(agents(node)) == 1
+
+
+def test_a_reload_reports_a_missing_agent_and_a_rejected_file(node, tmp_path):
+    done = node.polity("agent", "--reload")
+    assert (done.returncode, "found no agent" in done.stderr) == (UNFIT, True)
+    config = tmp_path / "polity.toml"
+    config.touch()
+    pid = detach(node, "--config", str(config))
+    config.write_text("colour = 1")
+    done = node.polity("agent", "--reload")
+    assert (done.returncode, agents(node)) == (UNFIT, {pid})
+    assert "unknown setting 'colour'" in done.stderr
+    assert str(log_of(node)) in done.stderr
+
+
+@pytest.mark.release
+def test_an_agent_of_an_older_version_is_not_reloaded(node, tmp_path):
+    with release(node, releases.LATEST, tmp_path):
+        detach(node)
+    ok(node, "found", "--expect", "1", "--wait")
+    done = node.polity("agent", "--reload")
+    assert (done.returncode, "a reload is not enough" in done.stderr) == (UNFIT, True)
+    assert "was reloaded" not in log_of(node).read_text()

@@ -13,21 +13,37 @@ from tests.docs.cli_reference import fill, table
 _HEAD = """\
 # Configuration reference
 
-polity works without a configuration file. To change a setting, edit `/etc/polity/polity.toml` on each node.
-If that file does not exist, polity reads `$XDG_CONFIG_HOME/polity/polity.toml` instead. The
-[sample file](../samples/polity.toml) lists every key, and the [glossary](glossary.md) defines the terms used
-here.
+polity works without a configuration file. The [sample file](../samples/polity.toml) lists every key, and the
+[glossary](glossary.md) defines the terms used here.
 
-After editing the file, check it and reload `polity agent`:
+## Your configuration file
+
+Unless `--config` or `POLITY_CONFIG` selects a file, polity reads only the first of these that exists.
+`polity doctor` shows which one is in use. If there is none, create the file and its directory:
+
+| File | Create it if |
+| --- | --- |
+| `/etc/polity/polity.toml` | root runs `polity agent`. The Debian package creates it for you |
+| `~/.config/polity/polity.toml`, or the same below `$XDG_CONFIG_HOME` | you run the agent, as with pipx |
+
+**Creating `/etc/polity/polity.toml` hides every user's own file.** If that has Serf's RPC address or token,
+the user's elections fail. The error and that user's `polity doctor` then report the ignored file.
+
+## Reloading
+
+Commands read the file when they start, but `polity agent` needs a reload. Run this as the agent's user or as
+root. With the Debian package, `systemctl reload polity` does the same.
 
 ```console
-# polity agent --check
-# systemctl reload polity
+$ polity agent --reload
+reloaded the agent, process 812 (user ops)
 ```
 
 The node keeps voting, and the reload returns once the new settings are in effect. If the file has an error,
 or changes `state_dir` or `namespace`, the reload fails and the old settings stay. Changing those keys needs a
-restart.
+restart. To check the file without applying it, run `polity agent --check`.
+
+## Syntax
 
 Write durations as a number of seconds, or as a string with a unit, for example `"5m"`. Relative paths in
 `state_dir` and the `_file` keys start at the file's directory.
@@ -73,8 +89,8 @@ TABLES = {
             ),
             "state_dir": (
                 "The directory for the [ledger](../operations/nodes.md#ledgers), which stores this node's "
-                "votes. Use the same directory for `polity agent` and for commands. Elections take an extra "
-                "round trip for users who cannot write to the ledger."
+                "votes. The agent's user needs the same directory for commands. Other users, including root, "
+                "should keep their own; their elections take an extra round trip."
             ),
             "namespace": (
                 "Selects one of [several polity clusters](cluster.md#namespaces) that "

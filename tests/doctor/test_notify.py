@@ -1,7 +1,6 @@
 """The hints of `polity doctor` about [notify] work on a node without systemd."""
 
 import re
-import subprocess
 from types import SimpleNamespace
 
 import pytest
@@ -25,11 +24,11 @@ def test_following_the_hints_makes_the_agent_notify(cluster, tmp_path):
     def finding():
         return found(ask(node, "doctor"), "notify")
 
-    reload = re.fullmatch(r"run `(kill -HUP \d+)`", finding()["advice"])[1]
-    subprocess.run(["sh", "-c", reload], check=True)
+    assert finding()["advice"] == "run `polity agent --reload`"
+    assert node.polity("agent", "--reload").returncode == OK
     wait_for(lambda: finding()["level"] == "ok", TIMEOUT_S, "the reload")
     node.kill_voter()
-    assert re.match(r"run `polity agent( --vote)? --detach` as the owner of /", finding()["advice"])
+    assert re.match(r"run `polity agent( --vote)? --detach` as the user who", finding()["advice"])
 
 
 def test_an_agent_of_another_version_is_restarted_rather_than_reloaded(monkeypatch):

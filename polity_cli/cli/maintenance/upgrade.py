@@ -1,10 +1,13 @@
 """Implements `polity upgrade`, which switches the running processes to the installed version."""
 
+import os
+
 import click
 
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options
 from polity_cli.cli.services.reload import answer_of
+from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.units.dropins import inspection
 from polity_cli.units.setup import reloading
@@ -29,6 +32,12 @@ def upgrade() -> int:
     """
     with open_invocation("upgrade", Options()) as invocation:
         invocation.interruption.abort_on_signal()
+        if os.geteuid() or not systemd.is_running():
+            raise Unfit(
+                "`polity upgrade` needs root and systemd",
+                hint="if systemd runs the agent, use sudo. To upgrade a detached agent, run `polity agent "
+                "--stop`, and start it again with the same options",
+            )
         inspection.check_systemd(as_root=True)
         # Reload the supervisors first, so that their extended leases also cover the agent's restart.
         done = list(reloading.reload_all())

@@ -9,11 +9,11 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.invocation import open_invocation
-from polity_cli.cli.common.new_node import is_new_node
+from polity_cli.cli.common.new_node import first_steps, is_new_node
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
 from polity_cli.cli.common.terminal import printable
-from polity_cli.client.setup_hints import demo_hint
 from polity_cli.doctor.checks import run_checks
+from polity_cli.doctor.configuration import check_hidden_file
 from polity_cli.doctor.finding import FAIL, Finding
 from polity_cli.doctor.text import label_of, labels_at, verdict
 from polity_cli.errors import SerfError, Unfit
@@ -34,10 +34,10 @@ def doctor(as_json: bool, location: Location) -> int:
     The command exits with status 0 if no check fails, 7 if the Serf agent has a problem, and 8 for any other
     problem.
     """
-    with open_invocation("doctor", Options(as_json=as_json)) as invocation:
+    with open_invocation("doctor", Options(as_json=as_json, location=location)) as invocation:
         load = cache(location.settings)  # a pipe can be read only once
         with waiting_for("Serf and the voters to answer the checks"):
-            findings = run_checks(load)
+            findings = [*run_checks(load), *check_hidden_file(location.config)]
         failed = [finding.check for finding in findings if finding.level == FAIL]
         shown = [finding for finding in findings if finding.applies]
         error = None
@@ -47,7 +47,7 @@ def doctor(as_json: bool, location: Location) -> int:
             error = error_class(f"found problems on this node: see the lines marked FAIL ({names})")
         lines = [*_lines(shown), ""]
         if "serf" in failed and not as_json and is_new_node(load()):
-            lines.append(f"{demo_hint()}.")
+            lines.append(f"{first_steps()}.")
         lines.append(verdict(shown))
         data = {"outcome": "unfit" if failed else "fit", "findings": [finding.data() for finding in findings]}
         # On a terminal, the error would only repeat the verdict.

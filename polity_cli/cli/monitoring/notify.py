@@ -11,6 +11,7 @@ from polity_cli.cli.common.options import Command, CommandGroup, Location, Optio
 from polity_cli.client.client import Client
 from polity_cli.config.environment import SYSTEM_CONFIG, user_config_path
 from polity_cli.config.settings import Settings
+from polity_cli.doctor.agent_process import other_agent_user
 from polity_cli.doctor.finding import OK
 from polity_cli.doctor.notify import check_notify
 from polity_cli.errors import BadConfiguration, PolityError, Unfit
@@ -57,11 +58,7 @@ def send_test(as_json: bool, location: Location) -> int:
     with open_invocation("notify test", Options(as_json=as_json, location=location)) as invocation:
         settings = invocation.settings
         if (table := settings.notify) is None:
-            new_file = SYSTEM_CONFIG if os.geteuid() == 0 else user_config_path(os.environ)
-            raise BadConfiguration(
-                "the configuration has no [notify] table",
-                hint=f"add [notify] with a url to {settings.config or new_file}",
-            )
+            raise BadConfiguration("the configuration has no [notify] table", hint=_how_to_add(settings))
         node, warnings = _ask_agents(settings)
         channel = Channel(table, node, Stop())
         where = f"in the [notify] table of {settings.config}"
@@ -81,6 +78,14 @@ def send_test(as_json: bool, location: Location) -> int:
         data = {"outcome": "sent", "node": node, "has_heartbeat": channel.has_heartbeat, "warnings": warnings}
         text = f"{node} has sent a test message{' and a heartbeat' * channel.has_heartbeat}"
         return invocation.report(Answer(data, text, note=". ".join(warnings)))
+
+
+def _how_to_add(settings: Settings) -> str:
+    """Return where [notify] belongs. A new system file would hide the settings of another user's agent."""
+    if settings.config != SYSTEM_CONFIG and (user := other_agent_user(settings)):
+        return f"run this command as {user}, because `polity agent` reads that user's configuration file"
+    new_file = SYSTEM_CONFIG if os.geteuid() == 0 else user_config_path(os.environ)
+    return f"add [notify] with a url to {settings.config or new_file}"
 
 
 @waiting_for("the agents to confirm that they send notifications")

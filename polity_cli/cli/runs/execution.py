@@ -64,6 +64,7 @@ def execute(
         if runs.is_working:  # a report that says "not_started" would invite a second run
             raise
         offer_demo(error, client.settings)
+        options.location.explain(error)
         code, reason = _report_failure(error, frontend.interruption, runs, spec, conflict_exit_code)
         if attempts and attempts.own_latest is not None and not frontend.interruption.signal:
             code = result_of(attempts.own_latest).code

@@ -14,8 +14,9 @@ from polity_cli.agent.launch import AgentLaunch
 from polity_cli.cli.common.options import Command, Location, with_location
 from polity_cli.cli.common.terminal import print_error, printable, say, write_answer
 from polity_cli.config.agent_warnings import cron_warnings, state_dir_warning
+from polity_cli.config.hidden_file import find_hidden_file
 from polity_cli.config.settings import FEWEST_VOTERS, Settings, load
-from polity_cli.errors import BadInput
+from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.system import reload_socket
 from polity_cli.system.signals import kill_children_on_fatal_signals
 from polity_cli.transport.presence import ask_presence
@@ -25,6 +26,7 @@ _COMMAND_HINTS = {
     "stop": "to stop a detached agent, run `polity agent --stop`",
     "start": "to start the agent in the background, run `polity agent --vote --detach`",
     "restart": "to restart a detached agent, run `polity agent --stop`, and then start it again",
+    "reload": "to reload the configuration, run `polity agent --reload`",
     "status": "`polity doctor` shows whether the agent is running",
 }
 """The subcommands that people guess from other daemons."""
@@ -70,11 +72,11 @@ def _explain_extra_arguments(word: str, *_: str) -> BadInput:
     help="Stop this node's detached agent, if it has one, and wait up to 20 seconds for its exit. Cron "
     "starts it again within a minute, unless you first remove its lines from the crontab.",
 )
-@click.option("--check", is_flag=True, help="Only check the configuration, as `systemctl reload` does first.")
+@click.option("--check", is_flag=True, help="Only check the configuration, as --reload does first.")
 @click.option(
     "--reload",
     is_flag=True,
-    help="Reload the running agent and wait for the result. For ExecReload= in its systemd unit.",
+    help="Make the running agent read its configuration file again, and wait for the result.",
 )
 @with_location
 def agent(
@@ -104,8 +106,8 @@ def agent(
 
     The agent also adds and removes voters as the cluster changes, reports changes as configured in the
     [watch] table, and takes over the roles that have a [roles.NAME] table. It notifies systemd when it is
-    ready (Type=notify). SIGHUP reloads its configuration; if that has an error, the agent logs the error and
-    keeps the old configuration.
+    ready (Type=notify). --reload or SIGHUP reloads its configuration; if that has an error, the agent logs
+    the error and keeps the old configuration.
     """
     if expect is not None:
         _check_expect(expect, vote)
@@ -115,21 +117,21 @@ def agent(
             hint="to restart the agent, run `polity agent --stop`, and then start it again",
         )
     if detach and reload:
-        raise BadInput(
-            "--detach and --reload cannot be combined", hint="send SIGHUP to reload a detached agent"
-        )
+        raise BadInput("--detach and --reload cannot be combined", hint="run `polity agent --reload`")
     load_settings = partial(load, zone=zone, **location._asdict())
     serve = partial(_serve, load_settings, vote, expect or 0)
     if check:
         load_settings()
+        _warn_of_hidden_file(location)
     elif reload:
-        load_settings()
-        reload_socket.request(_main_pid())
+        _reload(load_settings())
+        _warn_of_hidden_file(location)
     elif detach:
-        _detach(load_settings, serve)
+        _detach(load_settings, serve, location)
     elif stop:
         _stop(load_settings())
     else:
+        _warn_of_hidden_file(location)
         serve(AgentLaunch())
     return 0
 
@@ -142,7 +144,9 @@ def _serve(load_settings: Callable[[], Settings], vote: bool, expect: int, launc
     serve(load_settings, Components, launch, sets_voter_tag=vote, expect=expect)
 
 
-def _detach(load_settings: Callable[..., Settings], serve: Callable[[AgentLaunch], None]) -> None:
+def _detach(
+    load_settings: Callable[..., Settings], serve: Callable[[AgentLaunch], None], location: Location
+) -> None:
     settings = load_settings()
     has_terminal = sys.stderr is not None and sys.stderr.isatty()
     running = ask_presence(settings)
@@ -156,9 +160,12 @@ def _detach(load_settings: Callable[..., Settings], serve: Callable[[AgentLaunch
         if has_terminal:
             for line in detach_report.describe(result, settings):
                 say(line)
+        if has_terminal or result.is_new:  # cron must not send a mail every minute
+            _warn_of_hidden_file(location)
 
     # If the agent has another directory than this shell, saving the shell's would lose the votes.
     if warning := state_dir_warning(settings, running.log, running.uid):
+        location.explain(warning)
         print_error(warning)
     elif has_terminal and running.log:
         for warning in cron_warnings(settings, load_settings):
@@ -195,8 +202,16 @@ def _check_expect(expect: int, vote: bool) -> None:
         )
 
 
-def _main_pid() -> int:
-    pid = os.environ.get("MAINPID", "")
-    if not pid.isdecimal() or not int(pid):
-        raise BadInput("--reload works only when systemd runs it", hint="run `systemctl reload polity`")
-    return int(pid)
+def _reload(settings: Settings) -> None:
+    pid = os.environ.get("MAINPID", "")  # systemd sets it for ExecReload=
+    if pid.isdecimal() and int(pid):
+        reload_socket.request(int(pid))
+        return
+    from polity_cli.agent.reload import reload_agent  # noqa: PLC0415 - see the top of this file
+
+    write_answer(printable(f"reloaded the agent, {reload_agent(settings).process}"))
+
+
+def _warn_of_hidden_file(location: Location) -> None:
+    if hidden := find_hidden_file(location.config):
+        print_error(BadConfiguration(hidden.text, hint=hidden.hint))
