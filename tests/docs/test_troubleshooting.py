@@ -49,15 +49,23 @@ def test_each_alert_points_to_a_section():
 @pytest.mark.slow
 def test_an_alert_names_the_runbook_of_its_problem(tmp_path):
     demand(None if shutil.which("promtool") else "there is no `promtool`; `scripts/setup --all` installs it")
-    annotations = {
-        "summary": "polity reports an error for db; run `polity status`",
-        "runbook": "docs/operations/troubleshooting.md#blocked",
-    }
-    alerts = [{"exp_labels": {"role": "db"}, "exp_annotations": annotations}]
+    summary = "polity reports an error for db; run `polity status`"
+    kinds = {"a": "blocked", "b": "down"}
+    alerts = [
+        {
+            "exp_labels": {"role": "db", "severity": "critical", "cluster": cluster},
+            "exp_annotations": {"summary": summary, "runbook": f"docs/operations/troubleshooting.md#{kind}"},
+        }
+        for cluster, kind in kinds.items()
+    ]
     test = {
         "interval": "1m",
         "input_series": [
-            {"series": 'polity_problem{level="error",kind="blocked",role="db"}', "values": "1x9"}
+            {
+                "series": f'polity_problem{{level="error",kind="{kind}",role="db",cluster="{cluster}"}}',
+                "values": "1x9",
+            }
+            for cluster, kind in kinds.items()
         ],
         "alert_rule_test": [{"eval_time": "5m", "alertname": "PolityWorkNotDone", "exp_alerts": alerts}],
     }

@@ -196,10 +196,13 @@ def test_a_partitioned_node_raises_the_right_alerts(tmp_path):
     }
     expected = {
         "PolityNoQuorum": [
-            ({"instance": "n3"}, "n3 cannot reach a quorum, so it cannot hold elections or fail over")
+            (
+                {"instance": "n3", "severity": "critical"},
+                "n3 cannot reach a quorum, so it cannot hold elections or fail over",
+            )
         ],
         "PolityVoterSilent": [
-            ({"voter": "n3"}, "Voter n3 is not responding; run `polity doctor` there"),
+            ({"voter": "n3", "severity": "warning"}, "Voter n3 is not responding; run `polity doctor` there"),
         ],
     }
     runbooks = {
@@ -238,7 +241,7 @@ def promtool_expects(folder, series, query, at, expected):
     subprocess.run(["promtool", "test", "rules", folder / "test.yml"], check=True)
 
 
-UP = {'up{job="polity"}': "1x1600", "polity_has_quorum": "1x1600"}
+UP = {'up{job="polity"}': "1x1600", 'polity_has_quorum{job="polity"}': "1x1600"}
 DOWN = {'polity_problem{level="error", kind="down", role="web"}': "1x20"}
 NO_SPARE = {'polity_problem{level="warning", kind="no_spare", role=""}': "1x20"}
 
@@ -248,6 +251,7 @@ NO_SPARE = {'polity_problem{level="warning", kind="no_spare", role=""}': "1x20"}
     ("series", "at", "alerts"),
     [
         (UP, "26h", []),
+        ({'up{job="node"}': "1x10"}, "10m", ["PolityNoMetrics"]),
         ({'up{job="polity"}': "0x10"}, "10m", ["PolityAgentDown", "PolityNoMetrics"]),
         (UP | DOWN, "1m", []),
         (UP | DOWN, "3m", ["PolityWorkNotDone"]),
@@ -268,3 +272,32 @@ def test_the_dashboard_shows_one_holder_while_agents_differ(tmp_path):
     }
     (query,) = (query for query in expressions() if "polity_role_term" in query)
     promtool_expects(tmp_path, series, query, "0m", {'{role="web", holder="n2"}': 3})
+
+
+def test_each_alert_has_a_severity():
+    for alert in (SAMPLES / "prometheus-rules.yml").read_text().split("- alert: ")[1:]:
+        assert re.search(r"labels:\n +severity: (critical|warning)\n", alert), alert
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("label", ["job", "cluster", "site"])
+def test_one_cluster_does_not_hide_the_alerts_of_another(tmp_path, label):
+    """The clusters have the same node names and roles. All agents of cluster c are down."""
+    series = {}
+    for cluster in "abc":
+        job = "" if label == "job" else 'job="polity", '
+        target = f'{job}{label}="polity-{cluster}", instance="n1"'
+        series[f"up{{{target}}}"] = f"{int(cluster != 'c')}x20"
+        if cluster != "c":
+            series[f"polity_has_quorum{{{target}}}"] = "1x20"
+            series[f'polity_voter_up{{{target}, voter="n2"}}'] = f"{int(cluster == 'a')}x20"
+            series[f'polity_problem{{{target}, level="error", kind="down", role="web"}}'] = "1x20"
+            series[f'polity_problem{{{target}, level="warning", kind="no_spare"}}'] = "1x20"
+    firing = {"AgentDown": "c", "NoMetrics": "c", "VoterSilent": "b", "WorkNotDone": "ab", "WorkAtRisk": "ab"}
+    expected = {
+        f'{{alertname="Polity{name}", {label}="polity-{cluster}"}}': 1
+        for name, clusters in firing.items()
+        for cluster in clusters
+    }
+    query = f'count by (alertname, {label}) (ALERTS{{alertstate="firing"}})'
+    promtool_expects(tmp_path, series, query, "15m", expected)
