@@ -1,15 +1,16 @@
-# Creates a cluster from hosts that have the polity package, runs each release's migration on one of them, and sets up
-# services, jobs and notifications. The playbook is idempotent. See inventory.yml for the host variables, and pass the
-# release with `-e release=2026.48`.
+# Creates a cluster from hosts that have the polity package, and sets up services, jobs and notifications. With
+# `-e release=2026.48`, it also runs that release's migration on one host. See inventory.yml for the host variables.
+# The playbook is idempotent. `--check --diff` reports what it would change, using the --dry-run of polity's commands.
 - name: Set up a polity cluster
   hosts: polity
   gather_facts: false
   any_errors_fatal: true
   vars:
     first: "{{ groups.polity[0] }}"
-    node: "{{ ['--name', inventory_hostname, '--address', address, '--json'] }}"
+    options: "{{ ['--json', '--dry-run'] if ansible_check_mode else ['--json'] }}"
+    node: "{{ ['--name', inventory_hostname, '--address', address] + options }}"
     slot: "{{ release }}" # can be used only once; to retry a release, set for example 2026.48-2
-    migrate: /usr/local/bin/run-migration
+    migrate: /usr/local/bin/run-migration # `run-migration --check RELEASE` must only test whether it has been applied
     longest_migration_s: 300
     # Set these in the inventory. Without a variable, its task is skipped.
     #   polity_services: [[nginx, --lease, "3"]]                 arguments of `polity service add`
@@ -21,24 +22,27 @@
       ansible.builtin.command:
         argv: "{{ ['polity', 'init', '--expect', groups.polity | length | string] + node }}"
       when: inventory_hostname == first
+      check_mode: false
       register: init
-      changed_when: init.rc == 0 and (init.stdout | from_json).files | length > 0
+      changed_when: init.rc == 0 and ((init.stdout | from_json).files + (init.stdout | from_json).commands) | length > 0
 
     - name: Read the cluster key
       ansible.builtin.slurp:
         src: /var/lib/serf/keyring
       delegate_to: "{{ first }}"
       run_once: true
+      when: not ansible_check_mode # a dry run needs no key
       register: keyring
       no_log: true
 
     - name: Join the other nodes
       ansible.builtin.command:
         argv: "{{ ['polity', 'join', hostvars[first].address] + node }}"
-        stdin: "{{ keyring.content | b64decode | from_json | first }}"
+        stdin: "{{ '' if ansible_check_mode else keyring.content | b64decode | from_json | first }}"
       when: inventory_hostname != first
+      check_mode: false
       register: join
-      changed_when: join.rc == 0 and (join.stdout | from_json).files | length > 0
+      changed_when: join.rc == 0 and ((join.stdout | from_json).files + (join.stdout | from_json).commands) | length > 0
       no_log: true # the key; on a failure, the next task shows the message
       failed_when: false
 
@@ -49,8 +53,10 @@
 
     - name: Wait for the cluster
       ansible.builtin.command: polity voters
+      check_mode: false
       register: polity
-      until: polity.rc == 0
+      until: polity.rc == 0 or ansible_check_mode
+      failed_when: polity.rc != 0 and not ansible_check_mode
       retries: 12
       delay: 5
       changed_when: false
@@ -76,29 +82,54 @@
 
     # This is a task because a handler would never run if a later task failed.
     - name: Reload the agent
-      ansible.builtin.command: systemctl reload polity
+      ansible.builtin.systemd:
+        name: polity
+        state: reloaded
       when: notifications is changed
 
-    - name: Run the migration on one node
-      ansible.builtin.command:
-        argv:
-          [polity, run, migration, --slot-id, "{{ slot }}", --, "{{ migrate }}", "{{ release }}"]
-      register: migration
-      changed_when: migration.rc == 0
-      failed_when: migration.rc not in [0, 3] # 3: another node runs it, or the slot is used
+    # In check mode, a host that is not in the cluster yet cannot tell which releases have run.
+    - when: release is defined and polity.rc | default(0) == 0
+      block:
+        - name: Check the migration
+          ansible.builtin.command: &check
+            argv: ["{{ migrate }}", --check, "{{ release }}"]
+          check_mode: false
+          register: applied
+          changed_when: false
+          failed_when: false
 
-    - name: Wait for the migration
-      ansible.builtin.command: "{{ migrate }} --check {{ release }}"
-      register: done
-      until: done.rc == 0
-      retries: "{{ longest_migration_s // 5 }}"
-      delay: 5
-      changed_when: false
+        - name: Run the migration on one node
+          ansible.builtin.command:
+            argv:
+              [polity, run, migration, --slot-id, "{{ slot }}", --, "{{ migrate }}", "{{ release }}"]
+          when: applied.rc != 0 and not ansible_check_mode
+          register: migration
+          changed_when: migration.rc == 0
+          failed_when: migration.rc not in [0, 3] # 3: another node runs it, or the slot is used
+
+        - name: Run the migration on one node (check mode)
+          ansible.builtin.command: polity who migration --json
+          when: applied.rc != 0 and ansible_check_mode
+          run_once: true
+          check_mode: false
+          register: latest
+          changed_when: latest.rc in [0, 4] and (latest.stdout | from_json).slot != slot | string
+          failed_when: latest is not changed # the slot is used, so a run would fail too
+
+        - name: Wait for the migration
+          ansible.builtin.command: *check
+          when: applied.rc != 0 and not ansible_check_mode
+          register: done
+          until: done.rc == 0
+          retries: "{{ longest_migration_s | int // 5 }}"
+          delay: 5
+          changed_when: false
 
     - name: Find running services
       ansible.builtin.command:
         argv: "{{ ['polity', 'service', 'add', '--json', '--dry-run'] + item }}"
       loop: "{{ polity_services | default([]) }}"
+      check_mode: false
       register: plans
       changed_when: false
 
@@ -114,30 +145,46 @@
         outputs: "{{ ansible_play_batch | map('extract', hostvars, ['plans', 'results', number, 'stdout']) | list }}"
         adopters: "{{ ansible_play_batch | zip(outputs | map('from_json')) | selectattr('1.adopts') | map('first') | list }}"
         adopts: "{{ inventory_hostname in adopters and (adopters | length == 1 or inventory_hostname == polity_adopt_on) }}"
+        runs_here: "{{ adopts | bool or (plans.results[number].stdout | from_json).holds }}"
 
     # Otherwise another host could win the role and start without the data, or get an untested health check.
     - name: Add each service where it is running
       ansible.builtin.command:
-        argv: "{{ ['polity', 'service', 'add', '--json'] + item }}"
+        argv: "{{ ['polity', 'service', 'add'] + options + item }}"
       loop: "{{ polity_services | default([]) }}"
       loop_control: { index_var: number }
       vars: *plans
-      when: adopts | bool or (plans.results[number].stdout | from_json).holds
+      when: runs_here | bool
+      check_mode: false
       register: service
       until: service.rc != 0 or not adopts | bool or (service.stdout | from_json).outcome != 'waiting'
       retries: 30
-      changed_when: service.rc == 0 and (plans.results[number].stdout | from_json).files | length > 0
+      changed_when: service.rc == 0 and (plans.results[number].stdout | from_json).has_changes
 
     - name: Add the services
       ansible.builtin.command:
-        argv: "{{ ['polity', 'service', 'add', '--json'] + item }}"
+        argv: "{{ ['polity', 'service', 'add'] + options + item }}"
       loop: "{{ polity_services | default([]) }}"
+      loop_control: { index_var: number }
+      vars: *plans
+      when: not runs_here | bool
+      check_mode: false
       register: service
-      changed_when: service.rc == 0 and (service.stdout | from_json).files | length > 0
+      changed_when: service.rc == 0 and (service.stdout | from_json).has_changes
 
     - name: Add the jobs
       ansible.builtin.command:
-        argv: "{{ ['polity', 'job', 'add', '--json'] + item }}"
+        argv: "{{ ['polity', 'job', 'add'] + options + item }}"
       loop: "{{ polity_jobs | default([]) }}"
+      check_mode: false
       register: job
-      changed_when: job.rc == 0 and (job.stdout | from_json).outcome != 'unchanged'
+      changed_when: job.rc == 0 and (job.stdout | from_json).has_changes
+
+    # Ansible has no diff for a command.
+    - name: List the files that polity's commands change
+      ansible.builtin.debug:
+        msg: "{{ files }}"
+      vars:
+        commands: "{{ [init | default({}), join | default({})] + plans.results + job.results }}"
+        files: "{{ commands | selectattr('stdout', 'defined') | map(attribute='stdout') | map('from_json') | map(attribute='files') | flatten }}"
+      when: ansible_diff_mode and files | length > 0

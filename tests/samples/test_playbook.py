@@ -74,6 +74,14 @@ class Play:
         assert found is not None, f"no {task} in\n{self.said}"
         return found[0].count("\nchanged: ")
 
+    def changes(self) -> list[tuple[str, str]]:
+        """Each task and host with a change. Any host may run the migration."""
+        return sorted(
+            ("migration", "") if "migration" in task else (task, host)
+            for task, output in re.findall(r"(?ms)^TASK \[(.*?)\](.*?)(?=^TASK|^PLAY)", self.said)
+            for host in re.findall(r"(?m)^changed: \[(\w+)", output)
+        )
+
 
 @pytest.fixture(scope="module")
 def site(new_site: Sites) -> Site:
@@ -104,7 +112,12 @@ def ran(site: Site) -> list[str]:
 
 
 @pytest.fixture(scope="module")
-def first(site: Site) -> Play:
+def fresh_check(site: Site) -> Play:
+    return Play(site, "--check", "--diff", release="2026.9")
+
+
+@pytest.fixture(scope="module")
+def first(site: Site, fresh_check: Play) -> Play:
     """The first run of the playbook, which sets the hosts up."""
     return Play(site, release="2026.9")
 
@@ -138,12 +151,14 @@ def test_a_failed_migration_can_be_repeated(site: Site, first: Play, request: py
     failed = Play(
         site,
         "--limit=db1,db2",
-        "--start-at-task=Run the migration on one node",
+        "--start-at-task=Check the migration",
         release="2026.48",
         longest_migration_s=5,
     )
     assert failed.code != 0, failed.said
     assert failed.count("failed") == [1, 1], failed.said
+    check = Play(site, "--check", "--limit=db1", "--start-at-task=Check the migration", release="2026.48")
+    assert (check.count("failed"), check.changes()) == ([1], []), check.said
     (site.shared / "broken").unlink()
     site["db3"].do("polity run migration --slot-id 2026.48-2 -- run-migration 2026.48")
     assert [line.split()[1] for line in ran(site)[1:]] == ["2026.48", "2026.48"]
@@ -169,3 +184,30 @@ def test_a_running_service_keeps_its_process_and_no_other_host_starts_it(site: S
     assert play.code == 0, play.said
     assert (active(site, "cache"), active(site, "proxy")) == ([db3], [db2])
     assert (site.shared / "starts").read_text() == starts
+
+
+def test_check_mode_on_fresh_hosts_skips_only_the_migration(fresh_check: Play, first: Play) -> None:
+    assert fresh_check.code == 0, fresh_check.said
+    assert [*fresh_check.changes(), ("migration", "")] == first.changes()
+    assert "/etc/serf/polity-node.json" in fresh_check.said
+    assert "secret-path" not in fresh_check.said
+
+
+def test_nothing_needs_a_release_or_a_variable(site: Site, first: Play) -> None:
+    play = Play(site, "--diff", "--limit=db2", polity_services=[], polity_jobs=[])
+    assert (play.code, play.changes()) == (0, []), play.said
+
+
+def test_check_mode_reports_the_changes_of_the_next_run(site: Site, first: Play) -> None:
+    assert first.code == 0, first.said
+    standby = next(host for host in site.hosts if host not in active(site, "web"))
+    standby.do("systemctl stop polity-service@web polity-job@backup.timer")
+    work = {"release": "2027.1", "polity_jobs": [*WORK["polity_jobs"], ["report", "--at", "@daily", "true"]]}
+    check = Play(site, "--check", "--diff", **work)
+    assert check.code == 0, check.said
+    assert "polity-job@report.timer" in check.said
+    expected = [("Add the jobs", host.name) for host in (*site.hosts, standby)]
+    expected += [("Add the services", standby.name), ("migration", "")]
+    assert check.changes() == sorted(expected) == Play(site, **work).changes()
+    again = Play(site, "--check", "--diff", **work)
+    assert (again.code, again.changes()) == (0, []), again.said
