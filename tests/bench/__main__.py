@@ -48,6 +48,7 @@ from tests.bench.links import measure_links
 from tests.bench.load import measure_load
 from tests.bench.notify import measure_notifications
 from tests.bench.pacemaker import measure_beside_pacemaker, measure_crowded_machine
+from tests.bench.packages import install_packages
 from tests.bench.queue import measure_queue
 from tests.bench.recipes import measure_recipes
 from tests.bench.scale import measure_fan_out, measure_simulated_cron, measure_spares
@@ -125,6 +126,7 @@ def main() -> None:
     options = parser.parse_args()
     if not FEWEST_NODES <= options.nodes <= MAX_NODES:
         parser.error(f"--nodes takes {FEWEST_NODES} to {MAX_NODES}, not {options.nodes}")
+    install_packages(options.what)
     report = Report()
     if options.what == "succession":
         measure_successions(report, 3 if options.quick else 10)
