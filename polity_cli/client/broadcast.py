@@ -159,6 +159,7 @@ class Broadcaster:
         """The delays of an operation while nothing is known about the speed of the voters."""
         self.backlog: Backlog | None = None
         """If set, it delays retries and deadlines while the hooks are busy."""
+        self.waits_for_agent = False
         self.on_outcome = on_outcome
         """Called after each operation on a role, with its duration in seconds."""
         self._attempts: set[bytes] = set()
@@ -174,6 +175,15 @@ class Broadcaster:
         self.voter_ids = {}
         self.recipients = set()
         self._attempts = set()
+
+    def allow_slow_agent(self, deadline: Deadline) -> None:
+        """With `waits_for_agent`, let the current operation wait as in `transport/slow_agent.py`.
+
+        This is only for operations that keep asking until their deadline. A probe or a roll call takes
+        silence for an answer, and would be over before its message has left this node.
+        """
+        if self.waits_for_agent:
+            self.network.allow_slow_agent(deadline.at_s)
 
     def drive(
         self,

@@ -42,6 +42,7 @@ def learn_voter_list(
     """
     voters.start()
     tagged = {node.name for node in voters.network.members() if node.is_live_voter}
+    voters.allow_slow_agent(deadline)
     without_cluster = set() if without_cluster is None else without_cluster
     unreadable: set[str] = set()
 
@@ -423,6 +424,7 @@ def _ask_quorum(
     """
     assert voters.voter_list is not None
     alive = voters.alive(voters.voter_list.voters)
+    voters.allow_slow_agent(deadline)
     first = survey.start(
         ask,
         kind,

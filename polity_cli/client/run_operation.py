@@ -33,6 +33,7 @@ def run_operation(
     voters.start()
     started_s = monotonic()
     alive = voters.alive(voter_list.voters)
+    voters.allow_slow_agent(deadline)
     first = proposer.start(
         order, voter_list, local=local, alive=alive, now_s=monotonic(), rng=voters.rng, pace=voters.pace()
     )

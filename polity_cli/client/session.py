@@ -135,6 +135,18 @@ class Session:
         return self._network.has_agent
 
     @property
+    def waits_for_agent(self) -> bool:
+        """Whether requests in a large cluster wait for a slow agent (`transport/slow_agent.py`).
+
+        Set this only where a delay of some seconds neither endangers a lease nor prolongs a service's outage.
+        """
+        return self.voters.waits_for_agent
+
+    @waits_for_agent.setter
+    def waits_for_agent(self, waits: bool) -> None:
+        self.voters.waits_for_agent = waits
+
+    @property
     def answer_s(self) -> float:
         """How long the voters currently take to answer; 0 if that is not known yet."""
         return self._network.answer_s

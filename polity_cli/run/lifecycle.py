@@ -270,6 +270,7 @@ class Run:
             self.uses_hooks = not session.has_agent
             if self.held is not None:  # an earlier attempt has won the role, and then failed
                 return self._resume(session, settings, self.held)
+            session.waits_for_agent = not is_service(self.spec)
             if not self._choose_seat(session, settings):
                 return None
             self._work.check_may_request(session, self.spec)
@@ -478,6 +479,7 @@ class Run:
 
     def _begin_tenure(self, session: Session, lock: RunLock, tenure: Tenure) -> HeldRole:
         """Record a tenure that this run has won: in `held`, the report, the run file and the role's use."""
+        session.waits_for_agent = False  # other runs take over if the first lease is late
         # If the name is stored in two Unicode forms, the election has chosen one.
         self._resolve_name(session, holder=session.node)
         self.held = HeldRole(

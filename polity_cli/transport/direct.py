@@ -2,8 +2,8 @@
 
 The agent forwards each message over its direct connections (see `exchange/`). The same message is also sent
 as a Serf query if the agent reports that it cannot reach a majority, or cannot reach any of the voters that
-have not replied yet (`exchange/silence.py`), or if the agent itself does not respond. Voters can safely
-handle a message twice, so either reply may arrive first.
+have not replied yet (`exchange/silence.py`), or if the agent itself does not respond (`slow_agent.py`).
+Voters can safely handle a message twice, so either reply may arrive first.
 
 A voter that is only slow gets neither a query nor a retry, because it already has the message.
 
@@ -16,6 +16,7 @@ import socket
 import threading
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
+from math import inf
 
 import msgpack
 
@@ -42,6 +43,7 @@ from polity_cli.transport.announcements import Announcement
 from polity_cli.transport.port import GOSSIP_TICK_S, Addressing, Node, Received
 from polity_cli.transport.serf_fallback import SerfFallback
 from polity_cli.transport.sightings import WON
+from polity_cli.transport.slow_agent import is_large_cluster, wait_until_s
 from polity_cli.wire import codec
 from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES, frame, take_frame
@@ -105,6 +107,8 @@ class AgentLink:
         self._announcement_link: AgentLink | None = None
         self._handshake: Handshake | None = None
         self.is_open = False
+        self.awaited_until_s = -inf
+        """The handshake does not time out before this time."""
         try:
             self._connect()
         except OSError:
@@ -126,7 +130,8 @@ class AgentLink:
             self._handshake.finish(self._socket)
         except BlockingIOError:
             # A silent impostor must not prevent this process from connecting to the next real agent.
-            if not self._handshake.is_trusted and monotonic() > self._handshake.started_s + _PROOF_TIMEOUT_S:
+            due_s = max(self._handshake.started_s + _PROOF_TIMEOUT_S, self.awaited_until_s)
+            if not self._handshake.is_trusted and monotonic() > due_s:
                 self.close()
         except OSError:
             self.close()
@@ -333,6 +338,10 @@ class DirectNetwork:
         """Whether the Serf fallback is disabled for messages that the agent has accepted."""
         self._wait_limit_s = wait_limit_s
         self._is_agent_silent = self._has_agent_replied = False
+        self._silent_since_s: float | None = None
+        """When the agent last replied or, if that was before the latest request, was first asked again."""
+        self._deadline_s = -inf
+        """The deadline of the current operation, if that may wait for a slow agent."""
         self._link = link
         self._by_serf = by_serf
         self._requests: dict[int, _SentRequest] = {}
@@ -389,6 +398,15 @@ class DirectNetwork:
         """Whether the agent has not responded since the latest request, but has not timed out either."""
         return not self._has_agent_replied and self.expects_answers
 
+    def allow_slow_agent(self, deadline_s: float) -> None:
+        if not self._by_serf.is_for_holder and is_large_cluster(self.last_members):
+            self._deadline_s = deadline_s
+
+    @property
+    def _agent_awaited_until_s(self) -> float:
+        """The time before which the agent's silence alone causes no Serf query."""
+        return -inf if self._silent_since_s is None else wait_until_s(self._silent_since_s, self._deadline_s)
+
     def ask(self, message: Query, *, again: bool) -> None:
         nodes = [message.node] if isinstance(message, AskEnd) else []
         if isinstance(message, AskQueue) and self.own_voter and not again:
@@ -405,10 +423,14 @@ class DirectNetwork:
             self._ask_by_serf(message, again)
             return
         request = self._add_request(number, message, again, self._recipients(message, nodes))
+        if self._has_agent_replied or self._silent_since_s is None:
+            self._silent_since_s = request.sent_at_s
         self._has_agent_replied = False
+        self._link.awaited_until_s = self._agent_awaited_until_s
+        is_agent_hung = self._is_agent_silent and request.sent_at_s >= self._agent_awaited_until_s
         # Gossip may still reach voters that Serf does not show as alive.
         lacks_voters = again and not isinstance(message, AskEnd) and not self._has_quorum(request.asked)
-        if not request.is_about_many and (self._is_agent_silent or lacks_voters):
+        if not request.is_about_many and (is_agent_hung or lacks_voters):
             request.fall_back_to_serf()
         for other in earlier:
             if not other.is_queried:  # one query is enough for both
@@ -469,6 +491,7 @@ class DirectNetwork:
             for node in request.silent:
                 self._latency_s.pop(node, None)
         self._requests.clear()
+        self._deadline_s = -inf
         self._by_serf.forget()
 
     def _ask_by_serf(self, message: Query, again: bool, only: Collection[str] = ()) -> None:
@@ -505,6 +528,8 @@ class DirectNetwork:
         for request in self._requests.values():
             if not self._link.is_open:
                 request.fall_back_to_serf()
+            if not request.needs_query:
+                request.query_at_s = max(request.query_at_s, self._agent_awaited_until_s)
             if now_s < request.query_at_s:
                 continue
             if not request.needs_query and request.silent == request.asked:
@@ -541,6 +566,7 @@ class DirectNetwork:
         for number, node, answer in unread_replies(self._link):
             self._is_agent_silent = False
             self._has_agent_replied = True
+            self._silent_since_s = monotonic()
             if number == NOTICE and answer == ABSENT:
                 for waiting in self._requests.values():
                     waiting.absent.add(node)
@@ -570,6 +596,10 @@ class DirectNetwork:
         for number, request in self._requests.items():
             if request.needs_query:
                 continue
+            if overdue in request.silent or number in finished:
+                # The agent sends no heartbeats for answers that it has given up on, so it may fall silent.
+                self._deadline_s = -inf
+                request.query_at_s = min(request.query_at_s, monotonic() + request.wait_s)
             if request.is_about_many and (overdue or finished):
                 continue  # TCP gets more time for these
             request.query_at_s = monotonic() + request.wait_s

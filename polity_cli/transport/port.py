@@ -103,6 +103,9 @@ class Network(Protocol):
     def may_be_unsent(self) -> bool:
         """Whether a message may still be on this node, in which case missing replies prove nothing."""
 
+    def allow_slow_agent(self, deadline_s: float) -> None:
+        """Until `forget`, wait longer for a silent local agent if the latest `members` were many."""
+
     def ask(self, message: Query, *, again: bool) -> None:
         """Send a message to all voters. `again` is True if it was sent before."""
 

@@ -10,10 +10,10 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.greenlets import native_poll
 from polity_cli.transport.port import Node, Received
 from polity_cli.transport.serf_queries import SerfNetwork
+from polity_cli.transport.slow_agent import FEW_NODES
 
 _MAX_QUEUED = 30
 """The query queue limit in a small cluster. Serf forwards this many in a second or two."""
-_FEW_NODES = 10
 _MAX_QUEUED_IN_LARGE_CLUSTER = 8
 """The limit in a larger cluster, where each node forwards each query at least eight times."""
 
@@ -75,7 +75,7 @@ class SerfFallback(SerfNetwork):
         alive = sum(node.status == MemberStatus.ALIVE for node in self.last_members or self.members())
         if alive <= 1:  # the queue of a lone node never drains
             return True
-        return alive <= _FEW_NODES and queued <= _MAX_QUEUED
+        return alive <= FEW_NODES and queued <= _MAX_QUEUED
 
     def _is_optional(self) -> bool:
         return self.is_for_holder and self._has_agent()

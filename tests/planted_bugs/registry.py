@@ -53,6 +53,7 @@ def all_bugs() -> dict[str, Bug]:
         "horizon",
         "ways",
         "routing",
+        "slow_agents",
         "heartbeats",
         "holder",
         "other_clusters",

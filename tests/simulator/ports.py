@@ -64,6 +64,9 @@ class SimPort:
 
     assume_members = start_session
 
+    def allow_slow_agent(self, deadline_s: float) -> None:
+        pass
+
     def has_room(self) -> bool:
         return True
 

@@ -113,6 +113,7 @@ class Invocation:
                 session.undecodable_answers, session.rolled_back if warn_of_rollbacks else ()
             )
         )
+        session.waits_for_agent = True
         progress.members = session.members
         status_line.start(WAITING_FOR_VOTERS)
         self.interruption.defer_signals()

@@ -1,0 +1,101 @@
+"""Injected bugs in the choice between waiting for the local agent and querying Serf."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from inspect import getmodule, getsource
+from math import inf
+from textwrap import dedent
+from typing import ClassVar
+
+from polity_cli.client.broadcast import Broadcaster
+from polity_cli.transport import direct, slow_agent
+from polity_cli.transport.direct import DirectNetwork
+from tests.checkers.operation import Violation
+from tests.planted_bugs.checks import Finding
+from tests.planted_bugs.registry import bug
+from tests.simulation import slow_agents as scenarios
+
+
+@dataclass(frozen=True)
+class SlowAgents:
+    """Runs a scenario of `simulation/slow_agents.py`."""
+
+    breaks: str
+    scenario: Callable
+    name: ClassVar = "slow agents"
+
+    def run(self, *, with_trace=True):
+        try:
+            scenarios.simulate(self.scenario, seed=0)
+        except Violation as violation:
+            return Finding("one scenario", str(violation))
+        return Finding("one scenario")
+
+
+def _edit(patch, owner, method, old, new):
+    """Replace a piece of the source of a method."""
+    source, defined = dedent(getsource(getattr(owner, method))), {}
+    assert source.count(old) == 1
+    exec(source.replace(old, new), vars(getmodule(owner)), defined)
+    patch.setattr(owner, method, defined[method])
+
+
+@bug(SlowAgents("SA1", scenarios.all_agents_are_slow))
+def no_command_waits_for_its_slow_agent(patch):
+    patch.setattr(slow_agent, "FEW_NODES", inf)
+
+
+@bug(SlowAgents("SA1", scenarios.the_voters_are_slow_too))
+def a_command_ignores_its_agents_heartbeats(patch):
+    _edit(patch, DirectNetwork, "_next_direct", "self._silent_since_s = monotonic()", "pass")
+    patch.setattr(DirectNetwork, "_handle_notice", lambda *_: None)
+
+
+@bug(SlowAgents("SA1", scenarios.a_short_request_comes_first))
+def a_short_request_decides_that_the_agent_hangs(patch):
+    _edit(patch, DirectNetwork, "ask", "(is_agent_hung or", "(self._is_agent_silent or")
+
+
+@bug(SlowAgents("SA2", scenarios.an_agent_hangs))
+def a_command_waits_for_its_agent_until_the_deadline(patch):
+    patch.setattr(slow_agent, "_SHARE_OF_TIME", 1)
+
+
+@bug(SlowAgents("SA2", scenarios.an_agent_hangs))
+def the_wait_for_an_agent_has_no_upper_limit(patch):
+    patch.setattr(slow_agent, "_LONGEST_WAIT_S", inf)
+
+
+@bug(SlowAgents("SA2", scenarios.all_agents_hang_and_the_holder_is_dead))
+def each_request_waits_for_a_hung_agent_again(patch):
+    _edit(patch, DirectNetwork, "ask", "self._silent_since_s is None", "True")
+
+
+@bug(SlowAgents("SA3", scenarios.an_agent_hangs_just_before_a_probe))
+def a_probe_inherits_the_wait_of_the_previous_request(patch):
+    _edit(patch, DirectNetwork, "forget", "self._deadline_s = -inf", "pass")
+
+
+@bug(SlowAgents("SA3", scenarios.probes_have_a_long_timeout))
+def a_probe_waits_for_a_slow_agent(patch):
+    _edit(patch, Broadcaster, "answers", "sends = 0", "sends = 0; self.allow_slow_agent(deadline)")
+
+
+@bug(SlowAgents("SA4", scenarios.others_do_not_wait))
+def a_holder_waits_for_its_slow_agent(patch):
+    _edit(patch, DirectNetwork, "allow_slow_agent", "self._by_serf.is_for_holder", "False")
+
+
+@bug(SlowAgents("SA4", scenarios.others_do_not_wait))
+def a_standby_waits_for_its_slow_agent(patch):
+    _edit(patch, Broadcaster, "allow_slow_agent", "self.waits_for_agent", "True")
+
+
+@bug(SlowAgents("SA4", scenarios.others_do_not_wait))
+def failed_nodes_make_a_cluster_large(patch):
+    patch.setattr(direct, "is_large_cluster", lambda members: len(members) > slow_agent.FEW_NODES)
+
+
+@bug(SlowAgents("SA5", scenarios.the_port_is_closed))
+def a_command_waits_for_an_agent_that_has_given_up(patch):
+    _edit(patch, DirectNetwork, "_handle_notice", "self._deadline_s = -inf", "pass")

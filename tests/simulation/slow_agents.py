@@ -1,0 +1,277 @@
+"""Commands with slow agents, slow voters or no direct connections, with the shipped transport and router.
+
+n1 to n5 vote, and n6 holds the role. A large cluster has eleven live nodes or more.
+
+    SA1  in a large cluster, slow agents and slow voters cause no Serf query
+    SA2  a command whose agent hangs uses Serf after a third of its time, or 10 seconds, and succeeds
+    SA3  a probe bypasses a hung agent in time, so a holder that answers it keeps its role
+    SA4  holders, standbys, small clusters and commands without an agent wait for a second at most
+    SA5  a command does not wait for an agent that has reported the voters unreachable
+"""
+
+import random
+import tempfile
+from functools import partial
+from math import inf
+
+import pytest
+
+from polity_cli.client.client import Client
+from polity_cli.client.connections import HolderTerms
+from polity_cli.consensus.operation import Verdict
+from polity_cli.operations.voter_list import roll_call
+from polity_cli.system.clock import Deadline
+from polity_cli.transport.direct import AGENT_WAIT_LIMIT_S
+from polity_cli.voter import handler
+from tests.checkers.operation import Violation
+from tests.simulation.take_over import ROLE, ProcessPort, ProcessStop, TakeOverRace
+from tests.simulator.agent import TimedAgent
+from tests.simulator.cluster import node_names
+from tests.simulator.dialer import GivenLedger
+from tests.simulator.elections import elect_role
+from tests.simulator.faults import Only, Route, Slow, Way
+from tests.simulator.network import SimNet
+from tests.simulator.sessions import SessionCluster
+from tests.simulator.voter_lists import MAJORITY
+
+VOTERS = node_names(5)
+HOLDER = "n6"
+SPARES = node_names(12)[6:]
+SPARE = SPARES[0]
+
+
+class _StallingAgent(TimedAgent):
+    """Reads no request of a local process before `stalled_until_s`."""
+
+    stalled_until_s = 0.0
+
+    def __init__(self, net, node):
+        super().__init__(net, node)
+        self.voters = lambda: VOTERS
+
+    def request(self, caller, *request):
+        if self.net.now_s >= self.stalled_until_s:
+            super().request(caller, *request)
+        else:
+            self.net.at(self.stalled_until_s, self.request, caller, *request)
+            self.net.at(self.stalled_until_s, caller.on_arrival)
+
+
+class _Cluster(SessionCluster):
+    """Keeps the two routes apart, and gives only the voters their tag."""
+
+    agent_type = _StallingAgent
+    post = SimNet.post
+    _answer_that_fits = staticmethod(handler.answer)
+
+    def members(self):
+        return tuple(node._replace(votes=node.name in VOTERS) for node in super().members())
+
+
+class _Port(ProcessPort):
+    def __init__(self, site, home):
+        super().__init__(site.cluster, home)
+        self.site = site
+
+    def on_arrival(self):
+        if self.waiting is not None:
+            self.waiting.wake()
+
+    def ask(self, message, *, again, only=()):
+        self.site.queries_s.append(self.site.now_s)
+        super().ask(message, again=again, only=only)
+
+
+class Site(TakeOverRace):
+    """A cluster with an agent on each node. `queries_s` are the times of the latest `run`'s Serf queries."""
+
+    def __init__(self, nodes=12, *, patch, folder, seed):
+        super().__init__(_Cluster(nodes, patch, folder), random.Random(seed))
+        self.patch = patch
+        self.cluster.chance.seed(seed)
+        self.voter_list = self.cluster.enter(self.cluster.record_of(VOTERS, rule=MAJORITY))
+        for node in node_names(nodes):
+            self.cluster.start_agent(node)
+        patch.setattr(Client.dialer, "network", self._network)
+        assert self.run([HOLDER], elect) == [Verdict.WON]
+        self.cluster.sleep(60)
+
+    def _network(self, settings, serf, agent):
+        network = _Port(self, serf.node).reconnecting_network()
+        network._wait_limit_s = AGENT_WAIT_LIMIT_S
+        return network
+
+    @property
+    def now_s(self):
+        return self.cluster.now_s - self.started_s
+
+    def stall(self, nodes, seconds=inf):
+        for node in nodes:
+            self.cluster.agent(node).stalled_until_s = self.cluster.now_s + seconds
+
+    def close_port(self):
+        def firewall(parcel, chance):
+            return (parcel,) if parcel.source == parcel.target else ()
+
+        self.cluster.faults = [Only(Route.DIRECT, firewall)]
+
+    def kill_holder(self):
+        self.cluster.crash(HOLDER)
+        self.cluster.sleep(10)
+
+    def become_another_user(self):
+        self.patch.setattr(Client.dialer, "ledger", lambda *_, **__: GivenLedger(lambda: None))
+
+    def run(self, nodes, command, *, waits_for_agent=True):
+        """Run a function of a session on these nodes. Returns the results of those that do not time out."""
+
+        def program(session):
+            session.waits_for_agent = waits_for_agent
+            results.append(command(session))
+
+        results, self.queries_s, self.started_s = [], [], self.cluster.now_s
+        self.run_together(*((node, self.rng.uniform(0, 0.05), program) for node in nodes))
+        return results
+
+    def check_queries(self, code, most):
+        require(len(self.queries_s) <= most, f"{code}: the commands sent {len(self.queries_s)} Serf queries")
+
+    def check_first_query(self, code, expected_s):
+        first_s = min(self.queries_s, default=inf)
+        require(abs(first_s - expected_s) < 0.3, f"{code}: Serf was used after {first_s:.1f} s")
+
+
+def require(is_true, violation):
+    if not is_true:
+        raise Violation(violation)
+
+
+def check_one_winner(code, verdicts, nodes):
+    counts = verdicts.count(Verdict.WON), verdicts.count(Verdict.LOST)
+    require(counts == (1, len(nodes) - 1), f"{code}: the verdicts are {verdicts}")
+
+
+def elect(session, role=ROLE, timeout_s=30, **request):
+    return elect_role(session, role, deadline=Deadline(timeout_s), takes_over=True, **request).verdict
+
+
+def all_agents_are_slow(make):
+    site = make()
+    for role in ("with a ledger", "without a ledger"):
+        site.stall(VOTERS + SPARES, site.rng.uniform(4, 9))
+        verdicts = site.run(VOTERS + SPARES, partial(elect, role=role))
+        check_one_winner("SA1", verdicts, VOTERS + SPARES)
+        site.check_queries("SA1", 0)
+        site.become_another_user()
+
+
+def the_voters_are_slow_too(make):
+    site = make()
+    site.cluster.faults = [Only(Way.ANSWER, Slow(node, site.rng.uniform(2, 4))) for node in VOTERS]
+    site.stall(SPARES, 9)
+    leases = site.run(SPARES, lambda session: session.leases.latest(ROLE, deadline=Deadline(30)))
+    require(len(leases) == len(SPARES), "SA1: a command has timed out")
+    site.check_queries("SA1", 0)
+
+
+def a_short_request_comes_first(make):
+    def command(session):
+        session.query(ROLE, deadline=Deadline(2))
+        return elect(session)
+
+    site = make()
+    site.stall([SPARE], 6)
+    require(site.run([SPARE], command) == [Verdict.LOST], "SA1: the command has failed")
+    site.check_queries("SA1", 1)
+
+
+def an_agent_hangs(make):
+    site = make(11)
+    site.stall(["n1"])
+    for timeout_s, wait_s in ((2, 1), (15, 5), (30, 10), (600, 10)):
+        command = partial(elect, role=f"role{timeout_s}", timeout_s=timeout_s, checks_eligibility=False)
+        check_one_winner("SA2", site.run(["n1"], command), ["n1"])
+        site.check_first_query("SA2", wait_s)
+        require(site.now_s < wait_s + 3, f"SA2: the election took {site.now_s:.1f} s")
+
+
+def all_agents_hang_and_the_holder_is_dead(make):
+    site = make()
+    site.kill_holder()
+    site.stall(SPARES)
+    check_one_winner("SA2", site.run(SPARES, elect), SPARES)
+
+
+def an_agent_hangs_just_before_a_probe(make):
+    """Serf shows the holder as failed, but it still answers."""
+
+    def ask_agents(*question):
+        site.stall([SPARE])
+        return iter(())
+
+    site = make()
+    site.cluster.status[HOLDER] = "failed"
+    site.patch.setattr(Client.dialer, "ask_agents", ask_agents)
+    require(site.run([SPARE], elect) == [Verdict.LOST], "SA3: a holder that answers was replaced")
+
+
+def probes_have_a_long_timeout(make):
+    site = make()
+    site.stall([SPARE])
+    for probe in (
+        lambda session: session.members() and session.leases.ended(ROLE, HOLDER, deadline=Deadline(30)),
+        lambda session: roll_call(session, Deadline(30)),
+    ):
+        site.run([SPARE], probe)
+        site.check_first_query("SA3", 1)
+
+
+def others_do_not_wait(make):
+    def confirm(_):
+        session = site.cluster.session(HOLDER, ProcessStop(), holding=HolderTerms(HOLDER, site.voter_list, 1))
+        session.waits_for_agent = True
+        session.tenure_of(ROLE)
+
+    site = make()
+    site.stall([HOLDER, SPARE])
+    site.run([HOLDER], confirm)
+    site.check_first_query("SA4", 0.25)
+
+    site.run([SPARE], elect, waits_for_agent=False)
+    site.check_first_query("SA4", 1)
+
+    site.cluster.stop_agent("n8")
+    site.run(["n8"], elect)
+    site.check_first_query("SA4", 0)
+
+    site.cluster.kill("n11", "n12")
+    site.run([SPARE], elect)
+    site.check_first_query("SA4", 1)
+
+
+def the_port_is_closed(make):
+    site = make()
+    site.close_port()
+    site.run([SPARE], elect)
+    site.check_first_query("SA5", 0.1)
+    site.run(["n8"], lambda session: session.leases.running(Deadline(30)))
+    site.check_first_query("SA5", 2)  # TCP gets this long for a message about many roles
+
+
+SCENARIOS = (
+    all_agents_are_slow,
+    the_voters_are_slow_too,
+    a_short_request_comes_first,
+    an_agent_hangs,
+    all_agents_hang_and_the_holder_is_dead,
+    an_agent_hangs_just_before_a_probe,
+    probes_have_a_long_timeout,
+    others_do_not_wait,
+    the_port_is_closed,
+)
+
+
+def simulate(scenario, seed):
+    """Run one schedule of a scenario. Raises Violation."""
+    with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
+        scenario(partial(Site, patch=patch, folder=folder, seed=seed))
