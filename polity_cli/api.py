@@ -648,7 +648,7 @@ class Polity:
             StillWorking: The service or job did not stop in time.
         """
         operation = Pause(role, 1, user_reason(reason), force=force)
-        operation.run(self._retry_loop(timeout_s))
+        operation.run(self._retry_loop(timeout_s), self._client)
         self._warn(operation.warnings)
 
     def resume(self, role: str, *, reason: str = "", timeout_s: float = DEFAULT_TIMEOUT_S) -> bool:

@@ -5,6 +5,9 @@ version of polity takes it over. A pause takes seat 1 first, and a process that 
 seat 1 afterwards. The pause therefore also covers seats that have never been used.
 """
 
+from contextlib import closing
+
+from polity_cli.client.client import Client
 from polity_cli.client.explain import never_held
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
@@ -32,6 +35,7 @@ from polity_cli.run.known_locks import KnownLocks
 from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.view.objections import objections
 from polity_cli.view.policy import Operation, ruling
@@ -53,6 +57,7 @@ class Pause:
         self.role = role
         self.paused: dict[str, Tenure] = {}
         self.warnings: list[str] = []
+        self._node = ""
         self._seats = seats
         self._reason = reason
         self._force = force
@@ -61,10 +66,18 @@ class Pause:
         self._already_paused: set[str] = set()
         """The seats that another command has paused."""
 
-    def run(self, retry_loop: RetryLoop) -> None:
-        """Return when no command of the role runs or can start. Raises PolityError."""
+    def run(self, retry_loop: RetryLoop, client: Client | None = None) -> None:
+        """Return when no command of the role runs or can start. Raises PolityError.
+
+        A busy lock is vacant for only milliseconds, which polling would miss. With `client`, the pause is
+        notified of each release, like the waiters.
+        """
         retry_loop.until(self._prepare)
-        retry_loop.until(self._pause_seats)
+        if client is None:
+            retry_loop.until(self._pause_seats)
+        else:
+            with closing(client.follow(self._node, [self.role], Stop())) as follower:
+                retry_loop.until(self._pause_seats, follower)
         try:
             retry_loop.until(self._await_commands)
         except Pinned:
@@ -87,6 +100,7 @@ class Pause:
                 f"a node is named {PAUSED}, which is reserved for marking paused roles",
                 hint="rename that node",
             )
+        self._node = session.node
         self.role, outcome = session.who_is_meant(self.role, deadline=operation_deadline())
         if answered(self.role, outcome, session.voter_list()).is_unused and not self._force:
             error = never_held(self.role)

@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager
 from typing import NamedTuple, NoReturn
 
 from polity_cli.client.explain import error_of
+from polity_cli.client.follow import Follower
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.operation import Outcome, Purpose
@@ -68,8 +69,11 @@ class RetryLoop:
         self._reported = ""
         self._delays_s = _AGENT_RETRY_DELAYS_S
 
-    def until(self, step: Callable[[Session], Obstacle | None]) -> None:
-        """Repeat `step` until it returns no obstacle. Raises StillWorking or another PolityError."""
+    def until(self, step: Callable[[Session], Obstacle | None], follower: Follower | None = None) -> None:
+        """Repeat `step` until it returns no obstacle. Raises StillWorking or another PolityError.
+
+        A change that `follower` reports starts the next attempt at once.
+        """
         tries = 0
         while True:
             started_s = monotonic()
@@ -83,7 +87,7 @@ class RetryLoop:
                 self._reported = obstacle.text
                 tries = 0
             tries += 1
-            self._sleep_before_retry(obstacle, tries, monotonic() - started_s)
+            self._sleep_before_retry(obstacle, tries, monotonic() - started_s, follower)
 
     def _try_step(
         self, step: Callable[[Session], Obstacle | None]
@@ -110,12 +114,19 @@ class RetryLoop:
             hint="check `polity status` once the quorum is back; it is safe to repeat the operation",
         ) from failure
 
-    def _sleep_before_retry(self, obstacle: Obstacle, tries: int, attempt_duration_s: float) -> None:
+    def _sleep_before_retry(
+        self, obstacle: Obstacle, tries: int, attempt_duration_s: float, follower: Follower | None
+    ) -> None:
         """Back off, and wait longer after a slow attempt. Raises ElectionAborted if interrupted."""
         rest_s = min(attempt_duration_s, _MAX_REST_FACTOR * max(self._delays_s))
         # The jitter keeps two drains that have both backed off from retrying at the same moment.
         delay_s = max(backoff_s(tries, *self._delays_s), rest_s) * uniform(0.5, 1.5)
-        if self._stop.wait(min(delay_s, self._deadline.left_s())):
+        delay_s = min(delay_s, self._deadline.left_s())
+        if follower is None:
+            self._stop.wait(delay_s)
+        else:
+            follower.wait(delay_s, is_urgent=True, stop=self._stop)
+        if self._stop.is_set():
             raise ElectionAborted(
                 "interrupted; " + obstacle.text,
                 may_take_effect=True,

@@ -15,7 +15,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.questions import Body, Topic
 
-_TOPIC = "lock"
+LOCK_TOPIC = "lock"
 _SILENCE_S = 5.0
 """How long to keep asking. It covers a restart of the agent. A hook, or a 0.9.0 agent, never answers."""
 
@@ -30,7 +30,7 @@ def lock_topics(settings: Settings, node: str) -> dict[str, Topic]:
         record = record_of_term(settings.state_dir, settings.namespace, node, seat, term)
         return {"must_finish": record is not None and record.must_finish}
 
-    return {_TOPIC: Topic(answer, reads_disk=True)}
+    return {LOCK_TOPIC: Topic(answer, reads_disk=True)}
 
 
 class KnownLocks:
@@ -53,12 +53,14 @@ class KnownLocks:
 def _ask_holder(session: Session, seat: str, held: Tenure) -> bool | None:
     """Return whether the holder is a lock, or None if its node does not answer."""
     node = str(held.holder)
+    question = {"role": seat, "term": held.term}
+    answers = dict(session.ask_agents([node], LOCK_TOPIC, question, Deadline(ANSWER_S)))
+    if node in answers:
+        return answers[node].get("must_finish") is True
     if node == session.node:  # this works without an agent
         state_dir = os.path.dirname(session.file_of("run"))
         with suppress(OSError):
             record = record_of_term(state_dir, session.namespace, node, seat, held.term)
             if record is not None and record.term == held.term:
                 return record.must_finish
-    question = {"role": seat, "term": held.term}
-    answers = dict(session.ask_agents([node], _TOPIC, question, Deadline(ANSWER_S)))
-    return answers[node].get("must_finish") is True if node in answers else None
+    return None

@@ -17,6 +17,8 @@ from polity_cli.consensus.places import Place, RoleQueue, UnfitNote
 from polity_cli.consensus.tenure import LEASED, VACANT
 from polity_cli.consensus.uses import next_slot
 from polity_cli.consensus.voter_list import Enrolled
+from polity_cli.run.known_locks import LOCK_TOPIC
+from polity_cli.run.use import is_known_lock
 from polity_cli.system.clock import Deadline, time
 from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks
@@ -47,6 +49,17 @@ class ObservingSession(FakeSession):
     def ask_agents(
         self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
     ) -> Iterator[tuple[str, Body]]:
+        if topic == LOCK_TOPIC:
+            return self._answers_about_lock(nodes, body["role"], body["term"])
+        return self._reports(nodes)
+
+    def _answers_about_lock(self, nodes: Collection[str], seat: str, term: int) -> Iterator[tuple[str, Body]]:
+        holds = [run.held for run in self._blocks.working_on(seat)]
+        must_finish = any(held and held.tenure.term == term and is_known_lock(held.spec) for held in holds)
+        for node in nodes:
+            yield node, {"must_finish": must_finish}
+
+    def _reports(self, nodes: Collection[str]) -> Iterator[tuple[str, Body]]:
         """Yield each node's report. A block in memory counts as stable as soon as it holds its role."""
         leases = _running_leases(self._blocks)
         for node in nodes:
@@ -113,7 +126,7 @@ class _FakeBroadcaster:
         self.voter_list = blocks.voters.voter_list
         self.rollbacks = SimpleNamespace(found={})
         self.pace = RetryTiming
-        self.start = self.check_cluster_ids = _ignore
+        self.start = self.check_cluster_ids = self.allow_slow_agent = _ignore
         self._blocks = blocks
 
     def conflicts(self, mine: bytes, cluster_id_by_node: object) -> dict[str, bytes]:

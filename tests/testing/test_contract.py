@@ -198,6 +198,22 @@ def test_a_drain_moves_a_hold_to_its_waiter(nodes):
     n1.hold("r").acquire().release()
 
 
+def test_a_drain_lets_a_decorated_function_finish(nodes):
+    n1, n2 = nodes.connect(), nodes.connect("n2")
+
+    @n1.hold("invoices")
+    def work():
+        successor = pool.submit(n2.hold("invoices").acquire)
+        with pytest.raises(lib.StillWorking, match="invoices is still running"):
+            n2.drain("n1", timeout_s=0.3)
+        return successor
+
+    with ThreadPoolExecutor() as pool, n2:
+        work().result(30).release()
+    assert n1.drain() == []
+    assert n1.undrain()
+
+
 def test_without_a_quorum_a_hold_is_lost_and_queries_fail(nodes):
     polity = nodes.connect()
     held = polity.hold("h", lease_s=4).acquire()

@@ -34,16 +34,16 @@ from polity_cli.maintenance.retry_loop import TIMEOUT_S
 def pause(role: str, force: bool, seats: int, reason: str, options: Options) -> int:
     """Stop the service or job ROLE on all nodes until you run `polity resume`.
 
-    A service is stopped on every node that runs it, and its standbys keep waiting. The same applies to a lock
-    that other nodes are waiting for. Any other running command or job is allowed to finish, and later
-    scheduled runs are skipped.
+    A service is stopped on every node that runs it, and its standbys keep waiting. A running job or lock is
+    allowed to finish, and later scheduled runs are skipped. However, a lock that others are waiting for is
+    stopped, unless it was taken with a timeout, such as --wait-for, or by a decorated Python function.
 
     The command exits with status 0 when nothing is running for ROLE and nothing can start. You need --max
     only if ROLE is run by an earlier version of polity.
     """
     operation = Pause(role, seats, reason, force=force)
     with open_invocation("pause", options) as invocation:
-        operation.run(retry_loop_for(invocation))
+        operation.run(retry_loop_for(invocation), invocation.client())
         data = {
             "outcome": "paused",
             "role": operation.role,

@@ -6,6 +6,7 @@
     D3    a drain without --force cuts no job off, and stops no service that has no fit standby
     P1    from the success of a pause until a resume begins, nothing of the role runs, on any seat
     P2    a pause without --force cuts no job off
+    K     neither interrupts a lock with a timeout, unless the lock's node cannot report it
     D4    after the faults, work that waits for a nested run ends, and so does the drain that waits for it
     L     after the faults, the undrains and the resumes, the service runs again: on a node that was drained
 
@@ -30,6 +31,7 @@ from polity_cli.errors import NotFit
 from polity_cli.maintenance import node_checks
 from polity_cli.operations.seats import split_seat
 from polity_cli.run import lifecycle, nesting
+from polity_cli.run.known_locks import lock_topics
 from tests.checkers.operation import Violation
 from tests.checkers.runs import Event, Span, spans
 from tests.simulation.runs import block
@@ -125,9 +127,18 @@ class Maintenance(Simulation):
                 patch.setattr(Session, method, self._watching_removals(getattr(Session, method)))
             patch.setattr(nesting, "os", _Os(self._variables))
             patch.setattr(block, "Run", self._run_of_block)
+            if self.script.has_lock_reports:
+                patch.setattr(Session, "ask_agents", self._ask_about_locks)
             for order in self.script.orders:
                 net.call_at(order.at_s, self._order, order)
             super().run()
+
+    def _ask_about_locks(self, nodes, topic, body, deadline):
+        from_s, until_s = self.script.silence
+        for node in nodes:
+            topics = lock_topics(self.environment.settings(node), node)
+            if topic in topics and not from_s <= self.environment.net.now_s < until_s:
+                yield node, topics[topic].answer(body)
 
     def _variables(self) -> dict[str, str]:
         step = self.steps.get(current().name)
@@ -306,6 +317,9 @@ class Maintenance(Simulation):
         by, is_drain = removal.by, removal.by.order.verb is Verb.DRAIN
         if span.slot:
             raise Violation(f"{'D3' if is_drain else 'P2'}: {by.name} has cut off {span.role} in {span}")
+        is_reported = self.script.has_lock_reports or by.order.node == span.node
+        if is_reported and span.role != SERVICE and self._call_named(span.run).plan.wait_for_s < inf:
+            raise Violation(f"K: {by.name} has interrupted the lock {span.role} in {span}")
         if not is_drain or span.began > removal.tried_s:
             return
         drained = {

@@ -5,6 +5,7 @@ They include all bugs of the drains' model (`tests/model/drains/`).
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
@@ -23,7 +24,7 @@ from polity_cli.maintenance.pause import Pause
 from polity_cli.maintenance.retry_loop import operation_deadline
 from polity_cli.operations import drains
 from polity_cli.operations.drains import DrainWatch
-from polity_cli.run import lifecycle, nesting
+from polity_cli.run import known_locks, lifecycle, local_lock, nesting
 from polity_cli.run.handover import Wait
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import has_runner
@@ -34,6 +35,7 @@ from tests.simulation.runs.maintenance import failure_of, simulate
 from tests.simulation.runs.maintenance_plan import (
     ENDLESS_S,
     JOB,
+    LOCK,
     ROLL_CALL,
     SERVICE,
     Nest,
@@ -41,6 +43,7 @@ from tests.simulation.runs.maintenance_plan import (
     Script,
     Verb,
     job,
+    lock,
     script_of,
     service,
     step,
@@ -402,3 +405,30 @@ def a_pause_looks_like_a_run(patch: Patch) -> None:
         "transfer",
         lambda self, role, to, **options: shipped(self, role, to, **options | {"leased": True}),
     )
+
+
+def contended_lock(order: Order, **fields) -> Script:
+    """n0 holds a lock for 20 seconds, while n1 waits for it."""
+    script = script_of(lock("n0", 1.0, 20.0), lock("n1", 2.0, 1.0), order, has_lock_reports=True)
+    return script._replace(**fields)
+
+
+@bug("K", contended_lock(drain_of("n0", 4.0), has_lock_reports=False))
+def a_lock_does_not_record_that_it_is_one(patch: Patch) -> None:
+    patch.setattr(local_lock, "is_known_lock", lambda _: False)
+
+
+@bug("K", contended_lock(pause_of(LOCK, 4.0), silence=(0.0, 7.0)))
+def one_lost_answer_means_that_the_holder_is_no_lock(patch: Patch) -> None:
+    patch.setattr(known_locks, "Deadline", lambda _: SimpleNamespace(left_s=lambda: 0.0))
+
+
+@bug("K", contended_lock(drain_of("n0", 4.0, node="n2"), silence=(6.0, ENDLESS_S)))
+def a_lock_is_forgotten_when_its_agent_stops(patch: Patch) -> None:
+    shipped = known_locks.KnownLocks.must_wait
+
+    def must_wait(self, *arguments) -> bool:
+        self._answers.clear()
+        return shipped(self, *arguments)
+
+    patch.setattr(known_locks.KnownLocks, "must_wait", must_wait)

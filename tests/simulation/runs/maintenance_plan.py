@@ -68,6 +68,9 @@ class Script(NamedTuple):
     unfit: tuple[tuple[str, float], ...] = ()
     span_s: float = SPAN_S
     nests: tuple[Nest, ...] = ()
+    has_lock_reports: bool = False
+    """Whether the agents answer questions about locks, except between the two times of `silence`."""
+    silence: tuple[float, float] = (inf, inf)
 
 
 def service(node: str, at_s: float = 1.0, **fields: Any) -> RunPlan:
@@ -78,6 +81,11 @@ def service(node: str, at_s: float = 1.0, **fields: Any) -> RunPlan:
 
 def job(node: str, at_s: float, seconds: float, slot: str = "slot-0", **fields: Any) -> RunPlan:
     return RunPlan(at_s, node, seconds, role=JOB, slot=slot, takes_over=True)._replace(**fields)
+
+
+def lock(node: str, at_s: float, seconds: float, **fields: Any) -> RunPlan:
+    """A run with a timeout, which is therefore known to be a lock."""
+    return step(node, at_s, seconds, role=LOCK)._replace(**fields)
 
 
 def step(node: str, after_s: float, seconds: float, **fields: Any) -> RunPlan:

@@ -67,7 +67,7 @@ class Operator:
         if order.verb is Verb.DRAIN:
             Drain(order.target, "", force=order.force).run(retry_loop)
         elif order.verb is Verb.PAUSE:
-            Pause(order.target, 1, "", force=order.force).run(retry_loop)
+            Pause(order.target, 1, "", force=order.force).run(retry_loop, client)
         else:
             with open_session() as session:
                 (undrain if order.verb is Verb.UNDRAIN else resume)(

@@ -14,14 +14,23 @@ from polity_cli.run.spec import Bounds
 from tests.checkers.runs import spans
 from tests.model.drains.space import Bug
 from tests.simulation.runs.maintenance import simulate
-from tests.simulation.runs.maintenance_bugs import PLANTED, drain_of, is_found, nested, pause_of
+from tests.simulation.runs.maintenance_bugs import (
+    PLANTED,
+    contended_lock,
+    drain_of,
+    is_found,
+    nested,
+    pause_of,
+)
 from tests.simulation.runs.maintenance_plan import (
     ENDLESS_S,
     JOB,
+    LOCK,
     SERVICE,
     STEP,
     Verb,
     job,
+    lock,
     script_of,
     service,
     step,
@@ -198,3 +207,39 @@ def test_a_drain_waits_for_the_command_if_its_recall_takes_effect_late() -> None
         )
     )
     assert simulation.successes(Verb.DRAIN)
+
+
+@pytest.mark.parametrize(
+    "order", [drain_of("n0", 4.0, node="n2"), pause_of(LOCK, 4.0)], ids=["drain", "pause"]
+)
+@pytest.mark.parametrize(
+    ("options", "is_reported", "finishes", "succeeds"),
+    [
+        ({"limit_s": 40.0}, True, True, True),
+        ({"limit_s": 10.0}, True, True, False),
+        ({"force": True}, True, False, True),
+        ({}, False, False, True),
+    ],
+    ids=["waits", "timeout", "force", "older-agent"],
+)
+def test_a_known_lock_is_treated_like_a_job(order, options, is_reported, finishes, succeeds) -> None:
+    simulation = simulate(contended_lock(order._replace(**options), has_lock_reports=is_reported))
+    first = spans(simulation.events)[0]
+    assert (first.ended - first.began > 19.9) == finishes
+    assert simulation.operators[0].has_succeeded == succeeds
+
+
+@pytest.mark.parametrize("order", [drain_of("n0", 8.0), pause_of(SERVICE, 8.0)], ids=["drain", "pause"])
+def test_a_timeout_does_not_turn_a_recorded_service_into_a_lock(order) -> None:
+    runs = service("n2", seconds=1.0, repeats=0), lock("n0", 4.0, inf, role=SERVICE), service("n1", 6.0)
+    simulation = simulate(script_of(*runs, order, has_lock_reports=True))
+    assert spans(simulation.events)[1].node == "n0"
+    assert simulation.operators[0].has_succeeded
+
+
+@pytest.mark.parametrize(
+    "order", [drain_of("n0", 4.0, node="n2"), pause_of(LOCK, 4.0)], ids=["drain", "pause"]
+)
+def test_a_known_lock_is_not_awaited_after_its_node_has_crashed(order) -> None:
+    steps = lock("n0", 1.0, inf), Incident(6.0, "n0", Kind.CRASH), order._replace(limit_s=30.0)
+    assert simulate(script_of(*steps, has_lock_reports=True)).operators[0].has_succeeded
