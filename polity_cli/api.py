@@ -303,7 +303,12 @@ class Polity:
             takes_over=take_over,
             seats=max,
         )
-        return self._backend.hold(spec, self._closed, kill=kill, log=lambda: self.log)
+        return self._new_hold(spec, kill=kill)
+
+    def _new_hold(self, spec: RunSpec, *, kill: bool) -> Hold:
+        # A decorator comes back here for each call, because a `FakeCluster` may have replaced the backend.
+        new_hold = partial(self._new_hold, kill=kill)
+        return self._backend.hold(spec, self._closed, kill=kill, log=lambda: self.log, new_hold=new_hold)
 
     def standby(
         self,

@@ -68,8 +68,16 @@ class Backend:
         """Whether the application's own Serf connection is open, so that a closed `Polity` still works."""
         return self._is_callers_serf and not self.client.serf().closed
 
-    def hold(self, spec: RunSpec, closed: Stop, *, kill: bool, log: Callable[[], logging.Logger]) -> Hold:
-        return Hold(spec, self.client, closed, kill=kill, log=log)
+    def hold(
+        self,
+        spec: RunSpec,
+        closed: Stop,
+        *,
+        kill: bool,
+        log: Callable[[], logging.Logger],
+        new_hold: Callable[[RunSpec], Hold],
+    ) -> Hold:
+        return Hold(spec, self.client, closed, kill=kill, log=log, new_hold=new_hold)
 
     def vote(
         self, events: Iterable[Event] | None, closed: Stop, log: Callable[[], logging.Logger]

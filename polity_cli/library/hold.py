@@ -112,13 +112,14 @@ class Hold:
         *,
         kill: bool = False,
         log: Callable[[], logging.Logger] = lambda: logger,
+        new_hold: "Callable[[RunSpec], Hold] | None" = None,
     ) -> None:
         self._spec = spec
         self._key = client.settings.rpc_addr, client.settings.namespace, composed(spec.role)
         self._closed = closed
         self._kill_on_loss = kill
         self._pid = 0
-        self._client = client
+        self._new_hold = new_hold or (lambda spec: type(self)(spec, client, closed, kill=kill, log=log))
         waits_forever = spec.wait and spec.wait_for_s == inf
         self._frontend = (Frontend if waits_forever else _ReasonFrontend)(Stop(closed), log)
         self._run = Run(spec, RunWork(), client, self._frontend)
@@ -252,12 +253,8 @@ class Hold:
                 "would run",
                 hint="use `with polity.hold(role, slot=...)` inside the function",
             )
-        return decorate(function, self._spec.role, self._unused_copy)
-
-    def _unused_copy(self) -> Self:
-        """Return the hold for one call of a decorated function."""
         spec = self._spec._replace(work=BlockSpec(is_service=is_service(self._spec), is_lock=True))
-        return type(self)(spec, self._client, self._closed, kill=self._kill_on_loss, log=self._frontend.log)
+        return decorate(function, spec.role, lambda: self._new_hold(spec))
 
     def __enter__(self) -> Self:
         self._check_can_enter(None)

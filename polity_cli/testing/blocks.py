@@ -227,9 +227,6 @@ class FakeHold(Hold):
         self._run = cast(Any, self._fake)
         return self
 
-    def _unused_copy(self) -> Self:
-        return super()._unused_copy().connect(self._blocks, self._fake.node)
-
     @library_errors()
     def _acquire(self) -> Self:
         try:

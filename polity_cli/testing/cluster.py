@@ -4,6 +4,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Self, TypeVar
+from weakref import WeakValueDictionary
 
 from polity_cli.api import Polity
 from polity_cli.client.session import Session
@@ -16,6 +17,8 @@ from polity_cli.operations.drains import check_undrained, check_unreserved
 from polity_cli.system.clock import Deadline
 
 T = TypeVar("T")
+connected: WeakValueDictionary[int, Polity] = WeakValueDictionary()
+"""The results of `Cluster.connect`, by `id`. They stay on their node when a `FakeCluster` starts."""
 
 
 class Cluster(ABC):
@@ -45,7 +48,9 @@ class Cluster(ABC):
         """Return a `Polity` on the given node. It is closed together with the cluster."""
         if node not in self.nodes:
             raise BadInput(f"there is no node {node!r}", hint=f"the nodes are {', '.join(self.nodes)}")
-        return self._cleanup.enter_context(self._connect(node))
+        polity = self._cleanup.enter_context(self._connect(node))
+        connected[id(polity)] = polity
+        return polity
 
     def grant(self, role: str, node: str = "n1") -> Tenure:
         """Give `role` to `node`. A hold on another node loses it, and one waiting on `node` starts.

@@ -1,16 +1,19 @@
 """Implements an in-memory cluster that the real `Polity` class can use."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import Any, cast
 from unittest.mock import patch
 
-from polity_cli.api import Polity
+from polity_cli.api import Polity, _instances
 from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.consensus.operation import Outcome
 from polity_cli.library.backend import Backend
 from polity_cli.library.hold import Hold
+from polity_cli.library.standby import close_all
 from polity_cli.operations.seats import split_seat
 from polity_cli.run.slots.runs import slot_runs
 from polity_cli.run.spec import RunSpec
@@ -19,14 +22,17 @@ from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline, time
 from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks, FakeHold
-from polity_cli.testing.cluster import Cluster
+from polity_cli.testing.cluster import Cluster, connected
 from polity_cli.testing.memory import FakeClient, FakeVoters
 from polity_cli.testing.observed import ObservingSession
 from polity_cli.view.reader import read_view
 
 
 class FakeCluster(Cluster):
-    """An in-memory test cluster. Inside its `with` block, every new `Polity` in this process is on node n1.
+    """An in-memory test cluster. Inside its `with` block, every `Polity` in this process is on node n1.
+
+    That includes one that was created earlier, for example at import. Its open holds and watches are not
+    moved, and the standbys that it starts inside the block end with the block.
 
     A hold has already lost its role when `grant`, `revoke` or `lose_quorum` returns. The fake ignores
     `kill=True`, `quorum_func` and the tables of the configuration file, and has no `polity.serf`. A role that
@@ -51,6 +57,9 @@ class FakeCluster(Cluster):
 
     def _start(self) -> None:
         self._cleanup.enter_context(patch.object(Polity, "_open_backend", self._backend_factory("n1")))
+        for polity in list(_instances.values()):
+            if id(polity) not in connected and not polity._closed.is_set():
+                self._cleanup.enter_context(_redirected(polity, FakeBackend(self._blocks, "n1")))
 
     def _connect(self, node: str) -> Polity:
         class FakePolity(Polity):
@@ -60,6 +69,20 @@ class FakeCluster(Cluster):
 
     def _backend_factory(self, node: str) -> Any:
         return staticmethod(lambda given_settings, serf: FakeBackend(self._blocks, node))
+
+
+@contextmanager
+def _redirected(polity: Polity, backend: Backend) -> Iterator[None]:
+    earlier_standbys = set(polity._standbys)
+    original, polity._backend = polity._backend, backend
+    try:
+        yield
+    finally:
+        # Their next attempt would otherwise acquire the real role.
+        close_all(set(polity._standbys) - earlier_standbys)
+        polity._backend = original
+        if polity._closed.is_set():
+            original.client.close()
 
 
 class FakeBackend(Backend):
