@@ -48,8 +48,8 @@ def open_ledger(state_dir: str, namespace: str, node: str) -> Ledger:
     if ledger is None:
         raise Unfit(
             f"{node} has no ledger that this user can read",
-            hint="this node is not a voter, or its ledger (its record of votes) is in another directory "
-            "(--state-dir, POLITY_STATE_DIR); omit --cached to query the voters",
+            hint="this node is not a voter, or its ledger (its record of votes) belongs to another user or "
+            "is in another directory; omit --cached to query the voters",
         )
     return ledger
 

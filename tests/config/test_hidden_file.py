@@ -1,5 +1,7 @@
 """A user's configuration file that the system's file hides is reported, but only where that matters."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from polity_cli import Polity
@@ -14,6 +16,8 @@ from polity_cli.errors import (
     SerfUnreachable,
 )
 from polity_cli.hints import LOCATION_VARIABLES
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.wait_messages import WaitMessages
 from tests.support.commands import NO_AGENT
 
 TOKEN = 'rpc_auth_file = "token"\n'
@@ -101,3 +105,14 @@ def test_the_library_mentions_the_file(write, tmp_path):
     with Polity(state_dir=str(tmp_path)) as polity, pytest.raises(SerfUnreachable) as raised:
         polity.run_election("web").result()
     assert str(own) in raised.value.__notes__[0]
+
+
+def test_a_waiting_run_warns_of_the_file_but_not_of_a_note_about_the_holder(write):
+    _, own = write("", TOKEN)
+    frontend = Mock(Frontend, wraps=Frontend())
+    taken = RoleTaken("n2 holds web")
+    taken.add_note("n2 has held web since noon")
+    for error in SerfAuthError("refused"), taken:
+        WaitMessages(frontend).report_cause(Mock(["role", "work"]), error)
+    first, second = (call.kwargs["hint"] for call in frontend.report.call_args_list)
+    assert (str(own) in first, second) == (True, "")

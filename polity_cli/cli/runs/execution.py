@@ -51,7 +51,7 @@ def execute(
 ) -> int:
     """Run the job, write its report to the file `report`, and return the exit code."""
     started = monotonic()
-    frontend = TerminalFrontend(spec, verbose=options.verbose)
+    frontend = TerminalFrontend(spec, verbose=options.verbose, location=options.location)
     client = Client(options.location.settings())
     new_work = partial(new_command or SupervisedCommand, cancelled_by=lambda: frontend.interruption.signal)
     runs = CommandRuns(client, frontend, new_work, options.location.settings, _FAILURES)

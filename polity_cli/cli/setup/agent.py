@@ -124,8 +124,8 @@ def agent(
         load_settings()
         _warn_of_hidden_file(location)
     elif reload:
-        _reload(load_settings())
         _warn_of_hidden_file(location)
+        _reload(load_settings())
     elif detach:
         _detach(load_settings, serve, location)
     elif stop:
