@@ -18,7 +18,7 @@ from polity_cli.cli.common.interruption import reraise_dropped_interruptions, st
 from polity_cli.cli.group import COMMANDS, cli
 from polity_cli.cli.guesses import typography_hint
 from polity_cli.errors import BadInput, PolityError, Unfit
-from polity_cli.system.process_exit import process_exit
+from polity_cli.system.process_exit import foreground_group, process_exit
 from polity_cli.system.shortage import shortage
 from polity_cli.system.signals import handle_stop_signals, wake_main_thread_on_signals
 
@@ -70,6 +70,10 @@ def _run_command() -> int:
         is_help = not {"-h", "--help", "help"}.isdisjoint(args)
         if command in _LINUX_COMMANDS and not is_help and (unsupported := _platform_error(command)):
             return _report_error(unsupported, args)
+        if command == "run" and sys.platform == "linux" and foreground_group() is not None:
+            from polity_cli.system.proxy import fork_runner  # noqa: PLC0415 - only a terminal needs it
+
+            fork_runner()  # before the command's imports, which keeps the proxy small
         wake_main_thread_on_signals()
         return cli.main(prog_name="polity", standalone_mode=False) or 0
     except SystemExit as stop:

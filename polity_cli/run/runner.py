@@ -18,7 +18,7 @@ from polity_cli.run.holder import TOO_OLD, HolderOrder
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S, KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
-from polity_cli.run.process.terminal import SharedTerminal
+from polity_cli.run.process.terminal import FORWARDED_SIGNALS, SharedTerminal
 from polity_cli.run.process.watchdog import POLL_S, WatchdogEvent, WatchdogOrder, cannot_kill_message
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
@@ -32,7 +32,7 @@ from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
 from polity_cli.system.process_exit import process_exit
-from polity_cli.system.signals import STOP_SIGNALS, handle_stop_signals
+from polity_cli.system.signals import STOP_SIGNALS, SUSPEND_SIGNALS, handle_stop_signals
 from polity_cli.system.timers import Alarm
 from polity_cli.wire.report import Phase
 
@@ -51,8 +51,6 @@ _WATCHDOG_LATE_SHARE = 0.05
 """The same limit as a fraction of the lease. With clock drift, the shortest leases have only 10% to spare."""
 _WATCHDOG_READS_S = 1.0
 """How long the watchdog may take to read `stop` on a busy machine. The kill grace starts after that."""
-_SIGNALS = (*STOP_SIGNALS, signal.SIGUSR1, signal.SIGUSR2)
-"""These signals are passed on to the command."""
 
 
 class SupervisedCommand(RunWork):
@@ -148,10 +146,10 @@ class Runner:
         except OSError as error:  # too little memory, or too many processes or open files
             self._ended = self._report_start_failure(error.errno or 0)
             return
-        if self._terminal is None:  # these would suspend only this process, while the command runs on
-            for number in (signal.SIGTSTP, signal.SIGTTOU):
-                if signal.signal(number, signal.SIG_IGN) is signal.SIG_DFL:
-                    self._ignored_signals.append(number)
+        # A suspended runner could not renew the lease. On a terminal, the shell sees the proxy stop instead.
+        for number in SUSPEND_SIGNALS if self._terminal else (signal.SIGTSTP, signal.SIGTTOU):
+            if signal.signal(number, signal.SIG_IGN) is signal.SIG_DFL:
+                self._ignored_signals.append(number)
         self._order(f"{WatchdogOrder.UNTIL} {self._holder.deadline_s}")
         if cancelling := cancelled_by():
             self._watchdog.order(f"{WatchdogOrder.SIGNAL} {cancelling}")
@@ -289,7 +287,7 @@ class Runner:
     def _forward_signals(self) -> None:
         with suppress(BlockingIOError):
             for number in os.read(self._wake_read_fd, 4096):
-                if number in _SIGNALS:
+                if number in FORWARDED_SIGNALS:
                     self._watchdog.order(f"{WatchdogOrder.SIGNAL} {number}")
                     self._note_signal(number)
         if self._terminal is not None:
@@ -336,10 +334,6 @@ class Runner:
             case WatchdogEvent.EXITED:
                 self._forward_signals()
                 self._watchdog.order(WatchdogOrder.SYNCED)
-            case WatchdogEvent.FOREGROUND:
-                # The shell took the job for running, and sent no SIGCONT. Unlike the watchdog, this process
-                # is in the run's session, so it may resume any user's processes.
-                os.killpg(0, signal.SIGCONT)
             case WatchdogEvent.STOPPING:
                 self._holder.on_deadline(boottime_s())
                 self._obey()
@@ -460,5 +454,5 @@ def _pass_signals_to(pipe: int, handler: Callable[[int, object], None]) -> int:
     """Write the number of each signal to a pipe, and replace its handler. Returns the previous pipe."""
     signal.setitimer(signal.ITIMER_REAL, 0)
     previous = signal.set_wakeup_fd(pipe, warn_on_full_buffer=False)
-    handle_stop_signals(handler, _SIGNALS)
+    handle_stop_signals(handler, FORWARDED_SIGNALS)
     return previous

@@ -16,6 +16,7 @@ from polity_cli.system.programs import which
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import pwd
 
+_PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
 _GONE_OR_HIDDEN = (FileNotFoundError, ProcessLookupError, PermissionError)
 """The process has exited, or /proc hides it from this user (`hidepid`, systemd's `ProtectProc=`)."""
@@ -32,6 +33,13 @@ _MAX_ENVIRONMENT_BYTES = 6 * 1024 * 1024
 def adopt_orphans() -> None:
     """Make this process the new parent of descendants whose parent has exited."""
     ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+
+
+def die_with_parent(parent: int) -> None:
+    """Have the kernel kill this process when `parent` ends."""
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+    if os.getppid() != parent:
+        os._exit(1)  # the parent was killed before prctl took effect
 
 
 def can_be_found() -> bool:

@@ -19,6 +19,8 @@ SERVICE_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 """The signals that ask the agent or the supervisor of a service to stop."""
 TERMINAL_SIGNALS = (signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
 """The stop signals that a terminal can send."""
+SUSPEND_SIGNALS = (signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
+"""The signals with which a terminal suspends a job."""
 SAME_REQUEST_S = 0.25
 """Identical signals within this time are one request: timeout(1) signals its child, and then its group."""
 _WAKE_SIGNAL = signal.SIGURG

@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
+from polity_cli.system.process_stat import stat_field
 from polity_cli.system.processes import children, is_running
 from tests.cluster.commands import KINDS, LOST, NO, NO_QUORUM, OK, UNKNOWN, VACANT, ask, bootstrapped
 from tests.cluster.runs import (
@@ -59,8 +60,14 @@ def read_until(fd: int, text: bytes) -> None:
         data += os.read(fd, 4096)
 
 
+def runner_of(run: subprocess.Popen[str]) -> int:
+    has_terminal = stat_field(run.pid, 7) != 0
+    [runner] = children(run.pid) if has_terminal else [run.pid]
+    return runner
+
+
 def watchdog_of(run: subprocess.Popen[str]) -> int:
-    [watchdog] = children(run.pid)
+    [watchdog] = children(runner_of(run))
     return watchdog
 
 
@@ -579,8 +586,10 @@ def test_killing_the_runner_stops_its_command_and_releases_the_role(
     with running(n1, "job", *bounds, "--", *BEHIND_A_SHELL, *clock(started), user=tty) as run:
         pid_in(started)
         if victim == "runner and watchdog":
-            run.send_signal(signal.SIGSTOP)  # or it would clean up after the watchdog
-            os.kill(watchdog_of(run), signal.SIGKILL)
+            watchdog = watchdog_of(run)
+            os.kill(watchdog, signal.SIGSTOP)  # or, on a terminal, it would continue the runner
+            os.kill(runner_of(run), signal.SIGSTOP)  # or it would clean up after the watchdog
+            os.kill(watchdog, signal.SIGKILL)
         run.kill()
         killed = time.time()
         if not (tty and (voters, victim) == ("hook", "runner and watchdog")):  # there, the release kills it
@@ -620,7 +629,7 @@ def test_the_command_of_a_paused_runner_is_stopped(
     started = tmp_path / "started"
     with running(n1, "frozen", *TIGHT, "--", *clock(started), user=tty) as run:
         pid_in(started)
-        run.send_signal(signal.SIGSTOP)
+        os.kill(runner_of(run), signal.SIGSTOP)
         assert start_of_successor(n2, "frozen", tmp_path / "next") > last_alive(started)
         run.send_signal(signal.SIGCONT)
         code, _, err = end(run)

@@ -16,7 +16,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S
 from polity_cli.system.process_stat import stat_field
-from polity_cli.system.processes import children, family, is_running, state_of
+from polity_cli.system.processes import children, family, is_running, signal_all, state_of
 from tests.cluster.commands import VACANT, ask, bootstrapped
 from tests.cluster.runs import TIGHT, clock, last_alive, pid_in, start_of_successor
 from tests.support.commands import listener
@@ -493,6 +493,16 @@ MOUNT_PROC = 'mount -t proc -o hidepid=2 proc /proc && exec setpriv --regid 6553
 HIDEPID = shlex.join(["unshare", "--mount", "sh", "-c", MOUNT_PROC, "-", *AS_NOBODY])
 STOPPED = {"bash": "Stopped", "zsh": "suspended"}
 FG, BG = "fg; echo status=$?\n", "bg; wait %1; echo status=$?\n"
+CTRL_T, CTRL_X = "\x14", "\x18"
+NANO = "echo $$ >step.pid; exec nano --ignorercfiles text"
+"""It suspends the whole job with SIGSTOP."""
+LOOP = "n=0; for i in $(seq $wait); do sleep 1; n=$i; done; echo missed=$((wait - n))", "missed=0"
+ALWAYS_LISTED = "sleep $wait; jobs -s >listed; echo listed=$(grep -c step listed)", "listed=1"
+KILLS_CURRENT_JOB = (
+    "sh -c 'echo $$ >other; kill -TSTP $$'\n"
+    "sleep $wait; kill -9 %%; sleep 1; kill -0 $(cat other); echo gone=$?",
+    "gone=1",
+)
 
 
 class Suspension(NamedTuple):
@@ -504,6 +514,9 @@ class Suspension(NamedTuple):
     shown: str = "status=0"
     step: str = WAITS
     step_state: str = "T"
+    suspend_keys: str = CTRL_Z
+    meanwhile: tuple[str, str] | None = None
+    """A line to type during the suspension, and what it must print. `$wait` is longer than a lease."""
 
 
 SUSPENSIONS = {
@@ -515,6 +528,12 @@ SUSPENSIONS = {
     "pipeline": Suspension("{lock} sh step | tee log"),
     "pipeline and bg": Suspension("{lock} sh step | tee log", BG),
     "editor": Suspension("{lock} sh step", f"{FG}:q\n", step="echo $$ >step.pid; exec vim.tiny -u NONE text"),
+    "nano": Suspension("{lock} sh step", step=NANO, suspend_keys=CTRL_T + CTRL_Z),
+    "nano and a loop": Suspension("{lock} sh step", step=NANO, suspend_keys=CTRL_T + CTRL_Z, meanwhile=LOOP),
+    "loop": Suspension("{lock} sh step", meanwhile=LOOP),
+    "pipeline and a loop": Suspension("{lock} sh step | tee log", meanwhile=LOOP),
+    "jobs": Suspension("{lock} sh step", meanwhile=ALWAYS_LISTED),
+    "current job": Suspension("{lock} sh step", meanwhile=KILLS_CURRENT_JOB),
     "nested": Suspension("{lock} {inner} sh step"),
     "nested and bg": Suspension("{lock} {inner} sh step", BG),
     "sudo outside": Suspension(f"{SUDO} {{lock}} sh step"),
@@ -543,15 +562,15 @@ class TypedJob:
         self._shell = shell
         terminal.see("Proceed")
 
-    def suspend(self):
-        self.terminal.type(CTRL_Z)
+    def suspend(self, keys=CTRL_Z):
+        self.terminal.type(keys)
         self.terminal.see(STOPPED[self._shell])
 
     def finish_step(self):
         self._finish.write(b"\n")
 
-    def runner(self):
-        """The outermost `polity run`."""
+    def proxy(self):
+        """The `polity run` process that the user started."""
         pid, found = self.step, None
         while pid != os.getpid():
             if b"polity_cli" in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0"):
@@ -559,32 +578,9 @@ class TypedJob:
             pid = stat_field(pid, 4)
         return found
 
-    def type_between_renewals(self, keys, shown):
-        """Type `bg` or `exit` while the shell takes the job for stopped, however busy the machine is."""
-        runner = self.runner()
-        (watchdog,) = children(runner)
-        while True:
-            self._wait_for_renewal(runner)
-            os.kill(watchdog, signal.SIGSTOP)  # so that it cannot wake the runner
-            try:
-                wait_for(lambda: state_of(watchdog) == "T", TIMEOUT_S, "the watchdog to stop")
-                if all(state_of(int(thread)) == "T" for thread in os.listdir(f"/proc/{runner}/task")):
-                    self.terminal.type(keys)
-                    if keys == BG:
-                        wait_for(lambda: state_of(runner) != "T", TIMEOUT_S, "the shell to resume the job")
-                    else:
-                        self.terminal.see(shown)
-                    return
-            finally:
-                os.kill(watchdog, signal.SIGCONT)
-
-    def _wait_for_renewal(self, runner):
-        before = Path(f"/proc/{runner}/schedstat").read_text()
-        wait_for(
-            lambda: Path(f"/proc/{runner}/schedstat").read_text() != before and state_of(runner) == "T",
-            TIMEOUT_S,
-            "a renewal",
-        )
+    def runner(self):
+        (runner,) = children(self.proxy())
+        return runner
 
 
 @pytest.fixture
@@ -610,80 +606,127 @@ def suspended_roles(node):
     return {problem["role"] for problem in problems if problem["kind"] == "suspended"}
 
 
-@pytest.mark.parametrize("tool", LOCKS)
-@pytest.mark.parametrize("shell", STOPPED)
-def test_a_long_suspension_goes_as_with_flock(type_job, node, role, sudo, shell, tool):
-    """The rows run side by side, so that they share the wait."""
-    for program in (shell, "sudo", "vim.tiny"):
-        demand_program(program)
-    jobs, suspended = {}, set()
-    for number, (name, row) in enumerate(SUSPENSIONS.items()):
-        locks = LOCKS["flock"] | {"checked": "flock lock"}
-        if tool == "polity":
-            run = f"{POLITY} run --lease {LEASE_S} {role}.{number}"
-            checked = f"{run} --health-cmd true --health-interval 1 --"
-            locks = {"lock": f"{run} --", "inner": f"{run}.inner --", "checked": checked}
-        jobs[name] = type_job(row.line.format(sudo=sudo, **locks), row.step, shell)
-        jobs[name].suspend()
-        if row.step_state == "T":
-            suspended |= {f"{role}.{number}", *[f"{role}.{number}.inner"] * ("{inner}" in row.line)}
+@pytest.fixture
+def suspension_failures(type_job, node, role, sudo):
+    """Runs the rows side by side, so that they share the wait, and returns what went wrong in each."""
 
-    time.sleep(3 * LEASE_S if tool == "polity" else 0.5)
-    states = {name: state_of(job.step) for name, job in jobs.items()}
-    assert states == {name: row.step_state for name, row in SUSPENSIONS.items()}
-    if tool == "polity":
-        assert suspended_roles(node) == suspended
+    def suspension_failures(shell, polity=None):
+        for program in (shell, "sudo", "vim.tiny", "nano"):
+            demand_program(program)
+        wait_s = 2 * LEASE_S if polity else 1
+        jobs, roles = {}, {}
+        for number, (name, row) in enumerate(SUSPENSIONS.items()):
+            locks = LOCKS["flock"] | {"checked": "flock lock"}
+            if polity:
+                run = f"{polity} run --lease {LEASE_S} {role}.{number}"
+                checked = f"{run} --health-cmd true --health-interval 1 --"
+                locks = {"lock": f"{run} --", "inner": f"{run}.inner --", "checked": checked}
+            roles[name] = {f"{role}.{number}", *[f"{role}.{number}.inner"] * ("{inner}" in row.line)}
+            jobs[name] = type_job(row.line.format(sudo=sudo, **locks), row.step, shell)
+            jobs[name].suspend(row.suspend_keys)
+            if row.meanwhile:
+                jobs[name].terminal.type(f"wait={wait_s}\n{row.meanwhile[0]}\necho finished$wait\n")
 
-    for name, row in SUSPENSIONS.items():
-        job = jobs[name]
-        if tool == "polity" and not row.keys.startswith(FG) and SUDO not in row.line:
-            job.type_between_renewals(row.keys, row.shown)  # while the runner is awake, only `fg` works
-        else:
-            job.terminal.type(row.keys)
-        if row.step_state == "T":
-            job.finish_step()
-    for name, row in SUSPENSIONS.items():
-        job = jobs[name]
+        time.sleep(1.5 * wait_s)
+        suspended = suspended_roles(node)
+        failures = {}
+        for name, row in SUSPENSIONS.items():
+            try:
+                check_suspended(jobs[name], row, wait_s)
+                if polity:
+                    assert suspended & roles[name] == (roles[name] if row.step_state == "T" else set())
+                resume(jobs[name], row)
+            except AssertionError as error:
+                failures[name] = str(error)
+        for name, row in SUSPENSIONS.items():
+            try:
+                if name not in failures:
+                    check_finished(jobs[name], row)
+            except AssertionError as error:
+                failures[name] = str(error)
+        return failures
+
+    return suspension_failures
+
+
+def check_suspended(job, row, wait_s):
+    if row.meanwhile:
+        job.terminal.see(f"finished{wait_s}")
+        assert row.meanwhile[1] in job.terminal.screen
+        lines = job.terminal.screen.splitlines()
+        notices = [line for line in lines if "sh step" in line and any(map(line.count, STOPPED.values()))]
+        assert len(notices) == 1
+    assert state_of(job.step) == row.step_state
+
+
+def resume(job, row):
+    job.terminal.type(row.keys)
+    if row.step == NANO:
+        job.terminal.type(CTRL_X)
+    if row.step_state == "T":
         job.finish_step()
-        job.terminal.see(row.shown)
-        assert "polity:" not in job.terminal.screen, name
 
 
-@pytest.mark.parametrize(
-    ("line", "keys"),
-    [
-        ("{} sh step | tee log", FG),
-        (f"{shlex.join(AS_NOBODY)} {{}} {{sudo}} sh step", FG),
-        ("sh -c '{} sh step; exit $?'", BG),
-    ],
-    ids=["pipeline", "another user's command", "script and bg"],
-)
-@pytest.mark.parametrize("shell", ["bash", pytest.param("zsh", marks=pytest.mark.release)])
-def test_a_job_can_be_resumed_while_its_runner_is_awake(type_job, node, role, sudo, shell, line, keys):
-    demand_program(shell)
-    job = type_job(line.format(f"{POLITY} run {role} --check 1 --grace 10 --", sudo=sudo), shell=shell)
-    runner = job.runner()
-    job.suspend()
-    node.pause_voter()  # the runner stays awake until it gets an answer
-    try:
-        wait_for(lambda: state_of(runner) != "T", TIMEOUT_S, "the runner to wake up")
-        job.terminal.type("sleep 0.1; echo noticed$?\n")
-        job.terminal.see("noticed0")
-        job.terminal.type(keys)
-        wait_for(lambda: state_of(job.step) != "T", 3, "the command to go on")
-    finally:
-        node.resume()
-    wait_for(lambda: role not in suspended_roles(node), TIMEOUT_S, "the status to show that")
-    time.sleep(1)
-    assert state_of(runner) != "T"
+def check_finished(job, row):
     job.finish_step()
-    job.terminal.see("status=0")
+    job.terminal.see(row.shown)
+    assert "polity:" not in job.terminal.screen
+
+
+@pytest.mark.parametrize("polity", [None, POLITY], ids=LOCKS)
+@pytest.mark.parametrize("shell", STOPPED)
+def test_a_long_suspension_goes_as_with_flock(suspension_failures, shell, polity):
+    assert suspension_failures(shell, polity) == {}
+
+
+def test_a_lock_is_shown_as_suspended_whenever_one_of_its_processes_is_stopped(type_job, node, role):
+    demand_program("sudo")
+    lines = {
+        "step": "{} sh -c 'sh step; true'",
+        "session": "{} setsid -w sh step",
+        "sudo-inside": f"{{}} {SUDO} sh step",
+        "sudo-outside": f"{SUDO} {{}} sh step",
+        "closed": "env --ignore-signal=HUP {} sh step",
+    }
+    jobs = {name: type_job(line.format(f"{POLITY} run {role}.{name} --")) for name, line in lines.items()}
+    roles = {f"{role}.{name}" for name in jobs}
+    pids = [pid for job in jobs.values() for pid in family(job.proxy())]
+    shell = os.getsid(jobs["closed"].step)
+    jobs["closed"].terminal.hang_up()
+    wait_for(lambda: not is_running(shell), TIMEOUT_S, "the shell to exit")
+    assert not roles & suspended_roles(node)
+    signal_all([job.step for job in jobs.values()], signal.SIGSTOP)
+    wait_for(lambda: roles <= suspended_roles(node), TIMEOUT_S, "the status to show that")
+    signal_all(pids, signal.SIGCONT)
+    wait_for(lambda: not roles & suspended_roles(node), TIMEOUT_S, "the status to be clear")
+
+
+def test_a_signal_to_a_suspended_proxy_alone_takes_effect_after_fg(type_job, role):
+    job = type_job(f"{POLITY} run {role} -- sh step", f"trap 'exit 7' TERM; {WAITS}")
+    job.suspend()
+    os.kill(job.proxy(), signal.SIGTERM)
+    job.terminal.type(FG)
+    job.terminal.see("status=7")
+
+
+def test_ctrl_z_suspends_a_run_that_is_waiting(type_job, start, node, role):
+    holder = type_job(f"{POLITY} run {role} -- sh step")
+    waiter = start(f"{POLITY} run $role --wait -- sh step", "echo $$ >step.pid")
+    waiter.see("standing by")
+    waiter.send(CTRL_Z)
+    waiter.see("Stopped")
+    holder.finish_step()
+    holder.terminal.wait_until_idle()
+    assert set(map(state_of, family(waiter.pid))) == {"T"}
+    waiter.send("fg\n")
+    assert waiter.result() == 0
 
 
 def test_whatever_stops_a_command_also_stops_a_suspended_one(type_job, node, role):
     causes = {
         "recall": "",
         "signal": "",
+        "kill-job": "",
         "killed": "",
         "time": "--max-runtime 5",
         "health": "--health-cmd '! [ -e sick ]' --health-interval 0.5 --health-retries 1",
@@ -696,7 +739,8 @@ def test_whatever_stops_a_command_also_stops_a_suspended_one(type_job, node, rol
         jobs[cause].suspend()
     ask(node, "recall", f"{role}.recall")
     os.kill(jobs["signal"].runner(), signal.SIGTERM)
-    os.kill(jobs["killed"].runner(), signal.SIGKILL)
+    os.kill(jobs["killed"].proxy(), signal.SIGKILL)
+    jobs["kill-job"].terminal.type("kill %1\n")
     (jobs["health"].folder / "sick").touch()
     for cause, job in jobs.items():
         job.terminal.wait_until_idle()
@@ -707,7 +751,7 @@ def test_whatever_stops_a_command_also_stops_a_suspended_one(type_job, node, rol
         assert "quorum" not in job.terminal.screen + node.polity("log", f"{role}.{cause}").stdout
 
 
-def test_a_command_that_ends_while_its_runner_is_suspended_releases_the_role(type_job, node, role):
+def test_a_command_that_ends_while_its_job_is_suspended_releases_the_role(type_job, node, role):
     job = type_job(f"{POLITY} run {role} --lease 600 -- {IGNORES_CTRL_Z} sh step")
     job.suspend()
     job.finish_step()
@@ -830,7 +874,7 @@ def test_the_stop_signal_of_polity_is_not_mistaken_for_ctrl_c(start, node, role)
         ("run $role -- timeout 600 sh step", WORKS),
         (
             "run $role --leave-running -- sh step",
-            f"sleep 600 & trap 'exit 130' INT; {WORKS.replace('exec ', '')}",
+            f"sleep 600 & trap 'exit 130' INT; {LOOPS}",
         ),
     ],
     ids=["guard", "retries", "leave-running", "nested", "watch", "timeout", "leave-running and a trap"],

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from polity_cli.run.process import watchdog_link
-from polity_cli.run.runner import _SIGNALS
+from polity_cli.run.process.terminal import FORWARDED_SIGNALS
+from polity_cli.system.signals import SUSPEND_SIGNALS
 from tests.run.process.watchdogs import callers_group as callers_group
 from tests.run.process.watchdogs import start as start
 
@@ -28,7 +29,7 @@ def _log_all_levels(caplog):
 @pytest.fixture(autouse=True)
 def _signals() -> Iterator[None]:
     """Restores what the runner changes for good, as its process has nothing else to do."""
-    numbers = (*_SIGNALS, signal.SIGTSTP, signal.SIGTTOU)
+    numbers = (*FORWARDED_SIGNALS, *SUSPEND_SIGNALS)
     before = [signal.getsignal(number) for number in numbers]
     yield
     for number, handler in zip(numbers, before, strict=True):

@@ -210,16 +210,12 @@ class SharedGroupCommand(RunningCommand):
             processes.signal_all(members, number)
         processes.signal_all(members, signal.SIGCONT)  # a stopped process would not handle it
 
-    def is_suspended(self) -> bool:
-        """Return whether a process that the terminal's keys reach is stopped.
-
-        The first process alone is not enough: it may ignore Ctrl-Z, or be a nested runner that is awake for a
-        renewal. If /proc hides one of the others, that one counts as stopped.
-        """
-        with suppress(ChildProcessError):  # it has ended
-            if os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT) is not None:
-                return True
-        return any(processes.state_of(pid) in ("T", "?") for pid in self._members() if pid != self.pid)
+    def states(self) -> set[str]:
+        """Return the states of the command's processes in any group or session (`processes.state_of`)."""
+        states = {processes.state_of(pid) for pid in processes.family(os.getpid()) if pid != os.getpid()}
+        if is_stopped(self.pid):
+            states.add("T")
+        return states
 
     def _is_member(self, pid: int) -> bool:
         return pid == self.pid or processes.group_of(pid) in (self._group, self.pid)
@@ -241,6 +237,13 @@ def exit_code_of(status: int) -> int:
     """Return the exit code that a shell gives for a status of waitpid(2)."""
     code = os.waitstatus_to_exitcode(status)
     return 128 - code if code < 0 else code
+
+
+def is_stopped(child: int) -> bool:
+    """Return whether a child is stopped, even if /proc hides it."""
+    with suppress(ChildProcessError):  # it has ended
+        return os.waitid(os.P_PID, child, os.WSTOPPED | os.WNOHANG | os.WNOWAIT) is not None
+    return False
 
 
 def reap(child: int) -> None:

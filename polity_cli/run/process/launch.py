@@ -8,13 +8,15 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import NamedTuple, NoReturn
 
-from polity_cli.run.process.command import RunningCommand, SharedGroupCommand
-from polity_cli.run.process.parent_death import ParentDeathSignal, die_with_parent
+from polity_cli.run.process.command import RunningCommand, SharedGroupCommand, is_stopped
+from polity_cli.run.process.parent_death import ParentDeathSignal
 from polity_cli.system import precedence
 from polity_cli.system.clock import boottime_s
-from polity_cli.system.signals import STOP_SIGNALS
+from polity_cli.system.processes import die_with_parent
+from polity_cli.system.signals import STOP_SIGNALS, SUSPEND_SIGNALS
 
-_LONGEST_POLL_MS = 2**31 - 1
+_CHECK_STOPPED_MS = 20
+"""How often to check whether a command was suspended before it could start, which causes no event."""
 
 
 class GroupSharing(NamedTuple):
@@ -23,7 +25,7 @@ class GroupSharing(NamedTuple):
     mask: Collection[int]
     """The signals that the command blocks."""
     deadline_s: float
-    """When to stop waiting for the start, which Ctrl-Z can suspend."""
+    """When to stop waiting for the start, which a hung disk can delay."""
 
 
 def launch(
@@ -57,20 +59,18 @@ def launch(
         _exec(c_argv, parent, parent_death, ignored, failure_w, enter_group)
     parent_death.close_parents_copy()
     os.close(failure_w)
-    limit_ms = None
     if sharing:
         # A new group is not enough. With a parent elsewhere in its session, the command's group would never
         # count as orphaned, so the kernel would suspend it even when no shell is left to resume it.
         os.setsid()
-        for number in signal.sigpending().intersection(STOP_SIGNALS):
+        for number in signal.sigpending().intersection((*STOP_SIGNALS, *SUSPEND_SIGNALS)):
             os.kill(pid, number)  # if the signal came after the fork, it is pending there too, and merges
         os.write(gate_w, b".")
         os.close(gate_r)
         os.close(gate_w)
-        limit_ms = min(max(0.0, sharing.deadline_s - boottime_s()) * 1000, _LONGEST_POLL_MS)
-    started = select.poll()
-    started.register(failure_r, select.POLLIN)
-    failure = os.read(failure_r, 16) if started.poll(limit_ms) else b""
+    failure = b""
+    if sharing is None or _wait_for_exec(pid, failure_r, sharing.deadline_s):
+        failure = os.read(failure_r, 16)
     os.close(failure_r)
     if failure:
         os.waitpid(pid, 0)
@@ -78,6 +78,19 @@ def launch(
     if sharing:
         return SharedGroupCommand(pid, parent_death, stop_signal, group)
     return RunningCommand(pid, parent_death, stop_signal)
+
+
+def _wait_for_exec(child: int, failure: int, deadline_s: float) -> bool:
+    """Wait until the pipe `failure` is readable. Return False at the deadline, or if the child is suspended.
+
+    A suspended child keeps the lock, so the watchdog has to go back to reading the renewals.
+    """
+    poller = select.poll()
+    poller.register(failure, select.POLLIN)
+    while not poller.poll(_CHECK_STOPPED_MS):
+        if is_stopped(child) or boottime_s() >= deadline_s:
+            return False
+    return True
 
 
 def _wait_at_gate(gate: int, mask: Collection[int]) -> None:

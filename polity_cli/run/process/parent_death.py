@@ -1,21 +1,11 @@
 """Kills a process group as soon as the process that started it ends."""
 
-import ctypes
 import errno
 import fcntl
 import os
 import signal
 import socket
 import struct
-
-_PR_SET_PDEATHSIG = 1
-
-
-def die_with_parent(parent: int) -> None:
-    """Have the kernel kill this process when `parent` ends."""
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-    if os.getppid() != parent:
-        os._exit(1)  # the parent was killed before prctl took effect
 
 
 class ParentDeathSignal:

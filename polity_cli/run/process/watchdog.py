@@ -32,13 +32,12 @@ knows no term to release, and just exits. If the watchdog itself is killed, the 
 process group, or on a terminal its first process (`parent_death.py`, `run/survivors.py`).
 
 Without a terminal, the command leads a new process group. With one, it stays in the caller's group, which the
-watchdog leaves and never signals. There are then more lines (`terminal.py`, `suspension.py`):
+watchdog leaves and never signals. There are then more lines (`terminal.py`):
 
     delivered NUMBER ────►                         the caller's whole group has received this signal
     broadcast NUMBER ────►                         the terminal has sent this signal to the runner only
                      ◄────      exited             the first process has exited, possibly because of a key
     synced           ────►                         all signals from before `exited` have been reported
-                     ◄────      foreground         `fg` came while the runner was awake for a renewal
 """
 
 import os
@@ -101,7 +100,6 @@ class WatchdogEvent(StrEnum):
     REFUSED = "refused"
     INTERRUPTED = "interrupted"
     EXITED = "exited"
-    FOREGROUND = "foreground"
     ENDING = "ending"
     STOPPING = "stopping"
     LEFT = "left"
@@ -229,12 +227,11 @@ class _CommandWatchdog:
         if isinstance(command, SharedGroupCommand):
             self._suspension = Suspension(self._runner, command, self._assignment.invocation_id)
         self._wait_while_running(command)
-        if not self._assignment.linger_s:  # background processes can still be suspended
-            self._keep_runner_awake()
         if self._assignment.is_on_terminal and command.has_ended():
             self._collect_keys(command)
         ended_by_itself = command.has_ended() and not command.got_stop_signal
         if self._assignment.leaves_running and not self._must_stop and command.has_exited_by_itself():
+            self._end_suspension()
             command.disown()
         elif ended_by_itself and self._assignment.linger_s:
             self._let_children_finish(command)
@@ -243,7 +240,7 @@ class _CommandWatchdog:
             self._end(command, report_leftovers=ended_by_itself)
         return command.reap()
 
-    def _keep_runner_awake(self) -> None:
+    def _end_suspension(self) -> None:
         if self._suspension is not None:
             self._suspension.end()
 
@@ -324,7 +321,7 @@ class _CommandWatchdog:
         With `report_leftovers`, they first get a moment to exit, and those that remain are reported. After a
         hang-up or a key, they get up to half of the kill grace, unless polity itself must stop them.
         """
-        self._keep_runner_awake()
+        self._end_suspension()
         # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
         started_s = boottime_s()
@@ -392,9 +389,12 @@ class _CommandWatchdog:
     ) -> None:
         """Carry out the next orders. Waits for `limit_s` at most, or until `exit_pidfd` is readable."""
         if self._suspension is not None and limit_s is not None:
-            if self._suspension.step(self._deadline_s):
-                self._report(WatchdogEvent.FOREGROUND)
-            limit_s = min(limit_s, max(POLL_S, self._suspension.sleep_s()))
+            until_s = boottime_s() + limit_s
+            self._suspension.step()
+            now_s = boottime_s()
+            # Even with the shortest lease, a stopped runner must be continued in time to renew it.
+            next_step_s = max(POLL_S, (self._deadline_s - now_s) / 4)
+            limit_s = min(max(0.0, until_s - now_s), next_step_s)
         for order, *rest in list(self._next_orders(limit_s, exit_pidfd)):
             if order == WatchdogOrder.STOP:
                 self._stop_now()

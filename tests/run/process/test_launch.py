@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 from pathlib import Path
@@ -9,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.system.clock import boottime_s
+from polity_cli.system.processes import state_of
 from tests.run.process.watchdogs import ON_TERMINAL, Runner, Start, shell, written
 
 
@@ -83,3 +85,12 @@ def test_a_command_that_is_suspended_before_exec_is_stopped_at_the_deadline(star
     runner.go(for_s=5)
     runner.next("stopping")
     assert runner.ended() == -signal.SIGTERM
+
+
+@ON_TERMINAL
+def test_ctrl_z_just_before_the_fork_suspends_the_command_under_its_lock(start: Start) -> None:
+    runner = start_with_hook(start, "before=lambda: signal.raise_signal(signal.SIGTSTP)", "true")
+    pid = runner.go(for_s=600)
+    assert state_of(pid) == "T"
+    os.kill(pid, signal.SIGCONT)
+    assert runner.ended() == 0
