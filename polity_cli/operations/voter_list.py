@@ -20,6 +20,9 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.announcements import epoch_notice
 
+_RUNNING = MemberStatus.ALIVE, MemberStatus.LEAVING
+"""A running node that has missed a `serf force-leave` stays LEAVING, and still votes."""
+
 
 def roll_call(
     session: Session,
@@ -33,7 +36,7 @@ def roll_call(
     Waits for the live nodes that have the voter tag or are `listed_voters`, and longer for the `awaited`
     ones.
     """
-    alive = {node.name: node.votes for node in session.members() if node.status == MemberStatus.ALIVE}
+    alive = {node.name: node.votes for node in session.members() if node.status in _RUNNING}
     expected = {name for name, votes in alive.items() if votes or name in listed_voters}
     if is_large_group(session.last_members) and (voter_list := session.records.current) is not None:
         expected -= skipped_newcomers(session.node, session.last_members, voter_list)

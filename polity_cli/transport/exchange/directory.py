@@ -99,7 +99,7 @@ class Directory:
         unlinked = set()
         for member in members:
             endpoint = Endpoint.of(member.tags.get(tag, ""))
-            if member is me or member.status not in (MemberStatus.ALIVE, MemberStatus.FAILED):
+            if member is me or member.status == MemberStatus.LEFT:
                 continue
             if endpoint is not None and (member.status == MemberStatus.ALIVE or endpoint not in outdated):
                 # Serf may be down on a node whose agent still answers.

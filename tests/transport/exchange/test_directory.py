@@ -40,6 +40,11 @@ def poll(serf):
     return Directory(serf.connect, "polity", "n1").poll()
 
 
+def test_the_agent_of_a_node_that_serf_shows_as_leaving_is_found():
+    serf = Serf(member("n1", endpoint=OWN), member("n2", status="leaving", endpoint=OTHER))
+    assert poll(serf).peers == {"n2": ("10.0.0.2", OTHER)}
+
+
 def test_other_agents_are_found():
     serf = Serf(
         member("n1", endpoint=OWN),
