@@ -67,6 +67,10 @@ class Waiting(NamedTuple):
     nodes: tuple[str, ...]
 
 
+WAITING_FOR_AGENT = Waiting("local agent", 0, 1, ())
+"""The request may not have left this node yet, so no voter is to blame."""
+
+
 def multiple_clusters_error(
     mine: bytes, cluster_id_by_node: Mapping[str, bytes], warning: str = "", stale_node: str | None = None
 ) -> TwoPolities:
@@ -237,7 +241,7 @@ class Broadcaster:
         now_s = monotonic()
         wake_at_s = state.wake_at_s
         if now_s >= wake_at_s:
-            self.watch(Waiting(*state.progress))
+            self.watch(WAITING_FOR_AGENT if self.network.may_be_unsent else Waiting(*state.progress))
             alive = self.alive(state.voters)
             # Busy hooks answer late, and a retry adds to their load (`backlog.py`), so wait for the missing
             # answers. But without enough live voters the machine should quickly find that there is no quorum.
@@ -273,6 +277,7 @@ class Broadcaster:
             if sends and now_s >= resend_at_s and self.network.may_be_unsent:
                 # The query may not have left this node, so the silence must not count towards `is_over`.
                 resend_at_s = now_s + self.ask_again_s()
+                self.watch(WAITING_FOR_AGENT)
             # Busy hooks postpone only `due_s`, so that the first answer restores the normal schedule.
             due_s = resend_at_s
             if self.backlog is not None and sends and not answered and now_s >= resend_at_s:

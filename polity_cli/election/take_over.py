@@ -10,7 +10,8 @@ Candidates therefore take turns, and send that query only if nothing else has se
 
 import hashlib
 import math
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from polity_cli.client.explain import gone_word
@@ -28,9 +29,11 @@ from polity_cli.election.timing import SETTLE_S
 from polity_cli.errors import NoQuorum, OutcomeUnknown
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.operations import own_voter, uses
+from polity_cli.operations.direct_reads import is_direct, read_directly
 from polity_cli.operations.drains import drained, is_drained
 from polity_cli.operations.seats import split_seat
 from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.system.waits import waiting_for
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.questions import Body
 from polity_cli.wire.report import REPORT, NodeReport
@@ -56,6 +59,8 @@ LAST_TURN_S = 5.0
 """No turn starts later than this, so that the checks fit into the default timeout."""
 OBSERVE_EVERY_S = 0.5
 """The polling interval of a waiting candidate. Serf needs ten times as long to call a node failed."""
+_REQUESTS_PER_STEP = 6
+"""The most requests to the voters that one step of a take-over normally needs."""
 
 
 class _Incumbent(NamedTuple):
@@ -111,13 +116,16 @@ class TakeOver:
         target = _Incumbent(name, old.holder, old, own_voter.confirmed(session, name).term)
         self._absences.add([old.holder])
         try:
-            self._await_turn(target, deadline)
-            if cause := self._why_holder_stays(request.role, target, deadline, request.retry):
-                return lost._replace(refusal=f"the role was not taken over, because {cause}")
+            with waiting_for(f"confirmation that {target.holder} is gone"):
+                self._await_turn(target, deadline)
+                if cause := self._why_holder_stays(request.role, target, deadline, request.retry):
+                    return lost._replace(refusal=f"the role was not taken over, because {cause}")
         except _HolderReturned:
             session.members()  # the error for a lost election shows the holder's status from this list
             return lost
         except _TermEnded:
+            if not deadline.left_s():
+                raise _out_of_time(target.holder) from None
             return None
         return self._replace(request, target, deadline)
 
@@ -144,8 +152,8 @@ class TakeOver:
         policy = only_if_of(session, role)
         self._check_term(target, deadline, retry)
 
-        # 1. The voters' objections save the steps below. Without an agent, they cost more queries than that.
-        if (session.has_agent or policy) and (objection := self._objection(target, deadline, retry)):
+        # 1. The voters' objections save the steps below. Through Serf, they cost more queries than that.
+        if (is_direct(session) or policy) and (objection := self._objection(target, deadline, retry)):
             return objection
 
         # 2. A direct connection reaches an agent whose Serf has stopped.
@@ -174,7 +182,9 @@ class TakeOver:
 
     def _check_term(self, target: _Incumbent, deadline: Deadline, retry: bool) -> None:
         """Raise _TermEnded unless a quorum still shows the old term."""
-        if self._session.tenure_of(target.name, deadline=deadline, retry=retry).term != target.tenure.term:
+        with self._asking_voters(target, deadline):
+            tenure = self._session.tenure_of(target.name, deadline=deadline, retry=retry)
+        if tenure.term != target.tenure.term:
             raise _TermEnded
 
     def _check_news(self, target: _Incumbent, deadline: Deadline) -> None:
@@ -182,15 +192,15 @@ class TakeOver:
         session = self._session
         if own_voter.confirmed(session, target.name).term > max(target.ledger_term, target.tenure.term):
             raise _TermEnded
-        if not own_voter.has_ledger(session) and session.has_agent:  # another user runs the agent
-            tenure = session.query(target.name, deadline=deadline.within(ANSWER_S)).tenure
+        if not own_voter.has_ledger(session):  # another user runs the agent
+            tenure = read_directly(session, target.name, deadline.within(ANSWER_S))
             if tenure is not None and tenure.term != target.tenure.term:
                 raise _TermEnded
 
     def _check_unchanged(self, target: _Incumbent, deadline: Deadline, retry: bool) -> None:
-        """Raise _HolderReturned or _TermEnded. Without an agent, the term is not worth another Serf query."""
+        """Raise _HolderReturned or _TermEnded. The term is not worth another Serf query."""
         self._gone_since_s(target, deadline)
-        if self._session.has_agent:
+        if is_direct(self._session):
             self._check_term(target, deadline, retry)
         else:
             self._check_news(target, deadline)
@@ -208,19 +218,32 @@ class TakeOver:
     def _pause(self, target: _Incumbent, seconds: float, deadline: Deadline) -> None:
         """Sleep between two observations. Raises NoQuorum at the deadline, or if the election is stopped."""
         if self._session.stop.wait(min(seconds, deadline.left_s())) or not deadline.left_s():
-            raise NoQuorum(
-                f"could not confirm in time that {target.holder} is gone, so it keeps its role",
-                hint=f"Serf must show it gone, and a quorum of the voters alive, for {SETTLE_S:g} s; "
-                + WAIT_LONGER,
-            )
+            raise _out_of_time(target.holder)
+
+    def _has_time_for_voters(self, deadline: Deadline) -> bool:
+        """Return whether healthy voters would complete a step that starts now."""
+        return deadline.left_s() >= ANSWER_S + _REQUESTS_PER_STEP * self._session.answer_s
+
+    @contextmanager
+    def _asking_voters(self, target: _Incumbent, deadline: Deadline) -> Iterator[None]:
+        """Run a step that reads from the voters. Its error blames them only if they had time to answer."""
+        had_time = self._has_time_for_voters(deadline)
+        try:
+            with waiting_for("the voters"):
+                yield
+        except NoQuorum:
+            if had_time or deadline.left_s():
+                raise
+            raise _out_of_time(target.holder) from None
 
     def _objection(self, target: _Incumbent, deadline: Deadline, retry: bool) -> str | None:
         """Return why the voters' state protects the holder, if it does. Raises Drained for this node."""
         session = self._session
-        if protection := _why_protected(session, target.name, target.tenure, deadline):
-            return f"{protection}; see `polity status`"
-        if is_drained(session, session.node, deadline, role=target.name, retry=retry):
-            raise drained(session.node)
+        with self._asking_voters(target, deadline):
+            if protection := _why_protected(session, target.name, target.tenure, deadline):
+                return f"{protection}; see `polity status`"
+            if is_drained(session, session.node, deadline, role=target.name, retry=retry):
+                raise drained(session.node)
         return None
 
     def _recent_win(self, holder: str, deadline: Deadline) -> str | None:
@@ -237,7 +260,10 @@ class TakeOver:
     def _replace(self, request: ElectionRequest, target: _Incumbent, deadline: Deadline) -> Outcome | None:
         reason = f"{HOLDER_GONE} for {SETTLE_S:g} s" + (f": {request.reason}" if request.reason else "")
         request = request._replace(role=target.name, reason=reason)
+        had_time = self._has_time_for_voters(deadline)
         outcome = replace_holder(self._session, request, target.tenure, deadline)
+        if outcome.tenure is None and not had_time and not deadline.left_s():
+            raise _cut_short(target) if outcome.may_take_effect else _out_of_time(target.holder)
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             return None
         if outcome.verdict is not Verdict.TRANSFERRED:
@@ -263,6 +289,22 @@ def turn_s(node: str, present: Collection[str], role: str) -> float:
 
 def _shuffle_key(role: str, node: str) -> bytes:
     return hashlib.sha256(f"{role} {node}".encode(errors="surrogateescape")).digest()
+
+
+def _out_of_time(holder: str) -> NoQuorum:
+    return NoQuorum(
+        f"could not confirm in time that {holder} is gone, so this node did not take over",
+        hint=f"Serf must show it gone, and a quorum of the voters alive, for {SETTLE_S:g} s. Trying to reach "
+        "it then takes several more seconds; " + WAIT_LONGER,
+    )
+
+
+def _cut_short(target: _Incumbent) -> OutcomeUnknown:
+    return OutcomeUnknown(
+        f"the time ran out while this node was taking {target.name} over from {target.holder}, which may "
+        "still take effect",
+        hint="repeat the election to get a definite result, and " + WAIT_LONGER,
+    )
 
 
 def _report_of(session: Session, node: str, deadline: Deadline) -> NodeReport | None:
@@ -309,6 +351,6 @@ def _release_if_drained(session: Session, role: str, won: Tenure, deadline: Dead
     except NoQuorum:
         pass  # reporting NoQuorum would suggest that nothing has changed
     raise OutcomeUnknown(
-        f"{session.node} took {role} over, but could not confirm that it may keep the role",
-        hint="too few voters answered in time; repeat the election, unless this node is being drained",
+        f"{session.node} took {role} over, but could not confirm in time that it may keep the role",
+        hint="unless this node is being drained, repeat the election, and " + WAIT_LONGER,
     )

@@ -380,6 +380,11 @@ class DirectNetwork:
         return self._link.is_open
 
     @property
+    def is_direct(self) -> bool:
+        """Whether a quorum has answered through the agent, and still can. A firewall may prevent that."""
+        return self._link.is_open and not self._is_agent_silent and self._has_quorum(self._reached)
+
+    @property
     def addressing(self) -> Addressing:
         """The current session's knowledge of the voters, which both paths use."""
         return self._by_serf.addressing
@@ -416,8 +421,8 @@ class DirectNetwork:
         if awaited and self._link.is_open:
             self._repeat(message, self._recipients(message, nodes) - awaited, earlier)
             return
-        if again and not nodes and (untagged := self._untagged_voters()):
-            nodes = sorted(self._voters() | untagged)
+        if again and not nodes and (overlooked := self._overlooked_voters()):
+            nodes = sorted(self._voters() | overlooked)
         number = self._ask_agent(message, nodes or sorted(self.addressing.choose_nodes(self.last_members)))
         if number is None:
             self._ask_by_serf(message, again)
@@ -447,9 +452,13 @@ class DirectNetwork:
         if nodes and (number := self._ask_agent(message, sorted(nodes))) is not None:
             self._add_request(number, message, True, nodes).is_queried = True
 
-    def _untagged_voters(self) -> set[str]:
-        alive = (node for node in self.last_members if node.status == MemberStatus.ALIVE)
-        return self.addressing.known_voters().intersection(node.name for node in alive if not node.votes)
+    def _overlooked_voters(self) -> set[str]:
+        """Return the voters that may answer, although they lack the tag or Serf shows them as leaving."""
+        return self.addressing.known_voters().intersection(
+            node.name
+            for node in self.last_members
+            if node.status == MemberStatus.LEAVING or (node.status == MemberStatus.ALIVE and not node.votes)
+        )
 
     def _has_quorum(self, nodes: set[str]) -> bool:
         is_quorum = self.addressing.is_quorum(nodes)

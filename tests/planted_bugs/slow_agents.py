@@ -8,6 +8,8 @@ from textwrap import dedent
 from typing import ClassVar
 
 from polity_cli.client.broadcast import Broadcaster
+from polity_cli.election import take_over
+from polity_cli.operations import voter_list
 from polity_cli.transport import direct, slow_agent
 from polity_cli.transport.direct import DirectNetwork
 from tests.checkers.operation import Violation
@@ -99,3 +101,33 @@ def failed_nodes_make_a_cluster_large(patch):
 @bug(SlowAgents("SA5", scenarios.the_port_is_closed))
 def a_command_waits_for_an_agent_that_has_given_up(patch):
     _edit(patch, DirectNetwork, "_handle_notice", "self._deadline_s = -inf", "pass")
+
+
+@bug(SlowAgents("SA1", scenarios.agents_stall_while_candidates_wait_for_their_turns))
+def a_waiting_candidate_polls_through_serf(patch):
+    patch.setattr(take_over, "read_directly", lambda it, name, limit: it.query(name, deadline=limit).tenure)
+
+
+@bug(SlowAgents("SA6", scenarios.another_user_takes_over_behind_a_firewall))
+def an_agent_is_taken_for_direct_connections(patch):
+    patch.setattr(DirectNetwork, "is_direct", True)
+
+
+@bug(SlowAgents("SA7", scenarios.the_time_runs_out_at_each_step))
+def a_take_over_blames_voters_that_had_no_time(patch):
+    patch.setattr(take_over.TakeOver, "_has_time_for_voters", lambda *_: True)
+
+
+@bug(SlowAgents("SA7", scenarios.the_voters_fall_silent_during_a_take_over))
+def a_take_over_never_blames_the_voters(patch):
+    patch.setattr(take_over.TakeOver, "_has_time_for_voters", lambda *_: False)
+
+
+@bug(SlowAgents("SA8", scenarios.serf_shows_a_running_voter_as_leaving))
+def a_roll_call_does_not_wait_for_a_leaving_voter(patch):
+    patch.setattr(voter_list, "_RUNNING", ("alive",))
+
+
+@bug(SlowAgents("SA8", scenarios.serf_shows_a_running_voter_as_leaving))
+def no_serf_query_goes_to_a_leaving_voter(patch):
+    patch.setattr(DirectNetwork, "_overlooked_voters", lambda _: set())

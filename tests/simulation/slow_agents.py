@@ -7,6 +7,9 @@ n1 to n5 vote, and n6 holds the role. A large cluster has eleven live nodes or m
     SA3  a probe bypasses a hung agent in time, so a holder that answers it keeps its role
     SA4  holders, standbys, small clusters and commands without an agent wait for a second at most
     SA5  a command does not wait for an agent that has reported the voters unreachable
+    SA6  a take-over sends no more Serf queries with agents behind a firewall than without agents
+    SA7  a take-over that times out blames the voters only if they are silent
+    SA8  a roll call hears a voter that Serf shows as leaving
 """
 
 import random
@@ -19,6 +22,11 @@ import pytest
 from polity_cli.client.client import Client
 from polity_cli.client.connections import HolderTerms
 from polity_cli.consensus.operation import Verdict
+from polity_cli.election.request import ElectionRequest
+from polity_cli.election.steps import run_election
+from polity_cli.election.take_over import TakeOver
+from polity_cli.errors import NoQuorum, OutcomeUnknown
+from polity_cli.membership.voters import answering_voters
 from polity_cli.operations.voter_list import roll_call
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.direct import AGENT_WAIT_LIMIT_S
@@ -258,6 +266,70 @@ def the_port_is_closed(make):
     site.check_first_query("SA5", 2)  # TCP gets this long for a message about many roles
 
 
+def agents_stall_while_candidates_wait_for_their_turns(make):
+    site = make()
+    site.kill_holder()
+    site.become_another_user()
+    site.cluster.at(site.cluster.now_s + 1, site.stall, SPARES, 3)
+    check_one_winner("SA1", site.run(SPARES, elect), SPARES)
+    require(min(site.queries_s) > 5, "SA1: a candidate has queried Serf before its turn")
+
+
+def another_user_takes_over_behind_a_firewall(make):
+    site = make(7)
+    site.run([HOLDER], partial(elect, role="second"))
+    site.kill_holder()
+    site.become_another_user()
+    site.cluster.stop_agent("n1")
+    check_one_winner("SA6", site.run(["n1"], elect), ["n1"])
+    without_agent = len(site.queries_s)
+    site.close_port()
+    check_one_winner("SA6", site.run(["n2"], partial(elect, role="second")), ["n2"])
+    site.check_queries("SA6", without_agent)
+
+
+def _error_of_take_over(role, timeout_s, session):
+    try:
+        error = run_election(session, ElectionRequest(role), Deadline(timeout_s), TakeOver(session)).error
+    except (NoQuorum, OutcomeUnknown) as raised:
+        error = raised
+    return f"{error}; {error.hint}" if error else ""
+
+
+def the_time_runs_out_at_each_step(make):
+    site = make(7)
+    timeouts_s = {f"role{tenths}": tenths / 10 for tenths in range(45, 100, 2)}
+    site.run([HOLDER], lambda session: [session.elect(role) for role in timeouts_s])
+    site.kill_holder()
+    site.cluster.stop_agent(SPARE)
+    site.cluster.faults = [Slow(node, 0.2) for node in VOTERS]
+    for role, timeout_s in timeouts_s.items():
+        (error,) = site.run([SPARE], partial(_error_of_take_over, role, timeout_s))
+        require(not error or ("--timeout" in error and "no answer" not in error), f"SA7: {error}")
+    require(not error, f"SA7: even the longest timeout is too short: {error}")
+
+
+def the_voters_fall_silent_during_a_take_over(make):
+    site = make(7)
+    site.kill_holder()
+    for node in VOTERS[:3]:
+        site.cluster.at(site.cluster.now_s + 2, site.cluster.pause, node)
+    (error,) = site.run([SPARE], partial(_error_of_take_over, ROLE, 30))
+    require("no answer from n1, n2, n3" in error, f"SA7: {error}")
+
+
+def serf_shows_a_running_voter_as_leaving(make):
+    site = make(7)
+    site.cluster.status["n1"] = "leaving"
+    site.cluster.faults = [Slow("n1", 0.1)]
+    for route in ("directly", "through Serf"):
+        (status,) = site.run(["n2"], partial(answering_voters, deadline=Deadline(15)))
+        require("n1" in dict(status.present), f"SA8: n1 is called silent, although it answers {route}")
+        site.cluster.stop_agent("n1")
+        site.cluster.agent("n2").voters = lambda: VOTERS[1:]
+        site.cluster.sleep(1)
+
+
 SCENARIOS = (
     all_agents_are_slow,
     the_voters_are_slow_too,
@@ -268,6 +340,11 @@ SCENARIOS = (
     probes_have_a_long_timeout,
     others_do_not_wait,
     the_port_is_closed,
+    agents_stall_while_candidates_wait_for_their_turns,
+    another_user_takes_over_behind_a_firewall,
+    the_time_runs_out_at_each_step,
+    the_voters_fall_silent_during_a_take_over,
+    serf_shows_a_running_voter_as_leaving,
 )
 
 

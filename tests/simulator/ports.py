@@ -29,7 +29,7 @@ class SimPort:
     is_asked = True
     answer_s = 0.0
     has_serf = works = True
-    has_agent = is_for_holder = expects_answers = may_be_unsent = False
+    has_agent = is_for_holder = expects_answers = may_be_unsent = avoids_serf = False
 
     def __init__(self, net: SimNet, home: str, caller: Caller | None = None) -> None:
         self.name = f"port of {home}"

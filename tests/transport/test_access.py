@@ -11,6 +11,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadConfiguration, SerfUnreachable
 from polity_cli.run.lender import RunFileService
 from polity_cli.run.run_locks import lock_run, orphans
+from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.transport import access, direct, news
 from polity_cli.transport.access import AGENT, MESSAGES, AgentAddress, proof, shared_name, token_of
@@ -21,6 +22,7 @@ from polity_cli.transport.news import SUBSCRIBE, News, Subscription
 from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import frame
 from tests.transport.agents import FakeSerf, agents, answers
+from tests.transport.fakes import READ, Serf
 
 
 @pytest.fixture
@@ -142,6 +144,20 @@ def test_an_impostor_learns_nothing_and_locks_nobody_out(
             assert sock.recv(1000) == b""
         with agents(serf, tmp_path, "n1"):
             assert is_answered(address)
+
+
+@pytest.mark.parametrize(("nodes", "queries"), [(10, 1), (11, 0)])
+def test_the_handshake_lasts_as_long_as_a_command_waits_for_its_agent(
+    serf, address, tmp_path, monkeypatch, nodes, queries
+):
+    by_serf = Serf(*map(str, range(nodes)))
+    with agents(serf, tmp_path, "n1") as (exchange,), stalled(exchange), closing(AgentLink(address)) as slow:
+        network = direct.DirectNetwork(slow, by_serf, wait_limit_s=60)
+        network.allow_slow_agent(Deadline(60).at_s)
+        network.ask(READ, again=False)
+        monkeypatch.setattr(direct, "_PROOF_TIMEOUT_S", 0)
+        network.listen(0.01)
+        assert len(by_serf.asked) == queries
 
 
 def test_a_lock_obtained_from_the_agent_outlives_the_agent(serf, address, tmp_path):

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.terminal import status_line
-from polity_cli.client.broadcast import Replied, Sent, Waiting
+from polity_cli.client.broadcast import WAITING_FOR_AGENT, Replied, Sent, Waiting
 from polity_cli.consensus.messages import Accept, Announce, Prepare, Query, Read, Reply, Stand, State
 from polity_cli.consensus.rollback import rollback_advice
 from polity_cli.consensus.tally import vote_of
@@ -65,6 +65,8 @@ class ProgressLine:
                 if self._verbose:
                     self._log_message("--> ", message, " (again)" if again else "")
             case Replied(node=node, reply=reply, counts=counts):
+                if self._waiting == WAITING_FOR_AGENT:
+                    self._waiting = None
                 if counts:
                     self._answered.add(node)
                     self._answered_since.add(node)
@@ -126,6 +128,8 @@ class ProgressLine:
         waiting = self._waiting
         if waiting is not None and waiting.what in _BACKOFF_PHASES:
             return "waiting: another node is making a change at the same time; trying again in a moment"
+        if waiting == WAITING_FOR_AGENT:
+            return "waiting for this node's polity agent, which is slow to respond"
         status = self._voter_status()
         if waiting is None:
             have = f"{len(self._answered)} answers"

@@ -1,0 +1,24 @@
+"""Supports optional reads, which are cheap over direct connections but not worth a Serf query."""
+
+from polity_cli.client.session import Session
+from polity_cli.consensus.tenure import Tenure
+from polity_cli.system.clock import Deadline
+
+
+def is_direct(session: Session) -> bool:
+    """Return whether the session's requests currently reach a quorum without Serf."""
+    # A process of 0.9.0 may import this file after an upgrade, and its transport cannot tell.
+    return session.has_agent and getattr(session.connections.network, "is_direct", True)
+
+
+def read_directly(session: Session, name: str, deadline: Deadline) -> Tenure | None:
+    """Return a role's tenure, or None if no quorum answers in time over direct connections."""
+    if not is_direct(session):
+        return None
+    network = session.connections.network
+    before = network.avoids_serf
+    network.avoids_serf = True
+    try:
+        return session.query(name, deadline=deadline).tenure
+    finally:
+        network.avoids_serf = before

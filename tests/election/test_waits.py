@@ -1,0 +1,94 @@
+"""Which commands wait for a slow agent, and what an election shows while it waits."""
+
+from contextlib import closing
+from threading import get_ident
+from unittest.mock import Mock
+
+import pytest
+
+from polity_cli.cli.common.progress import ProgressLine
+from polity_cli.consensus import messages as m
+from polity_cli.election.request import ElectionRequest
+from polity_cli.library.election import elect_node
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.lifecycle import Run
+from polity_cli.run.spec import CommandSpec, RunSpec
+from polity_cli.system import waits
+from polity_cli.system.clock import Deadline
+from tests.cluster.commands import OK, ask, ok
+from tests.simulation.slow_agents import SPARE, Site, elect
+from tests.simulator.ports import SimPort
+
+
+@pytest.fixture
+def three(simulated, monkeypatch):
+    """Three voters. `patient` has the index in `sent` of each request that may wait for a slow agent."""
+    made = simulated(3)
+    made.patient = []
+    monkeypatch.setattr(SimPort, "allow_slow_agent", lambda *_: made.patient.append(len(made.sent)))
+    return made
+
+
+def acquire(cluster, **options):
+    run = Run(RunSpec("job", CommandSpec(("true",)), **options), Mock(), cluster.client("n1"), Frontend())
+    with closing(run.acquire().lock):
+        pass
+
+
+def test_a_lock_waits_for_its_agent_only_until_it_has_won(three):
+    acquire(three)
+    assert isinstance(three.sent[three.patient[-1]], m.Stand)
+
+
+def test_the_standby_of_a_service_does_not_wait_for_its_agent(three):
+    acquire(three, wait=True, takes_over=True)
+    assert not three.patient
+
+
+def test_an_election_of_the_library_waits_for_its_agent(three):
+    elect_node(three.session("n1"), ElectionRequest("job"), Deadline(15), take_over=False)
+    assert three.patient
+
+
+@pytest.mark.parametrize("has_ledger", [True, False])
+def test_the_progress_line_does_not_blame_the_voters_for_a_slow_agent(
+    monkeypatch, tmp_path, capsys, has_ledger
+):
+    def command(session):
+        session.voters.watch = ProgressLine(verbose=True, started=0.0)
+        elect(session)
+
+    site = Site(patch=monkeypatch, folder=str(tmp_path), seed=0)
+    if not has_ledger:
+        site.become_another_user()
+    site.stall([SPARE], 4)
+    site.run([SPARE], command)
+    shown = capsys.readouterr().err
+    assert "waiting for this node's polity agent" in shown
+    assert "no answer" not in shown
+
+
+def test_a_take_over_shows_that_it_waits_for_the_holder(three, monkeypatch):
+    monkeypatch.setattr(waits, "_observed_thread", get_ident())
+    shown = []
+    three.session("n1").elect("report")
+    three.kill("n1")
+    three.at(3, lambda: shown.append(waits.innermost_wait(0)))
+    three.before("ended", lambda: shown.append(waits.innermost_wait(0)))
+    three.before("leases", lambda: shown.append(waits.innermost_wait(0)))
+    elect(three.session("n2"))
+    assert shown == ["confirmation that n1 is gone"] * 2 + ["the voters"]
+
+
+@pytest.mark.slow
+@pytest.mark.release
+@pytest.mark.timeout(300)
+def test_commands_in_a_large_cluster_wait_for_a_hung_agent_and_then_succeed(cluster):
+    holder, node, *_ = cluster(12, voters="agent").nodes
+    ok(ask(holder, "elect", "report", "--wait"))
+    holder.leave()
+    holder.kill()
+    node.pause_voter()
+    assert ok(ask(node, "elect", "vacant")).data["seconds"] > 4
+    assert ok(ask(node, "elect", "report", "--take-over")).data["previous_holder"] == holder.name
+    assert node.polity("run", "lock", "--", "true").returncode == OK
