@@ -35,10 +35,14 @@ It is not the hard limit: commands inherit the soft limit, and some close every 
 """
 _RESERVED_DESCRIPTORS = 64
 _MIN_CONNECTIONS = 4
+_RAISE_LIMIT = (
+    f". To allow more, restart `polity agent` with a hard limit of {_WANTED_DESCRIPTORS} open files "
+    "(nofile in /etc/security/limits.conf, or LimitNOFILE= in its unit)"
+)
 
 
-def claim_descriptors(wanted: int, share: float) -> int:
-    """Return how many connections a port may keep: `wanted`, or else its `share` of the spare descriptors.
+def claim_descriptors(wanted: int, share: float, reserved: int = _RESERVED_DESCRIPTORS) -> int:
+    """Return how many connections a port may keep: `wanted`, or its `share` of the unreserved descriptors.
 
     Raises the soft limit of this process first. The shares of all ports must leave room for links.
     """
@@ -47,7 +51,7 @@ def claim_descriptors(wanted: int, share: float) -> int:
         with suppress(OSError, ValueError):  # a sandbox may forbid it
             resource.setrlimit(resource.RLIMIT_NOFILE, (raised, hard))
             soft = raised
-    return min(wanted, max(_MIN_CONNECTIONS, int(share * (soft - _RESERVED_DESCRIPTORS))))
+    return min(wanted, max(_MIN_CONNECTIONS, int(share * (soft - reserved))))
 
 
 class PortClient:
@@ -82,8 +86,9 @@ class PortClient:
 class PortLimit:
     """Limits a port to `max_clients` connections, logged as `name`. Use it from a single event loop."""
 
-    def __init__(self, name: str, max_clients: int) -> None:
+    def __init__(self, name: str, max_clients: int, *, lacks_descriptors: bool = False) -> None:
         self._name = name
+        self._hint = _RAISE_LIMIT if lacks_descriptors else ""
         self._max_clients = max_clients
         self._tasks: dict[PortClient, asyncio.Task[object]] = {}
         self._permits: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
@@ -99,7 +104,7 @@ class PortLimit:
         if len(self._tasks) >= self._max_clients:
             clients = sorted(_heaviest(self._tasks, len), key=lambda client: client.last_use)
             for client in clients[: max(1, int(_EVICTED_SHARE * len(clients)))]:
-                self._evict(client, f"the limit of {self._max_clients} is reached")
+                self._evict(client, f"the limit of {self._max_clients} is reached", self._hint)
         task = asyncio.current_task()
         assert task is not None
         permits = self._permits.setdefault(origin[0], asyncio.Semaphore(_MESSAGES_PER_ITERATION))
@@ -123,13 +128,14 @@ class PortLimit:
             del sizes[client]
             self._evict(client, f"their buffers exceed {MAX_BUFFERED_BYTES >> 20} MB")
 
-    def _evict(self, client: PortClient, reason: str) -> None:
+    def _evict(self, client: PortClient, reason: str, hint: str = "") -> None:
         self._tasks.pop(client).cancel()
         logger.warning(
-            "closing one of the %s, because %s; the heaviest client is %s",
+            "closing one of the %s, because %s; the heaviest client is %s%s",
             self._name,
             reason,
             ", ".join(client.origin),
+            hint,
             extra=occurrence(next(self._evictions)),
         )
 

@@ -32,7 +32,9 @@ _MAX_PENDING = 8192
 class Link:
     """Sends requests to `peer`. It connects on demand, in a task that belongs to `tasks`.
 
-    `on_lost` is called when the peer closes an established connection, as it does when it restarts.
+    `on_lost` is called when the peer closes an established connection, as it does when it restarts. Links
+    that share `pacing` start at most one connection per iteration of the event loop, because a thousand
+    handshakes in one iteration would delay heartbeats.
     """
 
     def __init__(
@@ -41,10 +43,12 @@ class Link:
         context: ssl.SSLContext,
         tasks: asyncio.TaskGroup,
         on_lost: Callable[[], None] = lambda: None,
+        pacing: asyncio.Lock | None = None,
     ) -> None:
         self.peer = peer
         self.token_changed_s = -inf
         self._on_lost = on_lost
+        self._pacing = pacing
         self._context = context
         self._tasks = tasks
         self._task: asyncio.Task[None] | None = None
@@ -156,6 +160,9 @@ class Link:
         return True
 
     async def _run(self) -> None:
+        if self._pacing is not None:
+            async with self._pacing:
+                await asyncio.sleep(0)
         with contain_errors(*PEER_ERRORS):
             try:
                 self._connection = await connect_to_peer(*self.peer, self._context, self._path.watch)

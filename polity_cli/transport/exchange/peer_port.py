@@ -23,12 +23,14 @@ from polity_cli.transport.exchange.connection import (
 )
 from polity_cli.transport.exchange.limits import PortLimit, claim_descriptors
 from polity_cli.transport.exchange.listener import accept, listen
-from polity_cli.transport.exchange.tls import server_context
+from polity_cli.transport.exchange.tls import server_context, shrink_read_buffers
 
 _MAX_UNAUTHENTICATED = 128
 """The limit on connections that have not sent the preamble yet. They cannot evict those that have."""
-_MAX_PEERS = 256
-"""How many connections may use TLS, which takes 300 KB for each."""
+_MAX_PEERS = 2048
+"""Enough for 1,000 nodes, each with one link for votes and one for heartbeats and questions."""
+_SCARCE_DESCRIPTORS = 1024
+"""Up to this limit on open files, the other ports leave only a small share for the peers."""
 _MAX_UNANSWERED = 64
 """How many messages of one connection may wait for the voter, and so delay those of other peers."""
 _MAX_UNANSWERED_PER_HOST = 512
@@ -57,6 +59,7 @@ class PeerPort:
         """The tokens that are accepted. The last one is published."""
         self._presented_tokens: dict[asyncio.Task[object], str] = {}
         """Maps each connection's task to the latest token that its peer presented."""
+        shrink_read_buffers()
         self._context, self._fingerprint = server_context()
         self._address: tuple[str, str] | None = None
         self._accepting: asyncio.Task[None] | None = None
@@ -64,7 +67,10 @@ class PeerPort:
         self._unauthenticated = PortLimit(
             "unauthenticated connections to the direct port", claim_descriptors(_MAX_UNAUTHENTICATED, 1 / 16)
         )
-        self._peers = PortLimit("connections of other agents", claim_descriptors(_MAX_PEERS, 1 / 8))
+        room = max(
+            claim_descriptors(_MAX_PEERS, 1 / 8), claim_descriptors(_MAX_PEERS, 1 / 3, _SCARCE_DESCRIPTORS)
+        )
+        self._peers = PortLimit("connections of other agents", room, lacks_descriptors=room < _MAX_PEERS)
         self._host_windows: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     def add_token(self, token: str) -> None:

@@ -78,7 +78,7 @@ _OLD_TOKEN_S = 5.0
 _KEY_CHANGE_SETTLE_S = 120.0
 """A node that Serf still reports as alive this long after a key change must have the new key."""
 _TO_NON_VOTER_IDLE_S = 2.0
-"""A link to a non-voter is closed soon after its use, because a TLS connection takes 300 KB in asyncio."""
+"""A link to a non-voter is closed soon after its use, because there may be a thousand of them."""
 _FROM_NON_VOTER_IDLE_S = 70.0
 """A non-voter keeps its links to the voters this long, so that a once-a-minute job can reuse them."""
 _POLL_TIMEOUT_S = 0.25
@@ -141,6 +141,8 @@ class Exchange:
         """For each link whose agent Serf does not list: when a poll first missed the agent."""
         self._unlinked: frozenset[str] = frozenset()
         self._non_voters: frozenset[str] = frozenset()
+        self._non_voter_pacing = asyncio.Lock()
+        """A status request goes to all non-voters at once. Links to voters never wait behind those."""
         self._subscribers = Subscribers()
         self._requests = RequestRouter(node, self, ReplyTimer(), Notices)
         self._repolled_at_s: dict[str, float] = {}
@@ -412,7 +414,8 @@ class Exchange:
 
     def heartbeat_link(self, node: str) -> Link | None:
         if node in self._links and node not in self._heartbeat_links:
-            self._heartbeat_links[node] = self._new_link(self._links[node].peer)
+            pacing = self._non_voter_pacing if node in self._non_voters else None
+            self._heartbeat_links[node] = self._new_link(self._links[node].peer, pacing=pacing)
         return self._heartbeat_links.get(node)
 
     def poll_for_new_tag(self, node: str) -> bool:

@@ -6,6 +6,7 @@ An agent's certificate is self-signed and names no host. Other agents recognise 
 import os
 import ssl
 import subprocess
+from asyncio.sslproto import SSLProtocol
 from base64 import urlsafe_b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -19,6 +20,16 @@ _MAKE_CERTIFICATE = (
     f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:{_CURVE} -nodes -days 36500 -subj /CN=polity "
     "-keyout -"
 )
+_READ_BUFFER_BYTES = 16 << 10
+"""The payload of the largest TLS record."""
+
+
+def shrink_read_buffers() -> None:
+    """Replace asyncio's read buffer of 256 KB, which would be most of the memory of each TLS connection.
+
+    asyncio has no option for this, so it affects the whole process. Do not call it in a user's program.
+    """
+    SSLProtocol.max_size = _READ_BUFFER_BYTES
 
 
 def client_context() -> ssl.SSLContext:
