@@ -71,6 +71,8 @@ class VoterListRecords:
         self._send_to_agents = send_to_agents
         self._is_pinned = pinned is not None
         self._state: _NoRecord | _FetchedRecord | _SettledRecord = _NoRecord()
+        self._choice_inputs: object = None
+        self._choice: set[str] = set()
         self.current = known
         if pinned is not None:
             self.reread(pinned)
@@ -99,6 +101,13 @@ class VoterListRecords:
         The agent must not choose if there are replaceable nodes: its voter list lags during a change, and it
         would mistake a new voter for a spare.
         """
+        # The transport asks after every reply, and choosing takes several passes over all members.
+        inputs = tuple(members), self.current, set(self._voters.recipients)
+        if inputs != self._choice_inputs:
+            self._choice_inputs, self._choice = inputs, self._choose_nodes(members)
+        return set(self._choice)
+
+    def _choose_nodes(self, members: Collection[Node]) -> set[str]:
         if not any(node.auto for node in members):
             return set()
         if self.current is None:

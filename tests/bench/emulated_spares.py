@@ -10,6 +10,7 @@ import msgpack
 
 from polity_cli.transport.endpoint import tag_name
 from polity_cli.transport.exchange.announcements import DELIVERED
+from polity_cli.transport.exchange.limits import PortLimit
 from polity_cli.transport.exchange.link import Link
 from polity_cli.transport.exchange.path import Path
 from polity_cli.transport.exchange.peer_port import PeerPort
@@ -58,6 +59,7 @@ class ListedSpares:
         self._report = report
         self._host = node.rpc_addr.partition(":")[0]
         self._port = PeerPort((self._host, 0), self._answer, tasks, "spares")
+        self._port._unauthenticated = PortLimit("new connections", 2 * count)  # all spares share this port
         self._tasks = tasks
         self._records = []
 

@@ -16,7 +16,7 @@ from polity_cli.devcluster import DevCluster
 from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.exchange.limits import claim_descriptors
 from polity_cli.transport.exchange.link import Link
-from polity_cli.transport.exchange.tls import client_context
+from polity_cli.transport.exchange.tls import client_context, shrink_read_buffers
 from polity_cli.transport.questions import decode, question
 from polity_cli.wire import codec
 from polity_cli.wire.report import REPORT
@@ -26,7 +26,7 @@ from tests.cluster.autoscaling import AGENT, CRON_LINE, OPTIONS, record_of, wait
 from tests.cluster.commands import NO, OK
 from tests.cluster.cron_run import serf_queries
 from tests.cluster.group_start import wait_until_trimmed
-from tests.simulation.cron_fleet import SITUATIONS, simulate
+from tests.simulation.cron_fleet import SITUATIONS, message_budget, simulate
 
 SPARES = 1000
 _CRON_AGENT = "prlimit", "--nofile=1024:8192", *AGENT
@@ -43,12 +43,13 @@ def measure_simulated_cron(report):
             report.at_most(f"{what}: wrong results", wrong, 0, "")
             detail = f"won after {result.won_s:.1f} s; {result.queries} Serf queries"
             report.at_most(f"{what}: last exit", result.last_exit_s, TAKE_OVER_TIMEOUT_S, "s", detail)
-            report.at_most(f"{what}: messages per voter", result.messages, 50 + 5 * size, "")
+            report.at_most(f"{what}: messages per voter", result.messages, message_budget(size), "")
 
 
 def measure_spares(report):
     """The spares read a held role from real voters twice, and then each opens its link for questions."""
     claim_descriptors(0, 0)  # raises this process's limit on open files
+    shrink_read_buffers()
     with _voters() as nodes:
         failures = {}
         # The voters take turns, so that each has a core to itself, as it would on its own machine.

@@ -11,6 +11,7 @@ The commands themselves take no time, no message is lost, and connections are ne
 """
 
 import random
+import re
 import tempfile
 from collections import Counter, defaultdict
 from functools import partial
@@ -40,7 +41,7 @@ from tests.simulator.cluster import node_names
 from tests.simulator.faults import Route, Way
 from tests.simulator.network import DETECTION_S, SimNet
 from tests.simulator.ports import SimLink, _BothWays
-from tests.simulator.sessions import SessionCluster
+from tests.simulator.sessions import SessionCluster, _Agent
 from tests.simulator.voter_lists import MAJORITY
 
 SITUATIONS = HELD, VACANT, DEAD_HOLDER = "held role", "vacant role", "dead holder"
@@ -72,6 +73,7 @@ class _Fleet(SessionCluster):
         self._answer = handler.answer
         self._busy_until_s = defaultdict(float)
         self._serf_busy_until_s = 0.0
+        self._polled = {}
         self._connections, self._relayed = set(), set()
         self._messages, self._queries = Counter(), 0
         label = cluster_label(self.enter(self.record_of(VOTERS, rule=MAJORITY), *self.nodes))
@@ -80,6 +82,7 @@ class _Fleet(SessionCluster):
             self.start_agent(node)
         patch.setattr(Client.dialer, "network", lambda _, serf, agent: _Port(self, serf.node).network())
         patch.setattr(Client.dialer, "ask_agents", self._ask_agents)
+        patch.setattr(_Agent, "members_filtered", lambda _, name: self._filtered(name))
 
     def voters(self):
         return VOTERS
@@ -87,9 +90,16 @@ class _Fleet(SessionCluster):
     def members(self):
         return self._members
 
+    def _filtered(self, pattern):
+        """Answer the candidates' polls from a cache, which would otherwise dominate the simulation's time."""
+        if pattern not in self._polled:
+            self._polled[pattern] = tuple(node for node in self._members if re.fullmatch(pattern, node.name))
+        return self._polled[pattern]
+
     def cut_power(self, dead):
         self.crash(dead)
         self.sleep(DETECTION_S)
+        self._polled.clear()
         self._members = tuple(it._replace(status="failed") if it.name == dead else it for it in self._members)
 
     post = SimNet.post
@@ -166,6 +176,7 @@ class _Fleet(SessionCluster):
         """Return the exit code of `polity elect ROLE --take-over`."""
         try:
             with self.client(node).session(ProcessStop()) as session:
+                session.waits_for_agent = True
                 deadline = Deadline(TAKE_OVER_TIMEOUT_S)
                 result = run_election(session, ElectionRequest(ROLE), deadline, TakeOver(session))
         except PolityError as error:
@@ -192,7 +203,7 @@ class _Port(ProcessPort):
             self.waiting.wake()
 
 
-def simulate(situation, size, *, seed=0, spread_s=0.1, slowdown=1):
+def simulate(situation, size, *, seed=0, spread_s=0.0, slowdown=1):
     """Run the line once, without open connections. `slowdown` multiplies the voters' service times."""
     with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
         fleet = _Fleet(size, patch, folder, seed, slowdown)
@@ -202,3 +213,8 @@ def simulate(situation, size, *, seed=0, spread_s=0.1, slowdown=1):
         if situation == DEAD_HOLDER:
             fleet.cut_power(holder)
         return fleet.run_cron([node for node in fleet.nodes if fleet.is_up(node)], spread_s)
+
+
+def message_budget(size):
+    """Return how many messages a voter may get: a few from each node, and the checks of the first turns."""
+    return 5 * size + 50
