@@ -160,7 +160,7 @@ class _Fleet(SessionCluster):
             current().sleep(self.chance.uniform(0, spread_s))
             exits.append((self._elect(node), self.now_s - started_s))
 
-        for node in nodes:
+        for node in self.chance.sample(nodes, len(nodes)):
             Process(self, node, node, partial(command, node))
         self.sleep(60)
         assert len(exits) == len(nodes), "a command is still running at the next run of cron"

@@ -3,7 +3,6 @@
 import asyncio
 import os
 import resource
-import select
 import socket
 import subprocess
 import sys
@@ -17,13 +16,12 @@ from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.endpoint import Endpoint, socket_address
 from polity_cli.transport.exchange import limits
 from polity_cli.transport.exchange.answering import VoterThread
-from polity_cli.transport.exchange.connection import preamble
 from polity_cli.transport.exchange.limits import PortLimit, claim_descriptors
-from polity_cli.transport.exchange.tls import client_context
 from polity_cli.wire.fields import pack
 from polity_cli.wire.frames import frame
 from tests.cluster.commands import OK, ask
 from tests.transport.agents import TAG, FakeSerf, Voter, agents, answers
+from tests.transport.exchange.peers import count_open, is_answered, peer_with_token, silent_peer
 
 MEGABYTE = bytes(1 << 20)
 OTHER_HOST = "127.0.0.2"
@@ -35,37 +33,11 @@ def sockets():
         yield stack
 
 
-def silent_peer(sockets, endpoint, host="127.0.0.1"):
-    address = endpoint.host or "127.0.0.1", endpoint.port
-    return sockets.enter_context(socket.create_connection(address, 20, (host, 0)))
-
-
-def peer_with_token(sockets, endpoint, host="127.0.0.1"):
-    raw = silent_peer(sockets, endpoint, host)
-    raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # as an agent does
-    raw.sendall(preamble(endpoint.token))
-    peer = sockets.enter_context(client_context().wrap_socket(raw))
-    peer.sendall(frame(0, endpoint.token.encode()))
-    return peer
-
-
 def process(sockets, path):
     sock = sockets.enter_context(socket.socket(socket.AF_UNIX))
     with socket_address(str(path)) as address:
         sock.connect(address)
     return sock
-
-
-def is_answered(peer):
-    peer.sendall(frame(1, b"hello"))
-    return peer.recv(100) == frame(1, b"n1:hello")
-
-
-def count_open(socks):
-    closed = select.poll()
-    for sock in socks:
-        closed.register(sock, select.POLLRDHUP)
-    return len(socks) - len(closed.poll(0))
 
 
 @pytest.fixture

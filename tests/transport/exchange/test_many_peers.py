@@ -14,7 +14,7 @@ from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange import link, peer_port
 from polity_cli.transport.questions import question
 from tests.transport.agents import TAG, FakeSerf, agents
-from tests.transport.exchange.test_limits import count_open, is_answered, peer_with_token
+from tests.transport.exchange.peers import count_open, is_answered, peer_with_token
 
 
 def limit_open_files(monkeypatch, soft, hard):
