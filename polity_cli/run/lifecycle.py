@@ -276,7 +276,7 @@ class Run:
             self._work.check_may_request(session, self.spec)
             lock = self.local_lock.acquire(session, self.spec, settings)
             self._work.prepare(self.spec, session.node, lock)
-            with self._waiter.admitted(session, Caller.CANDIDATE):
+            with self._waiter.limit.admitted(session, Caller.CANDIDATE):
                 held = self._win(session, lock)
                 if held is None:
                     return None
@@ -324,10 +324,10 @@ class Run:
         if self._stop.is_set() or self._is_permanent_error(error):
             return False
         has_role = self.held is not None
-        if has_role and self._waiter.is_out_of_time:
+        if has_role and self._waiter.limit.is_out_of_time:
             return False
         if self.spec.wait:
-            return has_role or self._waiter.has_time
+            return has_role or self._waiter.limit.has_time
         # While an earlier command is awaited, even a job that does not wait retries. Otherwise one error
         # would cost the role and its slot.
         if has_role and boottime_s() < self._earlier_until_s:
@@ -416,7 +416,7 @@ class Run:
         """Raise NotFit if `only_if` fails, the node is drained, or the work cannot be done here."""
         # This check comes first, so that a drained node still reports whether it is healthy.
         check_eligible(policy, session.node, self._stop)
-        deadline = Deadline(self._waiter.limited(self.spec.query_timeout_s))
+        deadline = Deadline(self._waiter.limit.limited(self.spec.query_timeout_s))
         self._check_undrained(session, deadline, must_ask=self._waiter.is_asked)
         self._work.check_eligible(session, self.spec)
         self._check_no_shutdown(ask_systemd=False)
@@ -446,7 +446,7 @@ class Run:
 
     def _slot_error(self, session: Session) -> SlotTaken | None:
         """Return the error for a slot that a quorum knows to be used or paused."""
-        with suppress(NoQuorum, NotFounded), self._waiter.admitted(session, Caller.OTHER):
+        with suppress(NoQuorum, NotFounded), self._waiter.limit.admitted(session, Caller.OTHER):
             return refusal(session, self.spec._replace(role=self._role))
         return None
 
@@ -462,7 +462,7 @@ class Run:
         """Win the role, and set `held`. Returns None if the run should try again. Raises PolityError."""
         if self._stop.is_set():
             raise not_started()
-        spec = self.spec._replace(timeout_s=self._waiter.limited(self.spec.timeout_s))
+        spec = self.spec._replace(timeout_s=self._waiter.limit.limited(self.spec.timeout_s))
         ended_up_to = abandoned_roles.clear(session, lock, Deadline(spec.timeout_s))
         self._ended_up_to[spec.role] = max(self._ended_up_to[spec.role], ended_up_to)
         try:
@@ -559,7 +559,7 @@ class Run:
             with self._admitted_as_holder(session, held):
                 if not self._is_earlier_running(session, held):
                     return polls > 0
-            if self._waiter.is_out_of_time:
+            if self._waiter.limit.is_out_of_time:
                 raise Busy(
                     f"the previous holder of {held.spec.role} may still be running",
                     hint=f"try again in {ceil(self._earlier_until_s - boottime_s())} s, or wait longer",

@@ -43,13 +43,13 @@ class LocalLock:
         # The agent also holds the lock, for at most this long, while it releases a killed run's role.
         deadline = Deadline(QUERY_TIMEOUT_S)
         passes_frozen = self._is_locked_by_frozen_block(session, spec, settings)
-        if self._waiter.is_out_of_time and not passes_frozen and not spec.slot and has_other_run():
+        if self._waiter.limit.is_out_of_time and not passes_frozen and not spec.slot and has_other_run():
             raise already_running_error(session, role)
         while (lock := self._try_lock(session, spec, settings, address, passes_frozen=passes_frozen)) is None:
             if self._frontend.stop.is_set():
                 raise not_started()
             # The other run may be another job that is about to use this job's slot, which must be reported.
-            may_wait = bool(spec.slot) and not self._waiter.is_out_of_time
+            may_wait = bool(spec.slot) and not self._waiter.limit.is_out_of_time
             if not deadline.left_s() or (not may_wait and has_other_run()):
                 raise self._lock_busy_error(session, spec)
             self._frontend.show_progress(ANOTHER_RUN + f" of {role} on {session.node}")
@@ -90,7 +90,7 @@ class LocalLock:
             agent=own_address(session),
             agent_files=session.agent_files(),
         )
-        deadline = Deadline(self._waiter.limited(QUERY_TIMEOUT_S))
+        deadline = Deadline(self._waiter.limit.limited(QUERY_TIMEOUT_S))
         return term > 0 and is_lease_expired_or_replaced(session, spec.role, term, deadline)
 
     def _lock_busy_error(self, session: Session, spec: RunSpec) -> PolityError:

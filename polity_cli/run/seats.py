@@ -155,7 +155,7 @@ class Seats:
         self.is_outdated = True
         self.position = Position()
         self._view = QueueView(spec.role, session.node)
-        self._spec = spec
+        self.spec = spec
         self._node = session.node
         self._read_s = -inf
         self._unanswered_reads = 0
@@ -192,7 +192,7 @@ class Seats:
         return min(seat.renewed_s for seat in self.all) if self.is_served and are_unchanged else -inf
 
     def as_last_held(self) -> Seating:
-        return Seating(self._spec.role, [Seat(seat.number, seat.role, seat.last_held) for seat in self.all])
+        return Seating(self.spec.role, [Seat(seat.number, seat.role, seat.last_held) for seat in self.all])
 
     def update(self, session: Session, own: Place | None) -> None:
         """Read the hints again if that is cheap or due. `own` is the run's place. Raises PolityError."""
@@ -203,7 +203,7 @@ class Seats:
 
     def update_position(self, session: Session) -> None:
         """Update `position` from the Serf status of the waiters ahead. Raises SerfError."""
-        if self._spec.wait:
+        if self.spec.wait:
             self.position = self._view.position(session)
 
     def await_better_priorities(self, give_up_s: float) -> None:
@@ -211,7 +211,7 @@ class Seats:
 
         The delay is the same for all priorities, and never lasts beyond `give_up_s`.
         """
-        slot = self._spec.slot
+        slot = self.spec.slot
         is_from_timer = slot is not None and bool(slot.line) and slot.attempt == 1
         started_s = monotonic() + (_TIMER_SPREAD_S if is_from_timer else 0.0)
         self._give_up_s = give_up_s
@@ -252,7 +252,7 @@ class Seats:
         if not open_seats:
             return inf, 1
         first = open_seats[0]
-        if first.tenure is None or self._spec.ends_in(first.tenure):
+        if first.tenure is None or self.spec.ends_in(first.tenure):
             return first.not_before_s, first.number
         # A seat that was just refused must not keep the run from the other seats.
         ready = [seat for seat in open_seats if seat.not_before_s <= now_s]
@@ -305,7 +305,7 @@ class Seats:
     def _is_open(self, session: Session, seat: SeatState) -> bool:
         if monotonic() < self._opens_at_s(seat):
             return False
-        spec = self._spec
+        spec = self.spec
         tenure = seat.tenure
         if tenure is None or tenure.holder != self._node or tenure.has_had(slot_name(spec.slot)):
             return True
@@ -319,7 +319,7 @@ class Seats:
     @property
     def _is_single_attempt(self) -> bool:
         """Whether the run makes one attempt for a single seat. That attempt also reports the holder."""
-        return not self._spec.wait and len(self.all) == 1
+        return not self.spec.wait and len(self.all) == 1
 
     def _opens_at_s(self, seat: SeatState) -> float:
         """Return when the seat is open if nothing changes, and if no run on this node uses it."""
@@ -332,11 +332,11 @@ class Seats:
         if seat.is_in_doubt:
             return self._recheck_lease_at_s(seat)
         tenure = seat.tenure
-        if tenure is None or tenure.holder in (None, self._node) or self._spec.ends_in(tenure):
+        if tenure is None or tenure.holder in (None, self._node) or self.spec.ends_in(tenure):
             return -inf  # the attempt finds out, or reports that the slot is used or paused
         if self._is_single_attempt:
             return -inf
-        if not (self._spec.takes_over and tenure.is_of_a_run):
+        if not (self.spec.takes_over and tenure.is_of_a_run):
             return inf
         return self._take_over_at_s(seat, tenure)
 
@@ -349,12 +349,12 @@ class Seats:
     def _take_over_at_s(self, seat: SeatState, tenure: Tenure) -> float:
         """Return when the lease of a run on another node can be presumed to have expired."""
         hint = seat.hint
-        if hint is None or not self._spec.wait:
+        if hint is None or not self.spec.wait:
             return -inf if self.is_near_front else inf
         if hint.lease_term >= tenure.term:
             return inf if hint.lease_ms else -inf
         # The holder is starting or waiting for an earlier lease, or this voter has missed its lease.
-        return seat.changed_s + (self._spec.bounds.lease_s if hint.lease_ms else self.election_s)
+        return seat.changed_s + (self.spec.bounds.lease_s if hint.lease_ms else self.election_s)
 
     def _record_round_trip(self, answer_s: float) -> None:
         self._answer_s = answer_s
@@ -364,7 +364,7 @@ class Seats:
 
     def _read_at_s(self) -> float:
         """Return when to refresh the hints: periodically, or sooner to check on a vacancy or a lease."""
-        watched = self.all if self._spec.takes_over and self.is_near_front else ()
+        watched = self.all if self.spec.takes_over and self.is_near_front else ()
         lease_ends_s = [
             seat.lease_until_s for seat in watched if seat.lease_until_s and not seat.is_expiry_notified
         ]
@@ -418,7 +418,7 @@ class Seats:
             return
         listed = read_seats(session, first.role, self.names, deadline).seats
         for seat, (_, _, tenure) in zip(others, listed[1:], strict=True):
-            if not (self._spec.takes_over and tenure.is_of_a_run):
+            if not (self.spec.takes_over and tenure.is_of_a_run):
                 seat.note_hint(RoleQueue(tenure))
             elif monotonic() >= seat.lease_until_s or (seat.hint and seat.hint.tenure != tenure):
                 seat.note_hint(queue_of(session, seat.role, deadline=deadline))
