@@ -10,9 +10,9 @@ from polity_cli.jobs import output, program
 from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.with_service import OwnService
-from polity_cli.run.held_role import HeldRole
 from polity_cli.run.runner import UNHEALTHY, SupervisedCommand
 from polity_cli.run.spec import RunSpec, slot_name
+from polity_cli.run.stages import Confirmed
 from polity_cli.run.work import Ended
 from polity_cli.system.log import logger
 
@@ -49,7 +49,7 @@ class CapturedCommand(SupervisedCommand):
             self._why_waiting = str(error)
             raise check_failed(str(error), str(error), error.hint) from None
 
-    def run(self, held: HeldRole) -> Ended:
+    def run(self, held: Confirmed) -> Ended:
         save = partial(output.save, self._definition, self._state_dir, slot_name(held.spec.slot))
         with self._capture.attempt(save):
             if self._service is None:
@@ -57,7 +57,7 @@ class CapturedCommand(SupervisedCommand):
             with self._service.stoppable():
                 return self._run_with(self._service, held)
 
-    def _run_with(self, service: OwnService, held: HeldRole) -> Ended:
+    def _run_with(self, service: OwnService, held: Confirmed) -> Ended:
         """Run the command until it ends, or its service leaves this node."""
         with service.disks_in_use(held.spec.role, held.node), service.watched(held.client, self.fail):
             if why := service.why_unmounting():

@@ -31,7 +31,7 @@ from polity_cli.errors import (
     RoleLost,
 )
 from polity_cli.library.decorator import F, decorate
-from polity_cli.library.validity import Validity, kill_timer
+from polity_cli.library.validity import OuterBlocks, Validity, kill_timer
 from polity_cli.library.wait_list import WaitList
 from polity_cli.operations.holder_notes import given_reason
 from polity_cli.operations.library_errors import library_errors
@@ -41,6 +41,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import HolderOrder
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.spec import BlockSpec, RunSpec
+from polity_cli.run.stages import Confirmed
 from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import uwsgi
@@ -122,7 +123,8 @@ class Hold:
         self._new_hold = new_hold or (lambda spec: type(self)(spec, client, closed, kill=kill, log=log))
         waits_forever = spec.wait and spec.wait_for_s == inf
         self._frontend = (Frontend if waits_forever else _ReasonFrontend)(Stop(closed), log)
-        self._run = Run(spec, RunWork(), client, self._frontend)
+        self._outer = OuterBlocks()
+        self._run = Run(spec, RunWork(), client, self._frontend, is_nested=self._outer.may_work)
         self._validity = Validity(log)
         self._confirmer: Confirmer | None = None
         self._held: HeldRole | None = None
@@ -327,7 +329,7 @@ class Hold:
             for hold in list(_open_holds)
             if hold._key[:2] == self._key[:2] and hold._encloses_caller(task)
         ]
-        self._run.is_nested = lambda: any(validity.may_work for validity in outer)
+        self._outer.validities = outer
         if (spec := self._spec).wait:
             # A hold must not queue behind one that may be refused where it is not, as on a drained node.
             kind = self._key, spec.seats, spec.slot, spec.takes_over, is_service(spec), bool(outer)
@@ -495,7 +497,7 @@ class Hold:
             self._validity.lose(_CLOSED_REASON)
         return self
 
-    def _win(self) -> HeldRole:
+    def _win(self) -> Confirmed:
         """Acquire the role, with a confirmation that is still valid. Raises PolityError."""
         grace_s = self._spec.bounds.grace_s
         limit_s = boottime_s() + (self._spec.wait_for_s if self._spec.wait else 0)

@@ -14,6 +14,7 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, PolityError
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import Holder, HolderOrder
+from polity_cli.run.stages import Confirmed
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.forks import after_fork, check_for_fork
 from polity_cli.system.stop import Stop
@@ -60,7 +61,7 @@ class Validity:
         """Whether the block is still running and covered by its lease, even if the role has been lost."""
         return (holder := self._holder) is not None and boottime_s() < holder.covered_until_s
 
-    def start(self, held: HeldRole, timer: KillTimer | None) -> None:
+    def start(self, held: Confirmed, timer: KillTimer | None) -> None:
         """Start tracking from the last confirmation of `held`. With a `timer`, a loss kills the process."""
         holder = held.new_holder()
         holder.on_start(boottime_s())
@@ -168,6 +169,17 @@ def kill_timer() -> KillTimer:
             f"cannot create the kernel timer that kill=True requires: {error.strerror}",
             hint="allow timer_create(2) and raise `ulimit -i`, or omit kill=True",
         ) from error
+
+
+class OuterBlocks:
+    """The blocks that enclose a hold. They are known only once it is entered."""
+
+    def __init__(self) -> None:
+        self.validities: list[Validity] = []
+
+    def may_work(self) -> bool:
+        """Return whether any of them may still be working."""
+        return any(validity.may_work for validity in self.validities)
 
 
 def _report_overrun(log: logging.Logger, held: HeldRole) -> None:

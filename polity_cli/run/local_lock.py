@@ -7,9 +7,7 @@ from functools import partial
 
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
-from polity_cli.errors import (
-    PolityError,
-)
+from polity_cli.errors import PolityError
 from polity_cli.hints import ANOTHER_RUN
 from polity_cli.run.candidacy import already_running_error
 from polity_cli.run.frontend import Frontend, not_started
@@ -18,8 +16,9 @@ from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import RunLock, has_runner, lock_run, term_of_block
 from polity_cli.run.slots.runs import slot_not_run_error
 from polity_cli.run.spec import QUERY_TIMEOUT_S, BlockSpec, RunSpec
+from polity_cli.run.stages import ChosenSeat, Locked
 from polity_cli.run.use import is_known_lock
-from polity_cli.run.waiter import Waiter
+from polity_cli.run.waiting.wait_limit import WaitLimit
 from polity_cli.system.clock import Deadline
 from polity_cli.system.forks import no_fork
 
@@ -30,32 +29,38 @@ _POLL_S = 0.02
 class LocalLock:
     """Acquires the lock for each attempt of one run. `current` is the lock, once it has been acquired."""
 
-    def __init__(self, frontend: Frontend, waiter: Waiter) -> None:
+    def __init__(self, frontend: Frontend, limit: WaitLimit) -> None:
         self.current: RunLock | None = None
         self._frontend = frontend
-        self._waiter = waiter
+        self._limit = limit
 
-    def acquire(self, session: Session, spec: RunSpec, settings: Settings) -> RunLock:
+    def acquire(self, session: Session, seat: ChosenSeat, settings: Settings) -> Locked:
         """Lock the role on this node. Raises Busy if another run has the lock."""
+        spec = seat.spec
         role = spec.role
         address = own_address(session)
         has_other_run = partial(has_runner, settings.namespace, session.node, role, agent=address)
         # The agent also holds the lock, for at most this long, while it releases a killed run's role.
         deadline = Deadline(QUERY_TIMEOUT_S)
         passes_frozen = self._is_locked_by_frozen_block(session, spec, settings)
-        if self._waiter.limit.is_out_of_time and not passes_frozen and not spec.slot and has_other_run():
+        if self._limit.is_out_of_time and not passes_frozen and not spec.slot and has_other_run():
             raise already_running_error(session, role)
         while (lock := self._try_lock(session, spec, settings, address, passes_frozen=passes_frozen)) is None:
             if self._frontend.stop.is_set():
                 raise not_started()
             # The other run may be another job that is about to use this job's slot, which must be reported.
-            may_wait = bool(spec.slot) and not self._waiter.limit.is_out_of_time
+            may_wait = bool(spec.slot) and not self._limit.is_out_of_time
             if not deadline.left_s() or (not may_wait and has_other_run()):
                 raise self._lock_busy_error(session, spec)
             self._frontend.show_progress(ANOTHER_RUN + f" of {role} on {session.node}")
             self._frontend.stop.wait(_POLL_S)
         lock.must_finish = is_known_lock(spec)
-        return lock
+        return Locked(spec, lock)
+
+    def release(self) -> None:
+        """Let other runs on this node have the lock until the next attempt."""
+        self.close()
+        self.current = None
 
     def close(self) -> None:
         if self.current is not None:
@@ -90,7 +95,7 @@ class LocalLock:
             agent=own_address(session),
             agent_files=session.agent_files(),
         )
-        deadline = Deadline(self._waiter.limit.limited(QUERY_TIMEOUT_S))
+        deadline = Deadline(self._limit.limited(QUERY_TIMEOUT_S))
         return term > 0 and is_lease_expired_or_replaced(session, spec.role, term, deadline)
 
     def _lock_busy_error(self, session: Session, spec: RunSpec) -> PolityError:

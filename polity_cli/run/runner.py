@@ -13,7 +13,6 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from math import inf
 
-from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import TOO_OLD, HolderOrder
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S, KILL_TAKES_S, exit_code_of
@@ -26,6 +25,7 @@ from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.shutdown import with_stop_cause
 from polity_cli.run.spec import RunSpec
+from polity_cli.run.stages import Confirmed
 from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import processes
@@ -72,7 +72,7 @@ class SupervisedCommand(RunWork):
     def dismiss(self) -> None:
         self._watchdog.dismiss()
 
-    def run(self, held: HeldRole) -> Ended:
+    def run(self, held: Confirmed) -> Ended:
         runner = Runner(held, self._watchdog)
         runner.start(self._cancelled_by)
         self._runner = runner
@@ -90,7 +90,7 @@ class SupervisedCommand(RunWork):
 class Runner:
     """Has the watchdog start the command, and relays signals and confirmations to the watchdog."""
 
-    def __init__(self, held: HeldRole, watchdog: WatchdogLink) -> None:
+    def __init__(self, held: Confirmed, watchdog: WatchdogLink) -> None:
         self._held = held
         self._command = held.spec.command
         self._bounds = held.spec.bounds

@@ -4,9 +4,9 @@ from typing import NamedTuple
 
 from polity_cli.client.session import Session
 from polity_cli.run import reasons
-from polity_cli.run.held_role import HeldRole
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.spec import RunSpec
+from polity_cli.run.stages import Confirmed
 
 _SIGNAL_EXIT_BASE = 128
 """Exit codes of this value or higher mean that a signal stopped the run."""
@@ -108,7 +108,7 @@ class RunWork:
     def dismiss(self) -> None:
         """Undo `prepare`, because the work will not start for now."""
 
-    def run(self, held: HeldRole) -> Ended:
+    def run(self, held: Confirmed) -> Ended:
         """Run the work for as long as a quorum confirms the role."""
         raise NotImplementedError
 

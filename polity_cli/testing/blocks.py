@@ -59,18 +59,20 @@ class FakeRun:
     why_waiting = None
     uses_hooks = False
 
-    def __init__(self, blocks: Blocks, spec: RunSpec, node: str, stop: Stop) -> None:
+    def __init__(
+        self, blocks: Blocks, spec: RunSpec, node: str, stop: Stop, is_nested: Callable[[], bool]
+    ) -> None:
         self.role, self.node = composed(spec.role), node
         self.seats = spec.seats
         self.held: HeldRole | None = None
         self._blocks, self._voters, self._spec, self._stop = blocks, blocks.voters, spec, stop
         self._session = FakeSession(blocks.voters, node, Stop())
         self._session.needs_reasons = True
-        self.is_nested: Callable[[], bool] = lambda: False
+        self._is_nested = is_nested
 
     @property
     def is_drained(self) -> bool:
-        return seems_drained(self._session) and (is_service(self._spec) or not self.is_nested())
+        return seems_drained(self._session) and (is_service(self._spec) or not self._is_nested())
 
     def acquire(self) -> HeldRole:
         spec, voters = self._spec, self._voters
@@ -223,7 +225,7 @@ class FakeHold(Hold):
 
     def connect(self, blocks: Blocks, node: str) -> Self:
         self._blocks, self._voters = blocks, blocks.voters
-        self._fake = FakeRun(blocks, self._spec, node, self._frontend.stop)
+        self._fake = FakeRun(blocks, self._spec, node, self._frontend.stop, self._outer.may_work)
         self._run = cast(Any, self._fake)
         return self
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from polity_cli import Polity, RoleLost
-from polity_cli.run import lifecycle
+from polity_cli.run.acquiring import earlier_work
 from polity_cli.run.handover import Wait
 from polity_cli.system.clock import boottime_s
 
@@ -26,7 +26,7 @@ NOBODY = 65534
 _CONTENDERS = 2
 _STEP_S = 0.01
 _WIND_DOWN_S = 0.25
-BUGS = {"no wait for the earlier block": (lifecycle, "wait_for_runs", lambda *args, **kwargs: Wait())}
+BUGS = {"no wait for the earlier block": (earlier_work, "wait_for_runs", lambda *args, **kwargs: Wait())}
 
 
 class Worker:

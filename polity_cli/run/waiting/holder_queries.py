@@ -5,10 +5,7 @@ from math import inf
 
 from polity_cli.client.role_names import answered
 from polity_cli.client.session import Session
-from polity_cli.errors import (
-    NotFounded,
-    PolityError,
-)
+from polity_cli.errors import NotFounded, PolityError
 from polity_cli.operations.gate import Caller
 from polity_cli.operations.seats import all_held, note_on_quorum, seats_to_request
 from polity_cli.run.candidacy import already_running_error, lost_election_error

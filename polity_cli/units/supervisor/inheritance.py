@@ -16,6 +16,7 @@ from polity_cli.run.held_role import HeldRole
 from polity_cli.run.renewals import Renewals
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.spec import MAX_CLOCK_RATE_RATIO, QUERY_TIMEOUT_S, Bounds, RunSpec
+from polity_cli.run.stages import Confirmed
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import ANSWER_S
@@ -58,11 +59,12 @@ class InheritedRole(NamedTuple):
     readiness: Readiness | None = None
     """Version 0.2.0 hands over neither this nor `marks`."""
 
-    def held(self, lease: InheritedLease, spec: RunSpec, client: Client) -> HeldRole:
+    def held(self, lease: InheritedLease, spec: RunSpec, client: Client) -> Confirmed:
         """Return the role or the lock under the bounds of the new `spec`."""
         spec = spec._replace(role=lease.name, seat=self.seat)
         confirmed_s = as_confirmed_s(lease.lease_ends_s, spec.bounds)
-        return HeldRole(spec, client, self.node, lease.tenure, self.electorate, self.run_lock, confirmed_s)
+        held = HeldRole(spec, client, self.node, lease.tenure, self.electorate, self.run_lock, confirmed_s)
+        return Confirmed(held)  # by the previous program, whose deadline still applies
 
 
 class HandoverState(NamedTuple):

@@ -14,6 +14,7 @@ from polity_cli.run.relapse import RetryDelayed
 from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.run_locks import showing_command
 from polity_cli.run.spec import QUERY_TIMEOUT_S
+from polity_cli.run.stages import Confirmed
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -83,10 +84,10 @@ class RoleKeeper:
             is_dropped=self._is_dropped,
         )
 
-    def inherit(self, held: HeldRole, work_term: int, *, is_pinned: bool) -> None:
+    def inherit(self, held: Confirmed, work_term: int, *, is_pinned: bool) -> None:
         """Continue with the role of the program that this one has replaced."""
         self._run = self._new_run()
-        self._run.steps.local_lock.current = held.lock
+        self._run.steps.inherit(held)
         self._start_renewing(held, held.due_now(), is_pinned=is_pinned)
         self.work_term = work_term or held.tenure.term
 
@@ -114,14 +115,14 @@ class RoleKeeper:
         self._run = self._new_run()
         return Task(self._run.acquire, self._on_acquire_done)
 
-    def _on_acquire_done(self, held: HeldRole | None) -> None:
+    def _on_acquire_done(self, held: Confirmed | None) -> None:
         if held is None:
             self.close()
         else:
             self._start_renewing(held, held, is_pinned=False)
             self.work_term = held.tenure.term
 
-    def _start_renewing(self, held: HeldRole, due: HeldRole, *, is_pinned: bool) -> None:
+    def _start_renewing(self, held: Confirmed, due: HeldRole, *, is_pinned: bool) -> None:
         holder = held.new_holder(inf)
         holder.is_pinned = is_pinned
         self.renewals = Renewals(due, holder, self._node.waker.wake, self._tolerates)

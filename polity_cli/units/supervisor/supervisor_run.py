@@ -8,10 +8,10 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NotFounded, PolityError
 from polity_cli.run import disk_pins
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.held_role import HeldRole
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.spec import RunSpec
+from polity_cli.run.stages import Confirmed
 from polity_cli.run.work import RunWork
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -30,7 +30,7 @@ class ServiceRun(Frontend, RunWork):
         self._wake = node.waker.wake
         self._lock_manager = lock_manager
 
-    def acquire(self, stop: Stop) -> HeldRole | None:
+    def acquire(self, stop: Stop) -> Confirmed | None:
         """Wait for the role, or return None once `stop` is set. Raises PolityError if waiting cannot help."""
         with stop.waking(self.stop.set):
             try:

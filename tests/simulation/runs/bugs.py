@@ -13,11 +13,11 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, OutcomeUnknown
 from polity_cli.run import abandoned_roles, lifecycle
+from polity_cli.run.acquiring import earlier_work
 from polity_cli.run.candidacy import Candidacy
 from polity_cli.run.handover import Wait
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import Holder
-from polity_cli.run.lifecycle import Run
 from polity_cli.run.runner import Runner
 from polity_cli.voter import leases
 from tests.simulation.runs.plan import LONG_BOUNDS, Incident, Kind, RunPlan, Schedule, Stall
@@ -54,7 +54,7 @@ def a_final_recall_is_an_ordinary_one(patch: Patch) -> None:
 
 @bug
 def a_new_holder_does_not_wait(patch: Patch) -> None:
-    patch.setattr(lifecycle, "wait_for_runs", lambda *_, **__: Wait())
+    patch.setattr(earlier_work, "wait_for_runs", lambda *_, **__: Wait())
 
 
 @bug
@@ -114,15 +114,16 @@ def a_role_that_was_taken_over_gets_no_new_term(patch: Patch) -> None:
 
 @bug
 def a_new_term_does_not_wait_for_the_term_before(patch: Patch) -> None:
-    shipped = Run._win
+    shipped = lifecycle.win
 
-    def win(self, *arguments):
-        held = shipped(self, *arguments)
-        if held is not None:
-            self._ended_up_to[held.spec.role] = held.tenure.term - 2  # a transfer skips a term
-        return held
+    def win(attempt, locked):
+        won = shipped(attempt, locked)
+        if won is not None:
+            held = won.held
+            attempt.run.progress.ended_up_to[held.spec.role] = held.tenure.term - 2  # a transfer skips a term
+        return won
 
-    patch.setattr(Run, "_win", win)
+    patch.setattr(lifecycle, "win", win)
 
 
 @bug

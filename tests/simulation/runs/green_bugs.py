@@ -7,7 +7,7 @@ import pytest
 from polity_cli.maintenance import rollback
 from polity_cli.reports import store
 from polity_cli.reports.inspector import Inspector
-from polity_cli.run import lifecycle
+from polity_cli.run.acquiring import permission
 from polity_cli.run.holder import Holder
 from polity_cli.run.reporter import Reporter
 from polity_cli.status import node_problems
@@ -38,7 +38,7 @@ BUGS = {
     "a place proves a run": ("V1", _on("n1", Fault.KILLED), store, "_RECONNECT_GRACE_S", inf),
     "any configuration will do": ("V1", _on("n1", Fault.TYPO), Inspector, "_config_error", _nothing),
     "any clock will do": ("V1", _on("n1", Fault.BEHIND, seed=1), node_problems, "CLOCK_OFF_S", inf),
-    "any slot is taken": ("V4", _on("n1", Fault.AHEAD, seed=1), lifecycle, "future_slot", _nothing),
+    "any slot is taken": ("V4", _on("n1", Fault.AHEAD, seed=1), permission, "future_slot", _nothing),
     "a service that is up stays up": ("V2", _TO_BROKEN, progress, "STEADY_S", 0),
     "a command that runs is up": ("V2", _TO_BROKEN._replace(has_health=True), Holder, "has_come_up", True),
     "a failed drain keeps its mark": ("V3", _TO_BROKEN, rollback, "remove_mark", _nothing),

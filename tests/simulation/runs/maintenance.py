@@ -32,6 +32,7 @@ from polity_cli.maintenance import node_checks
 from polity_cli.operations.seats import split_seat
 from polity_cli.run import lifecycle, nesting
 from polity_cli.run.known_locks import lock_topics
+from polity_cli.run.waiting import eligibility
 from tests.checkers.operation import Violation
 from tests.checkers.runs import Event, Span, spans
 from tests.simulation.runs import block
@@ -121,7 +122,7 @@ class Maintenance(Simulation):
     def run(self) -> None:
         net = self.environment.net
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(lifecycle, "check_eligible", self._check_fit)
+            patch.setattr(eligibility, "check_eligible", self._check_fit)
             patch.setattr(node_checks, ROLL_CALL, self._watching_roll_call(node_checks.read_voter_status))
             for method in ("recall", "transfer"):
                 patch.setattr(Session, method, self._watching_removals(getattr(Session, method)))
@@ -148,10 +149,10 @@ class Maintenance(Simulation):
 
     def _run_of_block(self, *arguments) -> lifecycle.Run:
         """Do what `Hold` does for a block inside a block."""
-        run, step = lifecycle.Run(*arguments), self.steps.get(current().name)
+        step = self.steps.get(current().name)
         if step is not None and isinstance(step.outer, block.Block):
-            run.is_nested = step.outer.may_work
-        return run
+            return lifecycle.Run(*arguments, is_nested=step.outer.may_work)
+        return lifecycle.Run(*arguments)
 
     def _note(self, event: Event) -> None:
         super()._note(event)

@@ -25,10 +25,12 @@ from polity_cli.maintenance.retry_loop import operation_deadline
 from polity_cli.operations import drains
 from polity_cli.operations.drains import DrainWatch
 from polity_cli.run import known_locks, lifecycle, local_lock, nesting
+from polity_cli.run.acquiring import permission
 from polity_cli.run.handover import Wait
-from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import has_runner
+from polity_cli.run.stages import Permitted
 from polity_cli.run.takeover import DeadRunDetector
+from polity_cli.run.waiting import eligibility
 from polity_cli.system.clock import Deadline
 from tests.model.drains.space import Bug
 from tests.simulation.runs.maintenance import failure_of, simulate
@@ -205,14 +207,15 @@ def _roles_before_mark(patch: Patch) -> None:
 
 @bug("D1", _WINS_LATE, Bug.RUN_READS_FIRST)
 def _run_reads_first(patch: Patch) -> None:
-    shipped = Run._win
+    shipped = lifecycle.win
 
-    def win(self: Run, session: Session, lock):
-        self._drain.check(session, self._role, operation_deadline(), must_ask=True)
-        return shipped(self, session, lock)
+    def win(attempt, locked):
+        run = attempt.run
+        run.checks.check_undrained(attempt.session, run.progress.role, operation_deadline(), must_ask=True)
+        return shipped(attempt, locked)
 
-    patch.setattr(Run, "_win", win)
-    patch.setattr(Run, "_release_if_drained_or_paused", lambda *_: None)
+    patch.setattr(lifecycle, "win", win)
+    patch.setattr(lifecycle, "check_permitted", lambda _, won: Permitted(won.held))
 
 
 @bug(
@@ -250,7 +253,7 @@ def a_drain_overlooks_a_command_without_a_role(patch: Patch) -> None:
     ),
 )
 def a_nested_run_is_not_exempt(patch: Patch) -> None:
-    patch.setattr(lifecycle, "is_inside_run", lambda *_: False)
+    patch.setattr(eligibility, "is_inside_run", lambda *_: False)
 
 
 @bug("D1", nested(job("n0", 1.0, 3.0), step("n0", 8.0, 1.0), drain_of("n0", 2.0)), Bug.VARIABLES_EXEMPT)
@@ -280,7 +283,7 @@ def the_lock_of_the_outer_run_exempts(patch: Patch) -> None:
 def _exempt_before_win(patch: Patch) -> None:
     first: dict[Session, bool] = {}
     patch.setattr(
-        lifecycle, "is_inside_run", lambda it, by: first.setdefault(it, nesting.is_inside_run(it, by))
+        eligibility, "is_inside_run", lambda it, by: first.setdefault(it, nesting.is_inside_run(it, by))
     )
 
 
@@ -331,16 +334,7 @@ _TWO_SEATS = service("n0", seats=2), service("n1", 2.0, seats=2)
 
 @bug("P1", script_of(_TWO_SEATS[0], _TWO_SEATS[1]._replace(stalls=_LATE), pause_of(SERVICE, 3.0)))
 def the_winner_of_a_seat_does_not_read_the_first(patch: Patch) -> None:
-    shipped = Run._release_if_drained_or_paused
-
-    def as_first_seat(self: Run, session: Session, held) -> None:
-        spec, self.spec = self.spec, self.spec._replace(seat=1)
-        try:
-            shipped(self, session, held)
-        finally:
-            self.spec = spec
-
-    patch.setattr(Run, "_release_if_drained_or_paused", as_first_seat)
+    patch.setattr(permission, "check_unpaused", lambda *_: None)
 
 
 @bug("P1", script_of(*_TWO_SEATS, pause_of(SERVICE, 4.0)))

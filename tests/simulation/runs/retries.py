@@ -26,10 +26,10 @@ from polity_cli.consensus.history import merged
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.errors import NotFit
-from polity_cli.run import lifecycle
 from polity_cli.run.reasons import ended_with
 from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.run.spec import Bounds, slot_name
+from polity_cli.run.waiting import eligibility
 from tests.checkers.operation import Violation
 from tests.checkers.runs import Event, check_runs
 from tests.simulation.runs import call as call_module
@@ -128,7 +128,7 @@ class Retries(Simulation):
                 raise NotFit(f"{node} is not fit")
 
         patch.setattr(call_module, "execute", with_options)
-        patch.setattr(lifecycle, "check_eligible", check_eligible)
+        patch.setattr(eligibility, "check_eligible", check_eligible)
 
     def _play_commands(self, patch: pytest.MonkeyPatch) -> None:
         start, wait = FakeRunner.start, FakeRunner.wait

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from polity_cli.config.failover import FailoverPolicy
-from polity_cli.run import lifecycle
+from polity_cli.run.acquiring import earlier_work
 from polity_cli.run.handover import Wait
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.reasons import lease_over
@@ -57,7 +57,7 @@ def _no_own_slot(patch: Patch) -> None:
 
 
 def _no_hand_over(patch: Patch) -> None:
-    patch.setattr(lifecycle, "wait_for_runs", lambda *_, **__: Wait())
+    patch.setattr(earlier_work, "wait_for_runs", lambda *_, **__: Wait())
 
 
 def _one_too_many(patch: Patch) -> None:

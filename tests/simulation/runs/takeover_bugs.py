@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.run import lifecycle, takeover
+from polity_cli.run.acquiring import earlier_work
 from polity_cli.run.candidacy import Candidacy
 from polity_cli.run.handover import Wait
 from polity_cli.run.held_role import HeldRole
@@ -113,7 +114,7 @@ def _(patch: Patch) -> None:
 
 @_breaks(Bug.STALE_LEASES, "R2", _late_holder())
 def _(patch: Patch) -> None:
-    take_over, wait_for_runs, taken = Candidacy._take_over, lifecycle.wait_for_runs, []
+    take_over, wait_for_runs, taken = Candidacy._take_over, earlier_work.wait_for_runs, []
 
     def take(*arguments):
         taken.append(take_over(*arguments))
@@ -123,7 +124,7 @@ def _(patch: Patch) -> None:
         return Wait() if tenure in taken else wait_for_runs(session, role, tenure, **options)
 
     patch.setattr(Candidacy, "_take_over", take)
-    patch.setattr(lifecycle, "wait_for_runs", wait)
+    patch.setattr(earlier_work, "wait_for_runs", wait)
 
 
 @_breaks(
@@ -158,20 +159,20 @@ def _(patch: Patch) -> None:
     ),
 )
 def _(patch: Patch) -> None:
-    shipped = lifecycle.Run._is_earlier_running
-    wait_for_runs, waiting = lifecycle.wait_for_runs, {}
+    shipped = lifecycle.wait_for_earlier_work
+    wait_for_runs, waiting = earlier_work.wait_for_runs, {}
 
-    def remember(self, session: Session, held: HeldRole) -> bool:
-        waiting[held.tenure] = held
-        return shipped(self, session, held)
+    def remember(attempt, permitted):
+        waiting[permitted.held.tenure] = permitted.held
+        return shipped(attempt, permitted)
 
     def wait(session: Session, role: str, tenure: Tenure, **options) -> Wait:
         found = wait_for_runs(session, role, tenure, **options)
         waiting[tenure].confirm(session, options["deadline"])
         return found
 
-    patch.setattr(lifecycle.Run, "_is_earlier_running", remember)
-    patch.setattr(lifecycle, "wait_for_runs", wait)
+    patch.setattr(lifecycle, "wait_for_earlier_work", remember)
+    patch.setattr(earlier_work, "wait_for_runs", wait)
 
 
 def reboot(at_s: float, *nodes: str) -> list[Incident]:
@@ -302,9 +303,9 @@ _breaks(Bug.CHANGE_ASKS_ONE, "R2", changes.under_a_command(11))(changes.one_vote
 
 @_breaks(Bug.HANDOVER_IGNORES_OLDER, "R2", under_a_bound(*RECALLED))
 def _(patch: Patch) -> None:
-    shipped = lifecycle.wait_for_runs
+    shipped = earlier_work.wait_for_runs
     patch.setattr(
-        lifecycle,
+        earlier_work,
         "wait_for_runs",
         lambda session, *rest, **options: shipped(_Misled(session, _without_older), *rest, **options),
     )

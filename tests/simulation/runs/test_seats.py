@@ -7,8 +7,8 @@ from unittest.mock import patch
 
 import pytest
 
-from polity_cli.run import lifecycle
 from polity_cli.run.spec import Bounds
+from polity_cli.run.waiting import seat_choice
 from tests.checkers.runs import check_runs
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Schedule
 from tests.simulation.runs.schedule import IN_MEMORY, Simulation
@@ -97,7 +97,7 @@ def test_twenty_nodes_all_get_a_turn_despite_kills_and_changing_seat_counts(seed
 
 
 def test_a_seat_beyond_the_limit_is_noticed(monkeypatch):
-    monkeypatch.setattr(lifecycle, "seat_name", lambda role, seat: f"{role}#{seat}-{next(names)}")
+    monkeypatch.setattr(seat_choice, "seat_name", lambda role, seat: f"{role}#{seat}-{next(names)}")
     names = iter(range(99))
     assert play([waiter(1 + n, n, 9, 2) for n in range(4)]).most_at_once() > 2
 

@@ -6,9 +6,9 @@ import pytest
 
 from polity_cli.reports import store
 from polity_cli.reports.store import ReportStore
-from polity_cli.run import lifecycle
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.spec import HealthCheck
+from polity_cli.run.waiting import eligibility
 from polity_cli.shutdown import rules
 from polity_cli.shutdown.rules import QuorumHold
 from polity_cli.units.definition import Definition
@@ -142,7 +142,7 @@ def test_the_service_returns_after_a_cancelled_shutdown():
 
 @pytest.mark.parametrize(
     "unavailable",
-    [(Reporter, "_update_shutdown_notice"), (lifecycle, "check_no_shutdown")],
+    [(Reporter, "_update_shutdown_notice"), (eligibility, "check_no_shutdown")],
     ids=["told by systemd", "told by the agent"],
 )
 def test_nothing_fails_over_to_a_standby_that_is_shutting_down(monkeypatch, unavailable):
@@ -217,7 +217,7 @@ BUGS = {
         SLOW_STANDBY,
         [
             (Reporter, "_update_shutdown_notice", returning(None)),
-            (lifecycle, "check_no_shutdown", returning(None)),
+            (eligibility, "check_no_shutdown", returning(None)),
         ],
     ),
     "a rebooting voter relies on a hook": (
