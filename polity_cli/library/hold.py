@@ -42,7 +42,6 @@ from polity_cli.run.holder import HolderOrder
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.spec import BlockSpec, RunSpec
 from polity_cli.run.stages import Confirmed
-from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import uwsgi
 from polity_cli.system.arguments import checks_types
@@ -121,8 +120,7 @@ class Hold:
         self._kill_on_loss = kill
         self._pid = 0
         self._new_hold = new_hold or (lambda spec: type(self)(spec, client, closed, kill=kill, log=log))
-        waits_forever = spec.wait and spec.wait_for_s == inf
-        self._frontend = (Frontend if waits_forever else _ReasonFrontend)(Stop(closed), log)
+        self._frontend = (Frontend if spec.waits_forever else _ReasonFrontend)(Stop(closed), log)
         self._outer = OuterBlocks()
         self._run = Run(spec, RunWork(), client, self._frontend, is_nested=self._outer.may_work)
         self._validity = Validity(log)
@@ -249,13 +247,13 @@ class Hold:
         Raises:
             BadInput: The function is a generator function, or the hold has a `slot`.
         """
-        if self._spec.slot:
+        if self._spec.is_job:
             raise BadInput(
                 f"a hold of {self._spec.role} with a slot cannot be a decorator, because only the first call "
                 "would run",
                 hint="use `with polity.hold(role, slot=...)` inside the function",
             )
-        spec = self._spec._replace(work=BlockSpec(is_service=is_service(self._spec), is_lock=True))
+        spec = self._spec._replace(work=BlockSpec(is_service=self._spec.is_service, is_lock=True))
         return decorate(function, spec.role, lambda: self._new_hold(spec))
 
     def __enter__(self) -> Self:
@@ -332,7 +330,7 @@ class Hold:
         self._outer.validities = outer
         if (spec := self._spec).wait:
             # A hold must not queue behind one that may be refused where it is not, as on a drained node.
-            kind = self._key, spec.seats, spec.slot, spec.takes_over, is_service(spec), bool(outer)
+            kind = self._key, spec.seats, spec.slot, spec.takes_over, spec.is_service, bool(outer)
             self._wait_list = _wait_lists.setdefault(kind, self._wait_list)
 
     def _encloses_caller(self, task: "asyncio.Task[object] | None") -> bool:
@@ -560,7 +558,7 @@ class Hold:
             if code is None:
                 self._run.abandon()
             else:
-                self._run.release(held, Ended(code, self._validity.why, is_endless=is_service(self._spec)))
+                self._run.release(held, Ended(code, self._validity.why, is_endless=self._spec.is_service))
         finally:
             self._close()
 

@@ -44,7 +44,7 @@ class AncestorCheck:
 
     def deadlock(self, session: Session, spec: RunSpec, seats: Sequence[SeatState]) -> Busy | None:
         """Return the error with which a waiting run should give up, if any."""
-        if not spec.wait or spec.wait_for_s < inf:
+        if not spec.waits_forever:
             return None
         terms = [seat.last_held.term for seat in seats]
         if terms != self._terms or any(seat.is_open for seat in seats):

@@ -23,7 +23,7 @@ from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS, Cause, ending_of, le
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.slots.runs import finished_slot_error, slot_not_run_error, slot_paused_error
 from polity_cli.run.slots.slot_user import noted
-from polity_cli.run.spec import BlockSpec, RunSpec, slot_name
+from polity_cli.run.spec import RunSpec, slot_name
 from polity_cli.run.takeover import HolderWatch, LeaseVerdict, seems_alive
 from polity_cli.system.clock import Deadline
 
@@ -99,7 +99,7 @@ class Candidacy:
         request = ElectionRequest(
             spec.role,
             noted(spec, spec.reason),
-            default_rule=SimpleMajority if isinstance(spec.work, BlockSpec) else None,
+            default_rule=SimpleMajority if spec.is_block else None,
             slot=slot_name(spec.slot),
             leaves_slot_free=True,  # it is marked as used just before the command starts
             leased=not spec.keep,
@@ -155,7 +155,7 @@ class Candidacy:
         assert held is not None
         if skipped := slot_paused_error(spec, held):
             raise skipped
-        if not (spec.wait or spec.slot):
+        if not (spec.wait or spec.is_job):
             self._first_seen_held.setdefault(spec.role, held)
         state = self._evaluate_holder(session, spec, held)
         if state is LeaseVerdict.LAPSED and _may_take_over(spec, held):
@@ -183,7 +183,7 @@ class Candidacy:
         lease expires. If the holder died before it recorded a lease, nothing expires, and only one
         `HolderWatch` that observes it for long enough can tell.
         """
-        if not isinstance(spec.work, BlockSpec) or spec.wait or _may_leave_slot_free(spec, held):
+        if not spec.is_block or spec.wait or _may_leave_slot_free(spec, held):
             return True
         return not (seems_alive(session, held.holder) or self._watches[spec.role].has_seen_lease)
 
@@ -245,7 +245,7 @@ def _may_take_over(spec: RunSpec, held: Tenure) -> bool:
 
 def _may_leave_slot_free(spec: RunSpec, held: Tenure) -> bool:
     """Return whether the holder has used no slot yet, and so may leave this job's slot free."""
-    return bool(spec.slot) and held.slot == held.after_slot and not held.is_paused
+    return spec.is_job and held.slot == held.after_slot and not held.is_paused
 
 
 def _tenure_after_transfer(session: Session, spec: RunSpec, outcome: Outcome) -> Tenure | None:

@@ -42,7 +42,6 @@ from polity_cli.run.reporter import Reporter
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.run.stages import Confirmed, Permitted
-from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -55,7 +54,7 @@ def attempt_steps(attempt: Attempt) -> Confirmed | None:
     if run.progress.stage is not None:  # an earlier attempt has won the role, and then failed
         won = resume(attempt, run.progress.stage)
     else:
-        session.waits_for_agent = not is_service(run.spec)
+        session.waits_for_agent = not run.spec.is_service
         seat = run.chooser.choose(session, settings, run.progress)
         if seat is None:
             return None

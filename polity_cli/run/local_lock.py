@@ -15,7 +15,7 @@ from polity_cli.run.handover import is_lease_expired_or_replaced
 from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import RunLock, has_runner, lock_run, term_of_block
 from polity_cli.run.slots.runs import slot_not_run_error
-from polity_cli.run.spec import QUERY_TIMEOUT_S, BlockSpec, RunSpec
+from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.run.stages import ChosenSeat, Locked
 from polity_cli.run.use import is_known_lock
 from polity_cli.run.waiting.wait_limit import WaitLimit
@@ -43,13 +43,13 @@ class LocalLock:
         # The agent also holds the lock, for at most this long, while it releases a killed run's role.
         deadline = Deadline(QUERY_TIMEOUT_S)
         passes_frozen = self._is_locked_by_frozen_block(session, spec, settings)
-        if self._limit.is_out_of_time and not passes_frozen and not spec.slot and has_other_run():
+        if self._limit.is_out_of_time and not passes_frozen and not spec.is_job and has_other_run():
             raise already_running_error(session, role)
         while (lock := self._try_lock(session, spec, settings, address, passes_frozen=passes_frozen)) is None:
             if self._frontend.stop.is_set():
                 raise not_started()
             # The other run may be another job that is about to use this job's slot, which must be reported.
-            may_wait = bool(spec.slot) and not self._limit.is_out_of_time
+            may_wait = spec.is_job and not self._limit.is_out_of_time
             if not deadline.left_s() or (not may_wait and has_other_run()):
                 raise self._lock_busy_error(session, spec)
             self._frontend.show_progress(ANOTHER_RUN + f" of {role} on {session.node}")
@@ -77,7 +77,7 @@ class LocalLock:
                 session.node,
                 spec.role,
                 agent=address,
-                is_block=isinstance(spec.work, BlockSpec),
+                is_block=spec.is_block,
                 agent_files=session.agent_files(),
                 passes_frozen=passes_frozen,
             )
@@ -85,7 +85,7 @@ class LocalLock:
 
     def _is_locked_by_frozen_block(self, session: Session, spec: RunSpec, settings: Settings) -> bool:
         """Return whether the local lock belongs to a block whose lease has expired."""
-        if not (isinstance(spec.work, BlockSpec) and spec.takes_over):
+        if not (spec.is_block and spec.takes_over):
             return False
         term = term_of_block(
             settings.state_dir,

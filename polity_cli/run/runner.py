@@ -26,7 +26,6 @@ from polity_cli.run.run_locks import RunLock
 from polity_cli.run.shutdown import with_stop_cause
 from polity_cli.run.spec import RunSpec
 from polity_cli.run.stages import Confirmed
-from polity_cli.run.use import is_service
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
@@ -298,7 +297,7 @@ class Runner:
 
     def _note_signal(self, number: int, *, is_from_terminal: bool = False) -> None:
         # A job must not be retried after Ctrl-C, however long its clean-up takes.
-        may_go_on = is_from_terminal and not self._held.spec.slot
+        may_go_on = is_from_terminal and not self._held.spec.is_job
         if (may_go_on or number in (signal.SIGHUP, signal.SIGQUIT)) and number != self._command.stop_signal:
             self._unclear_signal = number
             self._unclear_signal_s = boottime_s()
@@ -351,7 +350,7 @@ class Runner:
     def _on_left_behind(self, names: str) -> None:
         """Note that the watchdog stops these processes, which have outlived the command."""
         spec = self._held.spec
-        if spec.slot and not self._command.leaves_running:
+        if spec.is_job and not self._command.leaves_running:
             self._has_stopped_children = self._command.linger_s > 0
             logger.warning(
                 "the command of %s exited but left background processes, which polity is stopping: %s. Use "
@@ -362,7 +361,7 @@ class Runner:
                 self._command.linger_s,
             )
             return
-        self._has_detached = is_service(spec)
+        self._has_detached = spec.is_service
         advice = "Run servers in the foreground, for example `nginx -g 'daemon off;'`"
         if self._command.leaves_running:
             advice = "--leave-running does not apply to a command that was killed or stopped"

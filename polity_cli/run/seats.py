@@ -23,7 +23,7 @@ from polity_cli.operations.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.operations.waiters import has_heartbeats_here, has_local_queues, queue_of
 from polity_cli.run.queue import UNANSWERED_QUEUE_RETRY_S, Position, QueueView, own_address
 from polity_cli.run.run_locks import has_runner
-from polity_cli.run.spec import QUERY_TIMEOUT_S, BlockSpec, RunSpec, slot_name
+from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec, slot_name
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 
@@ -310,7 +310,7 @@ class Seats:
         if tenure is None or tenure.holder != self._node or tenure.has_had(slot_name(spec.slot)):
             return True
         has_expired = seat.hint is not None and seat.hint.lease_term == tenure.term and not seat.hint.lease_ms
-        if has_expired and isinstance(spec.work, BlockSpec) and spec.takes_over:
+        if has_expired and spec.is_block and spec.takes_over:
             return True  # the holder may be frozen
         if self._is_single_attempt:
             return True

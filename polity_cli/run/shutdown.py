@@ -6,8 +6,7 @@ from polity_cli.client.client import Client
 from polity_cli.config.only_if import check_failed
 from polity_cli.run import reasons
 from polity_cli.run.reporter import Reporter
-from polity_cli.run.spec import BlockSpec, RunSpec
-from polity_cli.run.use import is_service
+from polity_cli.run.spec import RunSpec
 from polity_cli.run.work import Ended
 from polity_cli.system import systemd
 from polity_cli.wire.report import ShutdownNotice
@@ -36,10 +35,10 @@ def check_no_shutdown(
     `ask_systemd` covers a node without an agent, and a notice that is still on its way. It starts a process,
     which the library does not do in its caller's program.
     """
-    if not is_service(spec):
+    if not spec.is_service:
         return
     notice, _ = reporter.shutdown_notice()
-    may_ask = ask_systemd and not isinstance(spec.work, BlockSpec)
+    may_ask = ask_systemd and not spec.is_block
     if notice is None and may_ask and client.dialer.is_shutting_down():
         notice = ShutdownNotice.NODE
     if notice is not None:

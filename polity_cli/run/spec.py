@@ -7,6 +7,7 @@ from typing import NamedTuple
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.slot import NO_SLOT
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.uses import Kind
 from polity_cli.errors import BadInput
 from polity_cli.hints import Hint
 from polity_cli.run.slots.attempts import split_attempt
@@ -201,6 +202,36 @@ class RunSpec(NamedTuple):
     seat: int = 1
     prefer: str = ""
     """The preferred node, which is first among the standbys."""
+
+    @property
+    def kind(self) -> Kind:
+        """Whether the run is a job, a service or a lock. No other code derives this from the options.
+
+        A waiting block is a lock unless it is declared as a service, because most blocks protect a short
+        piece of work.
+        """
+        if self.slot:
+            return Kind.JOB
+        if isinstance(self.work, BlockSpec):
+            return Kind.SERVICE if self.work.is_service else Kind.LOCK
+        return Kind.SERVICE if self.waits_forever and self.takes_over and not self.keep else Kind.LOCK
+
+    @property
+    def is_job(self) -> bool:
+        return self.kind is Kind.JOB
+
+    @property
+    def is_service(self) -> bool:
+        return self.kind is Kind.SERVICE
+
+    @property
+    def is_block(self) -> bool:
+        """Whether the work is a block of Python. A block can be of any `kind`."""
+        return isinstance(self.work, BlockSpec)
+
+    @property
+    def waits_forever(self) -> bool:
+        return self.wait and self.wait_for_s == inf
 
     @property
     def command(self) -> CommandSpec:

@@ -19,7 +19,6 @@ from polity_cli.run.queue import QUEUE_ENTRY_TTL_S
 from polity_cli.run.reasons import DRAINED, is_requested_move
 from polity_cli.run.seats import LONGEST_SLEEP_S
 from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec
-from polity_cli.run.use import is_service
 from polity_cli.system.clock import Deadline, monotonic, time
 from polity_cli.transport.port import ANSWER_S
 
@@ -61,7 +60,7 @@ class UnfitStandby:
         self._poll_at_s = monotonic() + LONGEST_SLEEP_S
         with suppress(NoQuorum, NotFounded):
             self._vacate_transferred_seats(session, spec, why)
-            if is_service(spec) and monotonic() >= self._renew_at_s:
+            if spec.is_service and monotonic() >= self._renew_at_s:
                 note = self._new_note(session, spec.role, why)
                 session.leases.renew_place(spec.role, note, QUEUE_ENTRY_TTL_S, deadline=Deadline(ANSWER_S))
                 self._renew_at_s = monotonic() + _RENEW_S
@@ -104,7 +103,7 @@ class UnfitStandby:
         deadline = Deadline(QUERY_TIMEOUT_S)
         seats = seat_names(session, spec.role, spec.seats, deadline) if spec.seats > 1 else [spec.role]
         for seat in seats:
-            tenure = _transferred_here(session, seat, deadline, needs_run=is_service(spec))
+            tenure = _transferred_here(session, seat, deadline, needs_run=spec.is_service)
             if tenure is not None:
                 self._vacate_seat(session, seat, tenure, why)
 

@@ -14,26 +14,13 @@ from polity_cli.system.log import logger
 
 
 def use_of(spec: RunSpec) -> RoleUse | None:
-    """Return how the job uses its role, or None for a single-seat lock, which needs no record.
-
-    A waiting block also counts as a lock unless it is declared as a service, because most blocks protect a
-    short piece of work.
-    """
+    """Return how the run uses its role. A lock needs no record, unless it is a command with several seats."""
     if spec.slot:
         line = " ".join(spec.slot.line.split())
-        zone = zone_name() if line else ""
-        return RoleUse(Kind.JOB, line=line, zone=zone)
-    if isinstance(spec.work, BlockSpec):
-        return RoleUse(Kind.SERVICE, spec.seats) if spec.work.is_service else None
-    waits_for_ever = spec.wait and spec.wait_for_s == inf
-    if waits_for_ever and spec.takes_over and not spec.keep:
-        return RoleUse(Kind.SERVICE, spec.seats)
-    return RoleUse(Kind.LOCK, spec.seats) if spec.seats > 1 else None
-
-
-def is_service(spec: RunSpec) -> bool:
-    use = use_of(spec)
-    return use is not None and use.kind is Kind.SERVICE
+        return RoleUse(spec.kind, line=line, zone=zone_name() if line else "")
+    if spec.kind is Kind.LOCK and (spec.is_block or spec.seats == 1):
+        return None
+    return RoleUse(spec.kind, spec.seats)
 
 
 def is_known_lock(spec: RunSpec) -> bool:
@@ -41,7 +28,7 @@ def is_known_lock(spec: RunSpec) -> bool:
 
     Other blocks and commands may be servers, which never finish.
     """
-    if spec.slot or is_service(spec):
+    if spec.kind is not Kind.LOCK:
         return False
     if isinstance(spec.work, BlockSpec) and spec.work.is_lock:
         return True

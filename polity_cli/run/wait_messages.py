@@ -15,7 +15,7 @@ from polity_cli.errors import (
 )
 from polity_cli.hints import text_of
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.spec import BlockSpec, RunSpec
+from polity_cli.run.spec import RunSpec
 
 
 class WaitMessages:
@@ -57,6 +57,6 @@ def _hint_for(spec: RunSpec, why: PolityError) -> str:
     if isinstance(why, SerfAuthError | SerfUntrusted | SerfProtocolError):
         return why.hint or "see `polity doctor`"
     # Applications usually show only warnings.
-    if isinstance(spec.work, BlockSpec) and not isinstance(why, LostElection | Busy | NotFit):
+    if spec.is_block and not isinstance(why, LostElection | Busy | NotFit):
         return why.hint or "see `polity doctor`"
     return ""

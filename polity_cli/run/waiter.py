@@ -310,7 +310,7 @@ class Waiter:
         """
         spec = self._spec
         is_checked = spec.health is not None or isinstance(spec.work, ServiceSpec)
-        is_checked_service = is_checked and spec.wait and not spec.slot
+        is_checked_service = is_checked and spec.wait and not spec.is_job
         if not is_checked_service or seat.paused_until_s is not None:
             return False
         vacancy = seat.tenure

@@ -21,7 +21,7 @@ from polity_cli.run.holder import UNCONFIRMED
 from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS
 from polity_cli.run.slots.runs import slot_paused_error
 from polity_cli.run.spec import RunSpec, slot_name
-from polity_cli.run.use import is_service, use_of
+from polity_cli.run.use import use_of
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
@@ -72,7 +72,7 @@ class FakeRun:
 
     @property
     def is_drained(self) -> bool:
-        return seems_drained(self._session) and (is_service(self._spec) or not self._is_nested())
+        return seems_drained(self._session) and (self._spec.is_service or not self._is_nested())
 
     def acquire(self) -> HeldRole:
         spec, voters = self._spec, self._voters

@@ -32,7 +32,7 @@ class TerminalFrontend(Frontend):
         self._rolled_back: set[str] = set()
         self._progress = ProgressLine(verbose=verbose, started=monotonic())
         # cron mails every line of output, so a run for a slot is quiet unless stderr is a terminal.
-        self._is_quiet = bool(spec.slot) and not verbose and not os.isatty(2)
+        self._is_quiet = spec.is_job and not verbose and not os.isatty(2)
         # A run that waits looks at the holder again and again, and rarely reports it.
         self._reads_start_times = not (spec.wait or self._is_quiet)
 

@@ -41,7 +41,6 @@ from polity_cli.run.process.terminal import reserve_terminal_signals
 from polity_cli.run.slots.attempts import MAX_JOB_RETRIES, check_id_for_attempts
 from polity_cli.run.slots.cron import slot_of
 from polity_cli.run.spec import LINGER_S, RETRY_DELAY_S, Bounds, CommandSpec, RunSpec, Slot
-from polity_cli.run.use import is_service
 
 
 class RunCommand(Command):
@@ -402,7 +401,7 @@ def _check_leave_running(spec: RunSpec, retries: int) -> None:
             "keep running during the next one",
             hint="omit --retries, and retry within CMD if necessary",
         )
-    if is_service(spec):
+    if spec.is_service:
         raise BadInput(
             "--leave-running cannot be used for a service (--wait with --lease or --take-over), because the "
             "server would start on every node",

@@ -20,7 +20,7 @@ def confirm(attempt: Attempt, free: Free) -> Confirmed | None:
         held.lock.note_free(spec.role, held.tenure.term, held.voter_list.polity)
         asked_s = boottime_s()
         deadline = Deadline(spec.query_timeout_s)
-        current = held.use_slot(session, deadline) if spec.slot else held.confirm(session, deadline)
+        current = held.use_slot(session, deadline) if spec.is_job else held.confirm(session, deadline)
         if held.is_held_in(current):
             lease_s = spec.bounds.lease_s
             logger.debug(

@@ -38,7 +38,7 @@ def _release_if_drained_or_paused(run: RunParts, session: Session, held: HeldRol
             check_unpaused(session, role, deadline)
     except (Drained, Paused) as error:
         # Only the slot history needs the exact text NOT_STARTED. For a service it would count as a failure.
-        reason = NOT_STARTED if held.spec.slot else f"{NOT_STARTED}: {error}"
+        reason = NOT_STARTED if held.spec.is_job else f"{NOT_STARTED}: {error}"
         run.releaser.before_start(held, reason, released=run.progress.is_free or held.tenure.released)
         run.progress.stage = None
         raise

@@ -16,9 +16,7 @@ from polity_cli.errors import (
 from polity_cli.operations.rescue_wait import RescueUnderWay
 from polity_cli.run.acquiring.attempt import RunParts
 from polity_cli.run.candidacy import HolderInDoubt
-from polity_cli.run.spec import BlockSpec
 from polity_cli.run.stages import Permitted
-from polity_cli.run.use import is_service
 from polity_cli.system.clock import boottime_s
 
 
@@ -46,10 +44,10 @@ def _is_permanent(run: RunParts, error: PolityError, *, has_reached_serf: bool) 
     # A cron job must exit, because cron sends its mail only then. Standbys, and runs that have reached
     # Serf before, survive a token change, because each attempt reloads the settings.
     if isinstance(error, SerfAuthError | SerfProtocolError):
-        return bool(run.spec.slot) and not isinstance(run.spec.work, BlockSpec) and not has_reached_serf
+        return run.spec.is_job and not run.spec.is_block and not has_reached_serf
     # A standby must survive a full disk, so that it is available again once space is freed.
     is_disk_full = getattr(error.__cause__, "errno", 0) == ENOSPC
-    if is_disk_full and is_service(run.spec) and run.why_waiting:
+    if is_disk_full and run.spec.is_service and run.why_waiting:
         return False
     return isinstance(error, BadInput | Unfit | SlotTaken)
 

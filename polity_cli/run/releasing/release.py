@@ -12,7 +12,6 @@ from polity_cli.run.reasons import NOT_STARTED
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.spec import RunSpec, slot_name
 from polity_cli.run.stages import RunProgress
-from polity_cli.run.use import use_of
 from polity_cli.run.work import Ended
 from polity_cli.system.log import logger
 
@@ -73,10 +72,7 @@ class Releaser:
         A plain lock stores none, so that it cannot make a service look finished or a failed job look
         successful.
         """
-        use = use_of(self._spec)
-        if use is None or use.kind is Kind.LOCK:
-            return None
-        return ended.own_code
+        return None if self._spec.kind is Kind.LOCK else ended.own_code
 
     def _release(
         self,
@@ -105,7 +101,7 @@ class Releaser:
             if released:
                 with suppress(*_RESOURCE_ERRORS):
                     held.note_end()
-                    held.lock.note_idle(exit_code if self._spec.slot else None)
+                    held.lock.note_idle(exit_code if self._spec.is_job else None)
             self._frontend.report(
                 f"could not release {held.spec.role} (term {held.tenure.term}): {error}",
                 hint="polity keeps retrying on this node; to release the role manually, run `polity resign "

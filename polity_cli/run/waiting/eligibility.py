@@ -12,7 +12,6 @@ from polity_cli.run.nesting import is_inside_run
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.shutdown import check_no_shutdown
 from polity_cli.run.spec import RunSpec
-from polity_cli.run.use import is_service
 from polity_cli.run.waiter import Waiter
 from polity_cli.run.work import RunWork
 from polity_cli.system.clock import Deadline
@@ -31,7 +30,7 @@ class EligibilityChecks:
         waiter: Waiter,
         is_nested: Callable[[], bool],
     ) -> None:
-        self._is_service = is_service(spec)
+        self._is_service = spec.is_service
         self._work = work
         self._client = client
         self._stop = frontend.stop

@@ -11,7 +11,6 @@ from polity_cli.run.quorum_backoff import QuorumBackoff
 from polity_cli.run.seats import LONGEST_SLEEP_S, Seats
 from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.run.spread import StandbyBalancer
-from polity_cli.run.use import is_service
 from polity_cli.run.waiting.notifications import SeatNotifications
 from polity_cli.run.waiting.wait_limit import WaitLimit
 from polity_cli.system.clock import Deadline, monotonic
@@ -47,7 +46,7 @@ class QueueMember:
         self._eligible_s = monotonic()
         self.entry = OwnPlace(session, seats.spec.role, priority, seats.queue or RoleQueue())
         self._balancer = (
-            StandbyBalancer(seats.spec.role) if is_service(seats.spec) and seats.spec.seats == 1 else None
+            StandbyBalancer(seats.spec.role) if seats.spec.is_service and seats.spec.seats == 1 else None
         )
         logger.debug(
             "%s: joining the queue with priority %d; lower numbers come first", seats.spec.role, priority

@@ -86,7 +86,7 @@ class SeatChooser:
         except NotFit as error:
             self._leave_as_unfit(session, spec, error)
             # An ineligible run holds no election, so it would never find out that its slot has been used.
-            if spec.slot and spec.wait and (used := self._slot_error(session, spec)):
+            if spec.is_job and spec.wait and (used := self._slot_error(session, spec)):
                 raise used from None
             raise
         self._reporter.report_phase(Phase.STANDBY)

@@ -6,7 +6,7 @@ from math import inf
 from polity_cli.client.session import Session
 from polity_cli.operations.gate import Caller, admitted
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.spec import BlockSpec, RunSpec
+from polity_cli.run.spec import RunSpec
 from polity_cli.system.clock import monotonic
 
 _LAST_TRY_S = 3.0
@@ -29,7 +29,7 @@ class WaitLimit:
     @property
     def is_out_of_time(self) -> bool:
         """Whether a block's wait has timed out. A command that has won always waits for its predecessor."""
-        return isinstance(self._spec.work, BlockSpec) and not (self._spec.wait and self.has_time)
+        return self._spec.is_block and not (self._spec.wait and self.has_time)
 
     def limited(self, timeout_s: float) -> float:
         """Return `timeout_s`, shortened so that it expires soon after the run's time limit for waiting."""
@@ -45,7 +45,7 @@ class WaitLimit:
             self.limited(self._spec.timeout_s),
             wait_s=self.deadline_s - monotonic(),
             # The first job that cron starts cannot see the others yet.
-            expects_backlog=bool(self._spec.slot),
+            expects_backlog=self._spec.is_job,
             is_fixed=self.deadline_s < inf,
             on_wait=self._frontend.show_progress,
         )
