@@ -1,6 +1,6 @@
 """Defines the result of one status read, as the notification rules see it."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from polity_cli.notify.takeovers import Failover
@@ -19,7 +19,7 @@ class StatusSnapshot(NamedTuple):
 
     If the read failed, `work` is None, and `obstacle` gives the reason if it should be reported. `reports`
     maps each node to whether it sent a report. `retries` is keyed by job. `voters` is the number of voters in
-    the cluster.
+    the cluster. `catching_up` lists the jobs that a node may be about to run because of --catch-up.
     """
 
     work: Work | None = None
@@ -28,6 +28,7 @@ class StatusSnapshot(NamedTuple):
     reports: Mapping[str, bool] = {}
     retries: Mapping[str, Retries] = {}
     voters: int = 0
+    catching_up: Collection[str] = ()
 
     @property
     def problems(self) -> Sequence[Problem]:

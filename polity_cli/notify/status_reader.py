@@ -1,5 +1,6 @@
 """Reads the status for notifications. This uses a separate thread, because a hung disk can block a read."""
 
+from collections.abc import Iterable
 from concurrent.futures import Future
 from math import inf
 
@@ -11,12 +12,14 @@ from polity_cli.notify.journal import IncidentKind
 from polity_cli.notify.notifier import ROUND_S
 from polity_cli.notify.snapshot import Retries, StatusSnapshot
 from polity_cli.notify.takeovers import take_overs
+from polity_cli.run.slots.runs import MAY_TAKE_S, slot_time
 from polity_cli.status.status import Status, StatusView
 from polity_cli.status.work import Level, Problem
 from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
+from polity_cli.wire.report import NodeReport, WorkReport, options_of
 
 _HUNG_S = 30.0
 """When a read counts as hung. It is longer than the combined timeouts of all steps of a read."""
@@ -93,6 +96,7 @@ class StatusReader:
             reports={row["node"]: row["has_report"] for row in view.data["nodes"]},
             retries=_retries(view),
             voters=_count_voters(view),
+            catching_up=jobs_catching_up(view.reports.values()),
         )
 
     def _no_quorum(self, error: NoQuorum, *, has_work: bool) -> StatusSnapshot:
@@ -130,6 +134,19 @@ def _retries(view: StatusView) -> dict[str, Retries]:
                 retries = Retries(work.retries, work.retry_delay_s)
                 by_job[work.role] = max(retries, by_job.get(work.role, retries))
     return by_job
+
+
+def jobs_catching_up(reports: Iterable[NodeReport]) -> set[str]:
+    """Return the jobs whose due slot some node may be about to run because of --catch-up."""
+    return {work.role for report in reports for work in report.work if _may_catch_up(work, report.clock_at)}
+
+
+def _may_catch_up(work: WorkReport, now_at: float) -> bool:
+    due_at = slot_time(work.slots[0]) if work.slots else None
+    if due_at is None or "--catch-up" not in options_of(work):
+        return False
+    # During a boot, the job's unit may start long after the agent. It then gets as long as a punctual run.
+    return work.called_at < due_at or now_at < work.called_at + MAY_TAKE_S
 
 
 def _count_voters(view: StatusView) -> int:

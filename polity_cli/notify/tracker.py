@@ -21,7 +21,7 @@ from polity_cli.notify.subjects import is_failed_job, subject_of, subject_of_tak
 from polity_cli.notify.takeovers import Failover
 from polity_cli.run.reasons import LEFT_HELD, WHY_LEFT_HELD
 from polity_cli.run.slots.cron import time_of
-from polity_cli.run.slots.runs import SlotOutcome
+from polity_cli.run.slots.runs import MAY_TAKE_S, SlotOutcome
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.work import Level, Problem, ScheduledJob, Work
 from polity_cli.system.clock import backoff_s
@@ -160,6 +160,8 @@ class Tracker:
             return _CONFIRM_S if has_lost_quorum else _RESTART_S
         if problem.level is Level.WARNING:
             return self._warn_after_s
+        if problem.kind == ProblemKind.MISSED and problem.role in snapshot.catching_up:
+            return MAY_TAKE_S  # not forever, because the node's timer may be broken
         if is_failed_job(problem.kind):
             job = find_row(snapshot.work, problem.role)
             if isinstance(job, ScheduledJob) and job.role in snapshot.retries:

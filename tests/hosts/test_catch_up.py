@@ -96,3 +96,40 @@ def test_the_whole_site_is_off_at_the_scheduled_time(site_of):
     assert nightly == [(["db3"], False), (["db1", "db2"], True)]
     assert "--catch-up set on db1" in db3.run(f"{old} polity status").stdout
     assert not mismatches(listing)
+
+
+@pytest.mark.release
+def test_a_waiting_catch_up_is_not_notified_and_a_pause_cancels_it(site_of):
+    site = site_of(3)
+    db1, db2, _ = site.hosts
+    (runs := site.shared / "runs").touch()
+    (messages := site.shared / "messages").touch()
+    set_up(site)
+    notify = '[notify]\nexec = "cat >>/run/shared/messages"'
+    on_all(site, f"mkdir /etc/polity; echo '{notify}' >/etc/polity/polity.toml")
+    slow_start = "ExecStartPre=sh -c 'while [ -e /run/shared/slow ]; do sleep 1; done'\nTimeoutStartSec=600"
+    due = time.gmtime(time.time() - 3600)
+    evening = int(time.time()) - 7200
+    job = f"--with db --at '{due.tm_min} {due.tm_hour} * * *' {RECORD}"
+    for host in (db1, db2):
+        host.install("/etc/systemd/system/db.service", f"[Service]\n{slow_start}\nExecStart=sleep 9999\n")
+        host.do(f"systemctl daemon-reload; polity service add db; polity job add plain {job}")
+        host.do(f"polity job add dump --catch-up {job}; polity job add unwanted --catch-up {job}")
+    for host in (db1, db2):
+        host.do(f"sed -i 's/--since=[0-9]*/--since={evening}/' /etc/systemd/system/polity-job*.service")
+        host.do(f"touch -d @{evening} {STAMP.format('*')}")
+    for host in site.hosts:
+        site.pull_plug(host)
+    (site.shared / "slow").touch()
+    for host in site.hosts:
+        site.plug_in(host)
+
+    wait_for(lambda: "plain did not run" in messages.read_text(), 180, "the other job's alert", seen=db1.log)
+    assert "dump did not run" in db1.run("polity status").stdout
+    db1.do("polity pause unwanted; polity resume unwanted")
+    (site.shared / "slow").unlink()
+    for host in (db1, db2):
+        wait_until_done(host, "dump", "unwanted")
+    assert runs.read_text().split()[::2] == ["dump"]
+    assert "dump did not run" not in messages.read_text()
+    assert "unwanted did not run" in db1.run("polity status").stdout

@@ -207,3 +207,13 @@ def nobody_helps_a_failing_leader(patch):
 @found_by("was_down")
 def two_voters_send_at_once(patch):
     _misread_voters(patch, "batch", is_sending=False)
+
+
+@found_by("a_missed_run_that_is_caught_up")
+def a_catch_up_gets_no_time(patch):
+    patch.setattr(tracker, "MAY_TAKE_S", 0)
+
+
+@found_by("a_catch_up_that_never_starts")
+def a_catch_up_is_awaited_forever(patch):
+    patch.setattr(tracker, "MAY_TAKE_S", inf)

@@ -110,6 +110,21 @@ def test_a_rolling_reboot_is_not_notified_but_a_node_that_stays_down_is():
     assert world.show(920, warning()) == ["WARN"]
 
 
+def test_a_missed_run_that_is_caught_up_is_not_notified():
+    world = World()
+    world.show(280, error("missed", "backup"), catching_up={"backup"})
+    assert world.show(60, jobs=backup("done")) == []
+
+
+def test_a_catch_up_that_never_starts_is_notified():
+    assert World().show(320, error("missed", "backup"), catching_up={"backup"}) == ["FAIL"]
+
+
+@pytest.mark.parametrize("problem", [FAILED, error("missed", "report")])
+def test_a_catch_up_delays_no_other_problem(problem):
+    assert World().show(14, problem, catching_up={"backup"}) == ["FAIL"]
+
+
 def test_a_failure_fixed_by_a_retry_is_not_notified():
     world = World()
     world.show(64, FAILED, jobs=backup("failed"), retries=RETRIES)
