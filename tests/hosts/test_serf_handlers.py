@@ -23,6 +23,8 @@ SCRIPTS = {
     "show-version": "echo 2.1",
     "run-deploy": """
         echo "start $1 $(hostname)" >>/run/shared/deployments
+        setsid sleep 3600 >/dev/null 2>&1 &
+        echo "$(hostname) $!" >>/run/shared/daemons
         while [ -e /run/shared/slow ]; do sleep 0.2; done
         echo "end $1 $(hostname)" >>/run/shared/deployments
     """,
@@ -187,6 +189,11 @@ class Cluster:
     def deployed(self, step="start"):
         return [line.split()[1] for line in self.lines("deployments") if line.startswith(step)]
 
+    def daemons_running(self):
+        """Return for each deployment whether the daemon that it started is running."""
+        daemons = map(str.split, self.lines("daemons"))
+        return [self.site[name].run(f"kill -0 {pid}").returncode == 0 for name, pid in daemons]
+
     def wait(self, condition, what, timeout_s=90):
         def seen():
             logs = [f"{host.name}:\n{host.read(self.way.log)}" for host in self.site.hosts if host.is_on]
@@ -259,10 +266,15 @@ def test_the_handlers_work_when_installed_as_the_guide_says(site_of, way):
     cluster.wait(lambda: cluster.deployed("end") == ["2.1", "2.2"], "both deployments")
 
     # An older release is reported, and needs a new ID.
-    cluster.serf(db1, event("1.9"))
+    cluster.wait_until_idle()
     report = re.search(r"`(the later slot .+?)`", GUIDE)[1]
-    cluster.wait(lambda: report in way.deployment_output(db1), "the report of the older release")
+    reports = way.deployment_output(db1).count(report)
+    cluster.serf(db1, event("1.9"))
+    cluster.serf(db1, first)
+    cluster.wait(lambda: way.deployment_output(db1).count(report) >= reports + 2, "both to be reported")
     cluster.deploy(db1, rollback, "2.1")
+    cluster.wait_until_idle()
+    assert cluster.daemons_running() == [True, True, True]
 
     # The holder's Serf exits without leaving. Its agent keeps the role at first, so only cron can remove it.
     cluster.wait_for_backends(site.hosts)
@@ -305,6 +317,23 @@ def test_a_deployment_whose_node_dies_runs_again_only_with_a_new_id(site_of):
     cluster.deploy(survivor, event("2.1-1 2.1"), "2.1")
     cluster.wait_until_idle()
     assert cluster.deployed() == ["2.1", "2.1"]
+
+
+@pytest.mark.release
+@pytest.mark.timeout(600)
+def test_stopping_a_deployments_unit_stops_its_processes_but_no_earlier_daemon(site_of):
+    site = site_of(3)
+    cluster = Cluster(site, SerfAsRoot())
+    db1, *others = site.hosts
+    for host in others:
+        host.do("rm /usr/local/bin/run-deploy")  # they leave each release to db1
+    cluster.deploy(db1, event("2.1"), "2.1")
+    assert cluster.start_slow_deployment(event("2.2")) is db1
+    cluster.wait(lambda: cluster.daemons_running() == [True, True], "the second daemon")
+    db1.do("systemctl stop 'deploy-*'")
+    cluster.wait_until_idle()
+    assert cluster.daemons_running() == [True, False]
+    assert re.search(r"2\.2 .*was interrupted", db1.run("HOME=/var/root polity slots deploy").stdout)
 
 
 @pytest.mark.slow
