@@ -16,7 +16,7 @@ from polity_cli.version import __version__
 SECTIONS = {
     "Leader election": ("agent", "elect", "who", "resign", "transfer", "recall", "leave"),
     "Jobs and services": ("run", "job", "service", "slots"),
-    "Monitoring": ("status", "doctor", "roles", "log", "watch", "notify", "metrics"),
+    "Monitoring": ("status", "doctor", "roles", "members", "log", "watch", "notify", "metrics"),
     "Maintenance": ("drain", "undrain", "rebalance", "pin", "unpin", "pause", "resume", "clear", "forget"),
     "Setting up": ("demo", "init", "join", "export", "upgrade"),
     "Advanced commands": ("voters", "guard", "serf-config", "found", "succeed", "dissolve"),
@@ -28,7 +28,7 @@ _FOLDERS = {
     "jobs": ("job",),
     "maintenance": ("drain", "pause", "pin", "rebalance", "resume", "undrain", "unpin", "upgrade"),
     "membership": ("dissolve", "found", "leave", "voters"),
-    "monitoring": ("clear", "doctor", "metrics", "notify", "status"),
+    "monitoring": ("clear", "doctor", "members", "metrics", "notify", "status"),
     "roles": (
         "elect",
         "forget",

@@ -12,7 +12,7 @@ from polity_cli.consensus.names import TYPOGRAPHIC_QUOTES, invisible_in
 from polity_cli.errors import BadInput
 
 _COMMAND_HINTS = {
-    ("members", "nodes", "peers"): "`polity voters` lists the voters, and `polity status` shows all nodes",
+    ("nodes", "peers"): "`polity voters` lists the voters, and `polity status` shows all nodes",
     ("lock",): "to run a command while holding a lock, use `polity run ROLE -- COMMAND`",
     ("release", "unlock"): "to release a role that this node holds, use `polity resign ROLE`",
     ("move", "switchover"): "to move a role to another node, use `polity transfer ROLE --to NODE`",

@@ -43,7 +43,7 @@ def test_a_harmless_guessed_command_works(typed, meant):
 @pytest.mark.parametrize(
     ("typed", "suggested"),
     [
-        ("members", "`polity voters`"),
+        ("nodes", "`polity voters`"),
         ("lock backup", "`polity run ROLE -- COMMAND`"),
         ("release primary", "`polity resign ROLE`"),
         ("move primary web2", "`polity transfer ROLE --to NODE`"),

@@ -289,6 +289,10 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("required", "count", "the number of votes needed; 0 if the voter list is unknown"),
         Key("population", "count", "the number of voters; 0 if the voter list is unknown"),
     ),
+    "live member": (
+        Key("name", "text", "the node's name"),
+        Key("address", "text", "its IP address, without a port or brackets"),
+    ),
     "role": (*_ROLE, _HOLDER_STATUS),
     "seat": (Key("seat", "count", "the seat's number, from 1"), *_ROLE[:3]),
     "given up": _ROLE,
@@ -598,6 +602,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         *OPERATION,
     ),
     "roles": (Key("roles", "[role]", "all roles except forgotten ones"), _DRAINED, _SECONDS),
+    "members": (Key("members", "[live member]", "the live Serf members, sorted by name"),),
     "log": (
         _ROLE_NAME,
         Key("outcome", "told|vacant", "`vacant`: no node ever held the role"),

@@ -1,4 +1,4 @@
-"""The sample Serf handlers, with stand-ins for polity, Serf and the reader's scripts.
+"""The sample Serf handlers, with stand-ins for polity and the reader's scripts.
 
 `tests/hosts/test_serf_handlers.py` runs them with the real programs.
 """
@@ -20,15 +20,10 @@ from tests.support.pages import blocks
 
 SAMPLES = ROOT / "docs/samples/serf"
 NAMES = ("purge", "members", "deploy", "version")
-MEMBERS = """\
-web1  10.0.0.1:7946   alive  polity=voter
-ipv6  [fd00::5]:8946  alive
-"""
 BACKENDS = "web1 10.0.0.1\nipv6 [fd00::5]\n"
 PROGRAMS = {
     # For `polity run`, it prints the ID and runs the command.
-    "polity": '[ "$1" = run ] || exit 0; echo "$4"; shift 7; exec "$@"',
-    "serf": f"[ \"$*\" = 'members -status alive' ] && printf '{MEMBERS}'",
+    "polity": f"""case $1 in run) echo "$4"; shift 8; exec "$@" ;; members) printf '{BACKENDS}' ;; esac""",
     # Keeps on-deploy away from this machine's systemd.
     "id": f"echo {pwd.getpwnam('nobody').pw_uid}",
     "purge-cache": 'echo "purged in $HOME" >&2',
@@ -67,9 +62,8 @@ class Node:
         command = entry.partition("=")[2].replace("/var/log", str(self.home))
         return self.run(command.replace("/usr/local/bin", str(self.bin)), payload, SERF_EVENT="any")
 
-    def catch_up(self, **env):
-        env = {"POLITY_CONFIG": f"{self.home}/.config/polity/polity.toml", **env}
-        return self.run(f"{self.bin}/on-members", HOME=str(self.home), **env)
+    def catch_up(self):
+        return self.run(f"{self.bin}/on-members", HOME=str(self.home))
 
     def log(self):
         return (self.home / "serf-handlers.log").read_text()
@@ -124,13 +118,14 @@ def test_serf_does_not_wait_for_a_slow_script(node, name, script, redirection):
 
 
 def test_a_holder_whose_serf_has_not_joined_yet_removes_no_backend(node):
-    node.install("serf", "echo web1 10.0.0.1:7946 alive")
+    node.install("polity", "[ $1 = elect ] || echo web1 10.0.0.1")
     assert node.catch_up() == (0, "", "")
 
 
 def test_an_error_of_serf_is_logged_and_changes_nothing(node):
-    node.install("serf", "echo Authentication required; exit 1")
-    assert node.catch_up() == (1, "", "on-members: serf members failed: Authentication required\n")
+    node.install("polity", "[ $1 = elect ] || { echo no token >&2; exit 7; }")
+    error = "no token\non-members: polity members failed, so this node did not update the backends\n"
+    assert node.catch_up() == (1, "", error)
 
 
 def test_a_failure_of_set_backends_is_logged(node):
@@ -159,14 +154,11 @@ def test_a_daemon_that_set_backends_starts_does_not_keep_the_lock(node):
     assert (status, "set-backends" in open_files, "on-members" in open_files) == (0, True, False)
 
 
-@pytest.mark.parametrize("path", ["token", "~/.config/polity/token", "{home}/.config/polity/token"])
-def test_serf_gets_politys_address_and_token_but_set_backends_does_not(node, path):
-    recipe = blocks("guides/elections", "sh")[0].replace('= "token"', f'= "{path.format(home=node.home)}"')
-    assert node.run(recipe, HOME=str(node.home), SERF_RPC_ADDR="[::1]:8373", SERF_RPC_AUTH="a b$")[0] == 0
-    node.install("serf", f"echo \"$SERF_RPC_ADDR $SERF_RPC_AUTH\" >&2; printf '{MEMBERS}'")
-    node.install("set-backends", 'echo "token=$SERF_RPC_AUTH"')
-    assert node.catch_up() == (0, "token=\n", "[::1]:8373 a b$\n")
-    assert node.catch_up(SERF_RPC_ADDR="127.0.0.1:1", SERF_RPC_AUTH="own")[2] == "127.0.0.1:1 own\n"
+def test_a_daemon_that_run_deploy_starts_does_not_keep_the_lock(node):
+    node.install("run-deploy", "readlink /proc/$$/fd/*; echo finished")
+    node.send("deploy", "2.1\n")
+    node.wait_for_log("finished")
+    assert ("/run-deploy" in node.log(), "/on-deploy" in node.log()) == (True, False)
 
 
 @pytest.mark.parametrize(
