@@ -34,7 +34,7 @@ EXCEPTIONS = {
         "operations/holder_notes.py:given_reason",
         "operations/user_reasons.py:user_reason",
         "consensus/history.py:unhealthy_streak",
-        "failover/manager.py:_release_to_runs",
+        "failover/election.py:was_won_by_failover",
         "maintenance/moved_services.py:_was_released_unstarted",
         "run/candidacy.py:_was_abandoned",
         "run/pins.py:pin_in",

@@ -5,8 +5,8 @@ be slower, because Serf batches them for a second or more. It reads each role's 
 ledger immediately after a change, and occasionally from a quorum in case the ledger missed one.
 
 If a [roles.NAME] table has only keys that `polity run` also uses, it does not make this node a candidate for
-a job or a service, because there may be no process here to run it. If the manager acquired such a role before
-it was recorded as a job or a service, it releases the role.
+a job or a service, because there may be no process here to run it. The manager recognises those by the
+units on this machine, and by the role's recorded use. If it acquired such a role earlier, it releases it.
 
 The manager runs one operation at a time, and observes every role again before the next. Observations are kept
 only in memory, so a restarted manager waits for the full delay again, which is safe. Its clock keeps running
@@ -22,8 +22,8 @@ from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.failover import FailoverPolicy
+from polity_cli.config.installed import installed_work
 from polity_cli.config.only_if import OnlyIfCheck
-from polity_cli.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE
 from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.operation import Outcome, Verdict
@@ -32,7 +32,13 @@ from polity_cli.consensus.voter_list import VoterList
 from polity_cli.election.timing import SETTLE_S
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
 from polity_cli.failover import policy as rules
-from polity_cli.failover.election import OPERATION_S, fail_over, new_deadline, release_if_drained
+from polity_cli.failover.election import (
+    OPERATION_S,
+    fail_over,
+    new_deadline,
+    release_if_drained,
+    was_won_by_failover,
+)
 from polity_cli.failover.policy import Action, HolderState, Observation, RoleView
 from polity_cli.failover.schedule import DEFAULT_INTERVAL_S, RETRY_S, QuerySchedule
 from polity_cli.operations import own_voter, uses
@@ -64,7 +70,13 @@ class _KnownUse(NamedTuple):
 
     tenure: Tenure
     needs_runs: bool
+    is_installed: bool
+    """Whether a local job or service has this name. If it has another role, this one may be in use."""
     asked_s: float
+
+    @property
+    def excludes_agent(self) -> bool:
+        return self.needs_runs or self.is_installed
 
 
 class FailoverManager:
@@ -187,25 +199,52 @@ class FailoverManager:
     def _policy(self, role: str) -> FailoverPolicy:
         """Return the role's table, as it applies to the current tenure."""
         policy, use = self._policies[role], self._uses.get(role)
-        needs_runs = use is not None and use.needs_runs and use.tenure == self._views[role].tenure
-        return policy._replace(candidate=False) if needs_runs else policy
+        is_excluded = use is not None and use.excludes_agent and use.tenure == self._views[role].tenure
+        return policy._replace(candidate=False) if is_excluded else policy
 
     def _refresh_role_use(self, session: Session, role: str, again_after_s: float = float("inf")) -> bool:
         """Find out whether the role is a job or a service. Returns False if there was no need to ask."""
         tenure, known = self._views[role].tenure, self._uses.get(role)
-        if not self._policies[role].may_be_for_runs or tenure.is_unused:
+        if not self._policies[role].may_be_for_runs:
             return False
         if known is not None and known.tenure == tenure and boottime_s() < known.asked_s + again_after_s:
             return False
-        needs_runs = False
-        with suppress(NoQuorum):  # a role that this node takes by mistake is released
-            needs_runs = uses.needs_runs(session, own_voter.name_of(session, role), Deadline(OPERATION_S))
-        if needs_runs and not (known and known.needs_runs):
+        # The ledger may have missed the record. A candidate asks a quorum later, in `_perform`.
+        trust_ledger = tenure.holder != session.node or (known is not None and not known.needs_runs)
+        try:
+            self._read_role_use(session, role, trust_ledger=trust_ledger)
+        except NoQuorum:
+            self._uses[role] = _KnownUse(tenure, needs_runs=False, is_installed=False, asked_s=boottime_s())
+        return True
+
+    def _read_role_use(self, session: Session, role: str, *, trust_ledger: bool) -> None:
+        """Update `_uses` from this machine's units and the role's recorded use. Raises PolityError."""
+        installed = list(installed_work(self._client.settings, role))
+        needs_runs = any(work.role == role for work in installed) or uses.needs_runs(
+            session, own_voter.name_of(session, role), new_deadline(session), trust_ledger=trust_ledger
+        )
+        before = self._uses.get(role)
+        use = self._uses[role] = _KnownUse(
+            self._views[role].tenure, needs_runs, bool(installed), boottime_s()
+        )
+        if use.excludes_agent and not (before and before.excludes_agent):
             logger.info(
                 "%s: is a job or a service, so its [roles] table does not make this node a candidate", role
             )
-        self._uses[role] = _KnownUse(tenure, needs_runs, boottime_s())
-        return True
+
+    def _is_left_to_runs(self, session: Session, role: str, action: Action) -> bool:
+        """Return whether the action would keep a job, service or lock from its role. Raises PolityError."""
+        if not self._policies[role].may_be_for_runs:
+            return False
+        self._read_role_use(session, role, trust_ledger=False)
+        if action is Action.ELECT:
+            return self._uses[role].excludes_agent
+        tenure = self._views[role].tenure
+        if not tenure.is_of_a_run:
+            return False
+        # A holder keeps renewing its lease through the agents while only its Serf is down.
+        leases = session.leases.latest(own_voter.name_of(session, role), deadline=new_deadline(session))
+        return any(lease.term == tenure.term and lease.left_s for lease in leases)
 
     def _release_to_runs(self, session: Session, role: str, tenure: Tenure) -> None:
         """Release a job's or service's role if the manager, and not an operator, put it on this node."""
@@ -213,11 +252,7 @@ class FailoverManager:
             return
         name, deadline = own_voter.name_of(session, role), Deadline(OPERATION_S)
         with suppress(NoQuorum):
-            log = session.tenures(name, current=tenure, limit=1, deadline=deadline)
-            if any(
-                entry.term == tenure.term and entry.reason.startswith((ELECTED_BY_AGENT, HOLDER_GONE))
-                for entry in log
-            ):
+            if was_won_by_failover(session, name, tenure, deadline):
                 outcome = session.recall(
                     role, holder=session.node, term=tenure.term, deadline=deadline, reason="left to its runs"
                 )
@@ -325,11 +360,14 @@ class FailoverManager:
             del self._checks[role]
 
     def _perform(self, session: Session, role: str, action: Action) -> None:
-        policy, view = self._policy(role), self._views[role]
+        view = self._views[role]
         logger.debug("%s: trying to %s (%s): %s", role, action.value, view.tenure, view.state.value)
         # If the role changes hands now, its new view starts without this backoff.
         self._views[role] = rules.back_off(view, boottime_s() + OPERATION_S)
         try:
+            if self._is_left_to_runs(session, role, action):
+                return
+            policy = self._policy(role)
             if policy.candidate and is_drained(session, session.node, new_deadline(session), role=role):
                 self._views[role] = rules.back_off(view, boottime_s())
                 level = logging.DEBUG if view.failures else logging.INFO
@@ -376,6 +414,8 @@ class FailoverManager:
         if tenure is not None:
             self._decided[role] = tenure
             self.schedule.query_answered(role, boottime_s())
+            if role in self._uses and not self._uses[role].excludes_agent:
+                del self._uses[role]  # so that a holder also asks a quorum for the role's use
 
     def _is_settled(self) -> bool:
         """Return whether no role needs action from this node, as far as the node can find out.

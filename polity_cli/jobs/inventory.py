@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator
 
-from polity_cli.config.settings import Settings, load
+from polity_cli.config.installed import is_for_cluster
+from polity_cli.config.settings import Settings
 from polity_cli.consensus.names import composed
 from polity_cli.consensus.uses import Kind
-from polity_cli.errors import BadInput, PolityError
+from polity_cli.errors import BadInput
 from polity_cli.jobs import program
 from polity_cli.jobs.comparison import shared_options
 from polity_cli.jobs.definition import JobDefinition
@@ -48,23 +49,8 @@ def catches_up(work: WorkReport) -> bool:
 
 
 def belongs_to(job: JobDefinition, settings: Settings) -> bool:
-    """Return whether a job belongs to the cluster that these settings refer to.
-
-    A machine may have agents of several namespaces, or those of `polity demo`.
-    """
-    try:
-        job_settings = load(**job.location, environ={})
-    except PolityError:  # a broken file must not make the job vanish from the report
-        return job.location.get("namespace", settings.namespace) == settings.namespace
-    return job_settings.namespace == settings.namespace and _serf_port(job_settings) == _serf_port(settings)
-
-
-def _serf_port(settings: Settings) -> str:
-    """Return the RPC port, which identifies a Serf agent.
-
-    The host is ignored, because it has several names, such as localhost and 127.0.0.1.
-    """
-    return settings.rpc_addr.rpartition(":")[2]
+    """Return whether a job belongs to the cluster that these settings refer to."""
+    return is_for_cluster(job.location, settings)
 
 
 def problems_of(job: JobDefinition) -> Iterator[tuple[str, str]]:

@@ -26,7 +26,8 @@ def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Dea
     is_new = won.claim_before.startswith(FORGOTTEN)
     if not is_new and uses.is_in_force(own_voter.confirmed(session, name)):
         return
-    is_first = won.term == 1 and use.seats == 1
+    # While an elected node holds the first term, other nodes may record a use or retire it.
+    is_first = won.term == 1 and use.seats == 1 and won.holder == session.node
     own = VACANT if is_first else session.tenure_of(name, deadline=deadline)
     if uses.is_in_force(own):
         return

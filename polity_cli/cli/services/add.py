@@ -41,6 +41,7 @@ from polity_cli.units.pending_change import PendingChange
 from polity_cli.units.resources import starters
 from polity_cli.units.setup import (
     admission,
+    agent_holder,
     disk_fence,
     failed_adoption,
     health_precheck,
@@ -175,6 +176,8 @@ def _add_service(
         if session is not None and not dry_run and health_precheck.is_due(service, command, plan):
             for warning in health_precheck.run(session, service, spec, definition, plan):
                 terminal.say(f"warning: {warning}")
+        if session is not None and not dry_run and plan.way is ApplyMethod.ADOPT:
+            agent_holder.wait_for_release(session, spec, invocation.options.timeout, terminal.say)
         if session is not None and not dry_run:  # an adoption may have begun during the checks
             _await_other_adoptions(session, service, definition, invocation.options.timeout)
         invocation.close()

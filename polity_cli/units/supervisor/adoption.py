@@ -16,6 +16,7 @@ from polity_cli.consensus.drain_marks import mark_of
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
+from polity_cli.failover.election import was_won_by_failover
 from polity_cli.operations.seats import seat_names
 from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.run.work_lock import node_with_work
@@ -68,7 +69,7 @@ class Adoption:
         self._facts = AdoptionFacts(True, why)
 
     def obstacle(self, session: Session) -> str:
-        """Return why this node cannot have the role without waiting, or "". Raises PolityError."""
+        """Return why this node cannot adopt the service, or "". Raises PolityError."""
         spec = self._spec
         if not session.tenure_of(mark_of(session.node), deadline=_query_deadline()).is_vacant:
             return f"{session.node} is drained"
@@ -90,6 +91,8 @@ class Adoption:
             if tenure.is_paused:
                 return f"{seat} is paused"
             if tenure.holder not in (None, session.node):
+                if name == seat and was_won_by_failover(session, seat, tenure, _query_deadline()):
+                    continue  # that agent runs nothing, and releases a role that is recorded as a service
                 return f"{tenure.holder} holds {seat}"
             active_node = node_with_work(session, name, tenure, _query_deadline())
             if active_node not in (None, session.node):
