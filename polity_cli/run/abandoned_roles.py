@@ -18,7 +18,7 @@ from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.run.survivors import kill_survivors
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger, occurrence
-from polity_cli.system.processes import describe, of_environment, variable_of
+from polity_cli.system.processes import describe, of_environment, refuses_signals, variable_of
 from polity_cli.system.stop import Stop
 
 _CHECK_INTERVAL_S = 1.0
@@ -37,6 +37,8 @@ class _ReleaseAttempts(NamedTuple):
 
     made: int
     next_s: float
+    survivors: frozenset[int] = frozenset()
+    """The processes that prevented the release when the agent last looked."""
 
 
 class AbandonedRoles:
@@ -64,29 +66,39 @@ class AbandonedRoles:
         roles = set()
         for role, _, lock in orphans(*self._state_location):
             record = lock.record()
-            if record is not None and record not in earlier:
-                self._stop_survivors(record)
             is_urgent = record and (record.is_block or record.is_lent or record.exit_code is not None)
             delay_s = 0.0 if is_urgent else self._delay_s
             attempts = earlier.get(record, _ReleaseAttempts(0, monotonic() + delay_s))
-            if monotonic() >= attempts.next_s:
+            is_due = monotonic() >= attempts.next_s
+            if record is not None and (is_due or record not in earlier):
+                attempts = attempts._replace(survivors=self._stop_survivors(record, attempts.survivors))
+            if is_due:
                 roles.add(role)
                 made = attempts.made + 1
-                attempts = _ReleaseAttempts(
-                    made, monotonic() + backoff_s(made, _FIRST_RETRY_S, _LONGEST_RETRY_S)
+                attempts = attempts._replace(
+                    made=made, next_s=monotonic() + backoff_s(made, _FIRST_RETRY_S, _LONGEST_RETRY_S)
                 )
             self._attempts[record] = attempts
         return roles
 
-    def _stop_survivors(self, record: RunRecord) -> None:
-        if survivors := kill_survivors(record, self._node):
+    def _stop_survivors(self, record: RunRecord, earlier: frozenset[int]) -> frozenset[int]:
+        """Return the processes that could not be stopped, and log them unless an `earlier` one remains."""
+        survivors = kill_survivors(record, self._node)
+        if survivors and earlier.isdisjoint(survivors):
             logger.warning(
-                "the `polity run` of %s was killed, and these processes may belong to its command: %s. They "
-                "can overlap with the next holder. If they should not, run `kill %s`",
+                "the `polity run` of %s was killed, and these processes may belong to its command: %s. This "
+                "node keeps the role until they exit, but another node can take it over. To stop them, run "
+                "`%s`",
                 record.role,
                 describe(survivors),
-                " ".join(map(str, survivors)),
+                _kill_command(survivors),
             )
+        return frozenset(survivors)
+
+
+def _kill_command(pids: list[int]) -> str:
+    sudo = "sudo " if any(map(refuses_signals, pids)) else ""
+    return f"{sudo}kill {' '.join(map(str, pids))}"
 
 
 def keep_releasing(client: Client, node: str, stop: Stop) -> None:
@@ -147,9 +159,9 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
         return 0
     if survivors := kill_survivors(record, session.node):
         raise Busy(
-            f"an earlier holder of {record.role} was killed, but its processes are still running on "
-            f"{session.node}: {describe(survivors)}",
-            hint=f"wait for them to finish, or stop them with `kill {' '.join(map(str, survivors))}`",
+            f"an earlier holder of {record.role} was killed, but processes that may belong to it are still "
+            f"running on {session.node}: {describe(survivors)}",
+            hint=f"wait for them to finish, or stop them with `{_kill_command(survivors)}`",
         )
     has_ended = False
     with suppress(NotFounded):

@@ -19,7 +19,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from itertools import count
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from polity_cli.config.paths import file_of, unwritable
 from polity_cli.errors import BadConfiguration
@@ -42,7 +42,7 @@ MAX_PROCESS_SOCKETS = 16
 _process_sockets: set[int | None] = set()
 _SPARE_LOCK_SUFFIX = "\n"
 """The suffix of a spare lock's name. No role name can contain this character."""
-_CONTENT_BYTES = 400
+_CONTENT_BYTES = 480
 _ROLE_HASH_LENGTH = 16
 """The length of the role's hash in a file name, in hex digits."""
 
@@ -63,6 +63,10 @@ class RunInvocation(NamedTuple):
     """A random value."""
     session: int
     """The session ID of the terminal."""
+    start_tick: int = 0
+    """A time just before the command started, in clock ticks since the boot."""
+    pid_scope: str = ""
+    """Names the boot and the PID namespace to which both numbers apply. Empty in version 0.9.0."""
 
 
 class RunRecord(NamedTuple):
@@ -179,7 +183,7 @@ class RunLock:
                 is_idle="idle" in fields,
                 exit_code=int(fields["exit"]) % 256 if "exit" in fields else None,
                 is_on_terminal="tty" in fields,
-                invocation=RunInvocation(str(fields["id"]), int(fields["sid"])) if "id" in fields else None,
+                invocation=_invocation_in(fields) if "id" in fields else None,
                 must_finish="lock" in fields,
             )
         return None
@@ -213,6 +217,7 @@ class RunLock:
             fields["tty"] = 1
         if record.invocation is not None:
             fields |= {"id": record.invocation.id, "sid": record.invocation.session}
+            fields |= {"tick": record.invocation.start_tick, "scope": record.invocation.pid_scope}
         if record.must_finish:
             fields["lock"] = 1
         if record.is_idle:
@@ -233,6 +238,12 @@ class RunLock:
                 os.fsync(self.fd)
         except OSError as error:
             raise unwritable(self.path, error) from error
+
+
+def _invocation_in(fields: dict[str, Any]) -> RunInvocation:
+    return RunInvocation(
+        str(fields["id"]), int(fields["sid"]), int(fields.get("tick", 0)), str(fields.get("scope", ""))
+    )
 
 
 def lock_run(

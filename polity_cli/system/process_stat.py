@@ -1,4 +1,4 @@
-"""Reads a process's ancestry, name and ignored signals from /proc."""
+"""Reads a process's ancestry, start time, name and ignored signals from /proc."""
 
 import os
 from collections.abc import Iterator
@@ -19,6 +19,14 @@ def ancestors() -> Iterator[int]:
     while pid:
         yield pid
         pid = stat_field(pid, 4)
+
+
+def start_tick_of(pid: int) -> int | None:
+    """Return when a process started, in clock ticks since the boot, or None if it is gone or hidden."""
+    try:
+        return stat_field(pid, 22)
+    except OSError:
+        return None
 
 
 def ignores_signal(pid: int, number: int) -> bool:

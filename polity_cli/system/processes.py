@@ -155,6 +155,21 @@ def session_of(pid: int) -> int | None:
         return None
 
 
+def of_session(session: int) -> list[int]:
+    """Return the processes of a session."""
+    pids = map(int, filter(str.isdecimal, os.listdir("/proc")))
+    return [pid for pid in pids if session_of(pid) == session]
+
+
+def hides_environment(pid: int) -> bool:
+    """Return whether this user may not read a process's environment, as with a set-user-ID program."""
+    try:
+        os.close(os.open(f"/proc/{pid}/environ", os.O_RDONLY))
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return False
+
+
 def of_environment(*entries: str) -> list[int]:
     """Return the running processes started with all these `NAME=VALUE` entries in their environment.
 

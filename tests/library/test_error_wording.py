@@ -38,6 +38,7 @@ ONLY_COMMANDS = {
     "status/service_hints.py:for_crashes": "part of an operator's command",
     "run/abandoned_roles.py:_stop_survivors": "only a run on a terminal leaves survivors",
     "run/survivors.py:kill_survivors": "only a run on a terminal leaves survivors",
+    "run/survivors.py:_stop_privileged_steps": "only a run on a terminal leaves survivors",
     "run/reasons.py": "the reasons in a role's log are protocol",
     "run/reload.py": "a block reloads no settings",
     "run/slots/cron.py": "a block has no cron line",

@@ -13,7 +13,7 @@ import pytest
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import NoQuorum
-from polity_cli.run import run_locks
+from polity_cli.run import abandoned_roles, run_locks
 from polity_cli.run.abandoned_roles import AbandonedRoles, clear, release_abandoned
 from polity_cli.run.survivors import kill_survivors
 from polity_cli.system import processes
@@ -223,3 +223,14 @@ def test_after_a_run_on_a_terminal_even_root_waits_for_the_lease(lock, tmp_path)
     lock.is_on_terminal = True
     lock.write(tmp_path.name, 7)
     assert clear(session_of(**{tmp_path.name: Verdict.RECALLED}), lock, Deadline(1.0)) == 0
+
+
+def test_whatever_keeps_a_role_is_logged_once_even_if_it_appears_later(lock, tmp_path, monkeypatch, caplog):
+    lock.close()
+    abandoned, warnings = AbandonedRoles(SETTINGS._replace(state_dir=str(tmp_path)), "n1", 0.0), []
+    for minute, pids in enumerate([[], [os.getpid()], [os.getpid()], [os.getppid()]]):
+        replace_source(monkeypatch, monotonic=lambda minute=minute: 60 * minute)
+        monkeypatch.setattr(abandoned_roles, "kill_survivors", lambda *_, pids=pids: pids)
+        abandoned.due()
+        warnings.append(len(caplog.messages))
+    assert warnings == [0, 1, 1, 2]

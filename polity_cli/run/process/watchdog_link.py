@@ -14,9 +14,9 @@ from functools import partial
 from polity_cli.run.process import watchdog
 from polity_cli.run.process.forking import fork
 from polity_cli.run.reasons import KILLED
-from polity_cli.run.run_locks import RunInvocation, RunLock
+from polity_cli.run.run_locks import RunLock
 from polity_cli.run.spec import RunSpec
-from polity_cli.run.survivors import INVOCATION_VARIABLE
+from polity_cli.run.survivors import INVOCATION_VARIABLE, new_invocation
 from polity_cli.system.process_exit import foreground_group
 
 
@@ -36,7 +36,7 @@ class WatchdogLink:
         """Fork a watchdog for this run, unless one is already waiting. Raises OSError."""
         lock.is_on_terminal = foreground_group() is not None
         if lock.is_on_terminal and lock.invocation is None:
-            lock.invocation = RunInvocation(secrets.token_hex(8), os.getsid(0))
+            lock.invocation = new_invocation(secrets.token_hex(8))
         assignment = assignment_of(spec, node, lock)
         if assignment != self._assignment or self._is_in_state(os.WEXITED | os.WSTOPPED):
             self.dismiss()
