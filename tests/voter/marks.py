@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from polity_cli.voter import identity
+from polity_cli.voter import machine_marks
 
 
 @pytest.fixture
@@ -19,7 +19,7 @@ def hardware(tmp_path_factory, monkeypatch):
         "_INTERFACES": "",
     }
     for name, file in files.items():
-        monkeypatch.setattr(identity, name, str(root / file))
+        monkeypatch.setattr(machine_marks, name, str(root / file))
     (root / "eth0").mkdir()
     now = {"host": "db3", "machine_id": "a" * 32, "card": "52:54:00:00:00:01", "is_random": False}
     system = os.uname()

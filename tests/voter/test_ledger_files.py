@@ -15,6 +15,7 @@ from polity_cli.system import disks
 from polity_cli.voter import identity
 from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.cluster.commands import ask, ok
+from tests.voter.marks import hardware as hardware
 
 
 def add_remote_ledger(state_dir, node, scratch):
@@ -75,19 +76,19 @@ def test_a_local_file_system_is_not_on_the_network(mount, kind):
 
 
 @pytest.mark.parametrize(("kind", "named"), [("nfs", None), ("nfs", "web2"), ("ext4", "web2")])
-def test_a_rescue_opens_a_shared_ledger_only_on_its_own_machine(mount, tmp_path, monkeypatch, kind, named):
+def test_a_rescue_opens_a_shared_ledger_only_on_its_own_machine(mount, tmp_path, hardware, kind, named):
     state_dir = mount(kind)
     if named:
         add_remote_ledger(state_dir, "web1", tmp_path)
     add_remote_ledger(state_dir, "web2", tmp_path)
     before = files_of(state_dir, "web2")
-    monkeypatch.setattr(identity, "_host", lambda: "second")
+    hardware(host="second")
     identity.Identity(state_dir, "polity", "web2").claim()
-    monkeypatch.setattr(identity, "_host", lambda: "first")
+    hardware(host="first")
     with pytest.raises(Unfit, match="another machine may be using it"):
         find_ledger(state_dir, "polity", named)
     assert files_of(state_dir, "web2") == before
-    monkeypatch.setattr(identity, "_host", lambda: "second")
+    hardware(host="second")
     assert find_ledger(state_dir, "polity", named)[0] == "web2"
 
 
