@@ -229,10 +229,13 @@ def _unable_voters(facts: VoterFacts, settings: ReconcileSettings) -> list[str]:
 
 
 def _expired_permanent(facts: VoterFacts, settings: ReconcileSettings) -> list[str]:
+    """Return the permanent voters that are gone for too long. One that responds is only failed in Serf."""
     return sorted(
         node
         for node, absence in _absent_voters(facts)
-        if node not in facts.replaceable and absence.seconds >= _grace_s(absence, settings)
+        if node not in facts.replaceable
+        and node not in facts.responding
+        and absence.seconds >= _grace_s(absence, settings)
     )
 
 

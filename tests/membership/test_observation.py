@@ -227,6 +227,18 @@ def test_a_permanent_voter_that_serf_has_forgotten_is_removed_only_if_a_quorum_s
     assert change(group, settings=settings) == expected
 
 
+def test_a_permanent_voter_that_serf_shows_as_failed_stays_while_it_answers(scripted_group):
+    group = scripted_group(4)
+    group.tags = {node: {"auto": ""} for node in group.voters()}
+    answering = answering_voters(group.session("n1"), deadline=Deadline(15))
+    group.kill("n4")
+    settings = ReconcileSettings(strike_failed_after_s=10)
+    assert change(group, settings=settings) == ((), {"n4"})
+    assert not observation.verified_change(
+        group.session("n1"), observe(group), answering, settings, Deadline(15)
+    )
+
+
 def test_a_node_notices_that_its_own_ledger_was_replaced(group):
     group.add("n1", MemoryLedger(b"new-disk"))
     assert observe(group).responding["n1"] == b"new-disk"
